@@ -1,4 +1,5 @@
-//! Cargo's build script. It sets `cfg(node)` if this build can run a node.
+//! Cargo's build script. It sets `cfg(node)` if this build can run a node. Each crate has a link to it, because a package
+//! cannot use a file outside its directory.
 //!
 //! A node needs Linux. A build for another system is only the client. `SKEP_CLIENT_ONLY=1` makes that build on Linux too,
 //! so that the tests can run the code of a Mac.

@@ -1,7 +1,8 @@
 //! The layer rule: code names only modules that stand above its own in a table.
 //!
-//! `src/lib.rs` has the table of the crate's folders. Each module in [`LAYERED`] has a table of its own parts. A row has the
-//! form ``//! | `path` | charter |``. The rule leaves no room for an import circle between the rows of a table.
+//! The compiler keeps the order of the crates. The `lib.rs` of each of [`CRATES`] has the table of its folders, and each module
+//! in [`LAYERED`] has a table of its own parts. A row has the form ``//! | `path` | charter |``.
+//! The rule leaves no room for an import circle between the rows of a table.
 //!
 //! The other rules that the compiler and clippy cannot check in the sources are here too.
 
@@ -10,7 +11,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules whose `mod.rs` has a table.
+/// The crates whose table binds their tests too.
+const CRATES: &[&str] = &["base", "consensus", "transport", "manager", "worker", "front"];
+
+/// The other modules that have a table.
 const LAYERED: &[&str] = &[
     "base/image",
     "node",
@@ -48,10 +52,10 @@ const NODE_SIDE: &[&str] = &[
     "front/cli/this_node",
 ];
 
-/// The file that calls every command, and so names both sides.
-const ALL_COMMANDS: &str = "front/cli/mod.rs";
+/// The files that name both sides: one calls every command, and the other has the exports.
+const BOTH_SIDES: &[&str] = &["front/cli/mod.rs", "front/lib.rs"];
 
-/// A path from the root of the crate, such as `["consensus", "raft"]`.
+/// A path that begins with the folder of its crate, such as `["consensus", "raft"]`.
 type ModulePath = Vec<String>;
 
 /// A file of `src`.
@@ -64,9 +68,11 @@ struct Source {
 
 impl Source {
     fn new(file: &str, text: &str) -> Self {
-        let module = split(file.trim_end_matches(".rs").trim_end_matches("/mod"));
+        let module = split(file.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib"));
         let lines = text.lines().map(|line| line.split_once("//").map_or(line, |(code, _)| code));
-        Self { file: file.to_owned(), module, code: lines.collect::<Vec<_>>().join("\n") }
+        // In an inline module of helpers, `super` means what it means in one of tests.
+        let code = lines.collect::<Vec<_>>().join("\n").replace("mod testing {", "mod tests {");
+        Self { file: file.to_owned(), module, code }
     }
 
     /// The paths that the code names, outside its tests.
@@ -100,7 +106,7 @@ fn sources() -> Vec<Source> {
         for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
             if path.is_dir() {
                 directories.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else if path.extension().is_some_and(|extension| extension == "rs") && !path.is_symlink() {
                 let file = path.strip_prefix(src()).unwrap().to_str().unwrap();
                 found.push(Source::new(file, &fs::read_to_string(&path).unwrap()));
             }
@@ -109,10 +115,15 @@ fn sources() -> Vec<Source> {
     found
 }
 
-/// The rows of a module's table, lowest layer first. The empty path is the crate.
+/// Returns the `lib.rs` of a crate, or the `mod.rs` of a folder in one.
+fn root_text(module: &str) -> String {
+    let file = if module.contains('/') { "mod.rs" } else { "lib.rs" };
+    fs::read_to_string(src().join(module).join(file)).unwrap()
+}
+
+/// The rows of a module's table, lowest layer first.
 fn table(module: &str) -> Vec<ModulePath> {
-    let file = if module.is_empty() { src().join("lib.rs") } else { src().join(module).join("mod.rs") };
-    let text = fs::read_to_string(file).unwrap();
+    let text = root_text(module);
     let rows = text.lines().filter_map(|line| line.strip_prefix("//! | `")?.split_once("` |"));
     rows.map(|(row, _)| split(&format!("{module}/{row}"))).collect()
 }
@@ -121,13 +132,19 @@ fn is_in_name(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// The paths in the code of `module` that begin with `crate` or `super`.
+/// The paths in the code of `module` that begin with `crate`, `super` or the name of one of skep's crates.
 fn paths(code: &str, module: &[String]) -> Vec<ModulePath> {
     let mut found = Vec::new();
     for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
         let before = &code[..at];
         if !before.ends_with(is_in_name) && !before.ends_with("::") && !before.ends_with("pub(in ") {
             read_tree(&code[at..], module.to_vec(), &mut found);
+        }
+    }
+    for (at, prefix) in code.match_indices("skep_") {
+        let rest = &code[at + prefix.len()..];
+        if rest.trim_start_matches(is_in_name).starts_with("::") {
+            read_tree(rest, Vec::new(), &mut found);
         }
     }
     found
@@ -144,7 +161,7 @@ fn read_tree<'a>(text: &'a str, mut path: ModulePath, found: &mut Vec<ModulePath
     }
     let (name, rest) = text.split_at(text.find(|c| !is_in_name(c)).unwrap_or(text.len()));
     match name {
-        "crate" => path.clear(),
+        "crate" => path.truncate(1),
         "super" => drop(path.pop()),
         "self" | "" => {}
         _ => path.push(name.to_owned()),
@@ -178,20 +195,32 @@ fn check(rule: &str, offences: impl Fn(&Source) -> Vec<String>) {
 
 #[test]
 fn no_folder_names_one_below_it() {
-    let rows = table("");
-    check("a folder may name only folders above it in src/lib.rs", |source| {
-        forbidden(&[], &rows, &source.module, source.all_paths())
-    });
+    for root in CRATES {
+        let rows = table(root);
+        check(&format!("a folder may name only folders above it in src/{root}/lib.rs"), |source| {
+            forbidden(&split(root), &rows, &source.module, source.all_paths())
+        });
+    }
 }
 
-/// The table forbids the other direction.
+/// Cargo would allow one of the two directions.
 #[test]
 fn a_worker_names_nothing_of_a_manager() {
-    let manager = split("manager");
-    check("what workers and managers share belongs in src/base", |source| {
-        let paths = if source.module[0] == "worker" { source.all_paths() } else { Vec::new() };
-        paths.iter().filter(|path| path.starts_with(&manager)).map(|path| path.join("::")).collect()
-    });
+    for (folder, other) in [("worker", "skep-manager"), ("manager", "skep-worker")] {
+        let manifest = fs::read_to_string(src().join(folder).join("Cargo.toml")).unwrap();
+        assert!(!manifest.contains(other), "what workers and managers share belongs in src/base");
+    }
+}
+
+/// Cargo leaves the features of dev-dependencies out of a build of the binary.
+#[test]
+fn only_tests_turn_on_the_helpers_for_tests() {
+    for folder in CRATES.iter().chain(&["node", "simulation", ".."]) {
+        let manifest = fs::read_to_string(src().join(folder).join("Cargo.toml")).unwrap();
+        for table in manifest.split("\n[").filter(|table| !table.starts_with("dev-dependencies]")) {
+            assert!(!table.contains("testing\""), "src/{folder}/Cargo.toml turns on `testing` in [{table}");
+        }
+    }
 }
 
 /// The client must compile without a node's code, on a system where no node runs.
@@ -201,7 +230,7 @@ fn the_client_names_nothing_of_a_node() {
     let is_node_code = |path: &ModulePath| node_code.iter().any(|module| path.starts_with(module));
     check("move what a client needs to src/base, src/transport, src/front/command or src/front/setup", |source| {
         let is_client = source.module[0] == "front" && !is_node_code(&source.module);
-        if !is_client || source.file == ALL_COMMANDS {
+        if !is_client || BOTH_SIDES.contains(&source.file.as_str()) {
             return Vec::new();
         }
         // The tests of a client may start a node to talk to.
@@ -211,12 +240,12 @@ fn the_client_names_nothing_of_a_node() {
 
 #[test]
 fn the_code_of_a_node_is_left_out_of_the_client() {
-    for module in ["worker", "node"].iter().chain(NODE_SIDE) {
-        let (parent, name) = match module.rsplit_once('/') {
-            Some((folder, name)) => (format!("{folder}/mod.rs"), name),
-            None => ("lib.rs".to_owned(), *module),
-        };
-        let text = fs::read_to_string(src().join(&parent)).unwrap();
+    for folder in ["worker", "node"] {
+        assert!(root_text(folder).contains("\n#![cfg(node)]\n"), "src/{folder} must be empty in the client");
+    }
+    for module in NODE_SIDE {
+        let (parent, name) = module.rsplit_once('/').unwrap();
+        let text = root_text(parent);
         let declaration = format!("mod {name};");
         let line_before = text.lines().take_while(|line| !line.ends_with(&declaration)).last();
         assert_eq!(line_before, Some("#[cfg(node)]"), "src/{parent} must declare {name} only for a node");
@@ -228,7 +257,7 @@ fn no_part_of_a_folder_names_one_below_it() {
     for root in LAYERED {
         let rows = table(root);
         // Tests are free to start a whole node, or to parse a whole command line.
-        check(&format!("a part may name only parts above it in src/{root}/mod.rs"), |source| {
+        check(&format!("a part may name only parts above it in the table of src/{root}"), |source| {
             forbidden(&split(root), &rows, &source.module, source.product_paths())
         });
     }
@@ -237,14 +266,14 @@ fn no_part_of_a_folder_names_one_below_it() {
 #[test]
 fn each_table_lists_every_module_and_nothing_else() {
     let sources = sources();
-    for root in LAYERED.iter().chain(&[""]) {
+    for root in LAYERED.iter().chain(CRATES) {
         let rows = table(root);
         for row in &rows {
             assert!(sources.iter().any(|source| source.module == *row), "src/{} does not exist", row.join("/"));
         }
         for Source { file, module, .. } in sources.iter().filter(|source| source.module.starts_with(&split(root))) {
             let is_listed = rows.iter().any(|row| module.starts_with(row) || row.starts_with(module));
-            let is_exempt = file == "lib.rs" || file == "main.rs" || module.iter().any(|name| name == "tests");
+            let is_exempt = module.iter().any(|name| name == "tests");
             assert!(is_listed || is_exempt, "the table of src/{root} has no row for src/{file}");
         }
     }
@@ -268,7 +297,7 @@ fn one_module_looks_up_names() {
 
 #[test]
 fn log_calls_have_a_stable_target() {
-    check("use the macros of src/logging.rs", |source| {
+    check("use the macros of src/base/logging.rs", |source| {
         let calls = ["error", "warn", "info", "debug", "trace", "log"].map(|name| format!("log::{name}!("));
         let lacks_target = |call: &String| source.code.split(call).skip(1).any(|rest| !rest.starts_with("target:"));
         calls.into_iter().filter(lacks_target).collect()
@@ -337,12 +366,12 @@ fn an_upward_import_is_found_however_it_is_written() {
         let source = Source::new("base/types/ids.rs", code);
         assert_eq!(forbidden(&[], &rows, &source.module, source.all_paths()), expected, "{code}");
     };
-    check("use crate::base::sys::time; use super::{Kind, Object};", &[]);
-    check("use crate::transport::net::run;", &["transport::net::run"]);
-    check("use crate::base::{sys::time as t, pki::{self, a},\n types,\n};", &["base::pki", "base::pki::a"]);
+    check("use crate::sys::time; use super::{Kind, Object};", &[]);
+    check("use skep_transport::net::run;", &["transport::net::run"]);
+    check("use crate::{sys::time as t, pki::{self, a},\n types,\n};", &["base::pki", "base::pki::a"]);
     check("fn f() { super::super::pki::g::<u8>(); }", &["base::pki::g"]);
-    check("\nmod tests { use super::super::Kind; use crate::base::pki::*; }", &["base::pki"]);
-    check("// crate::transport::net is below\nuse mycrate::net;", &[]);
-    check("macro_rules! m { () => { $crate::base::pki::x } }", &["base::pki::x"]);
-    check("use crate::sys;", &["sys"]);
+    check("\nmod tests { use super::super::Kind; use crate::pki::*; }", &["base::pki"]);
+    check("// skep_transport::net is below\nuse mycrate::net;", &[]);
+    check("macro_rules! m { () => { $crate::pki::x } }", &["base::pki::x"]);
+    check("use crate::Exported;", &["base::Exported"]);
 }

@@ -7,18 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::base::types::object::{MembershipState, Node, NodeState, PublishMode, Service, ServiceSpec, TaskSpec};
-use crate::base::types::workload::addresses::AddressCheck;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::tunnel::{self, Encryption, PATH_MTUS, Peer, Report, TunnelSettings};
-use crate::base::types::workload::wire::EncryptionChange;
-use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
-use crate::base::types::{Code, NodeId, Selector, Status};
-use crate::consensus::store::State;
-use crate::manager::allocator::networks;
-use crate::manager::constraint::host;
-use crate::manager::settings;
+use crate::allocator::networks;
+use crate::constraint::host;
+use crate::settings;
+use skep_base::types::object::{MembershipState, Node, NodeState, PublishMode, Service, ServiceSpec, TaskSpec};
+use skep_base::types::workload::addresses::AddressCheck;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::tunnel::{self, Encryption, PATH_MTUS, Peer, Report, TunnelSettings};
+use skep_base::types::workload::wire::EncryptionChange;
+use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use skep_base::types::{Code, NodeId, Selector, Status};
+use skep_consensus::store::State;
 
 pub fn settings(state: &State) -> TunnelSettings {
     state.cluster().map(TunnelSettings::of).unwrap_or_default()

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::base::codec::envelope;
-use crate::base::sys::time::Instant;
-use crate::base::types::workload::LogPosition;
-use crate::base::types::workload::wire::{Assignment, LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
-use crate::base::types::{Code, NodeId, ObjectId, Status};
+use skep_base::codec::envelope;
+use skep_base::sys::time::Instant;
+use skep_base::types::workload::LogPosition;
+use skep_base::types::workload::wire::{Assignment, LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
+use skep_base::types::{Code, NodeId, ObjectId, Status};
 
 /// The reads that wait for an answer. `C` names the caller of one.
 #[derive(Debug)]

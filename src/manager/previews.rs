@@ -15,18 +15,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::access::Permission;
-use crate::base::types::preview::{LEVEL, Preview};
-use crate::base::types::user::{Rights, User};
-use crate::base::types::workload::pushed::{self, PushedImage};
-use crate::base::types::workload::revision::{DeployStep, LeaseAction, Purpose, StackHistory, StackLease};
-use crate::base::types::workload::volumes::paths::StackData;
-use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL, is_name};
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Kind, Operation, Status};
-use crate::consensus::store::State;
-use crate::manager::images::names;
-use crate::manager::records::{self, Limit, Rules};
+use crate::images::names;
+use crate::records::{self, Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::preview::{LEVEL, Preview};
+use skep_base::types::user::{Rights, User};
+use skep_base::types::workload::pushed::{self, PushedImage};
+use skep_base::types::workload::revision::{DeployStep, LeaseAction, Purpose, StackHistory, StackLease};
+use skep_base::types::workload::volumes::paths::StackData;
+use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL, is_name};
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Kind, Operation, Status};
+use skep_consensus::store::State;
 
 impl Rules for Preview {
     const NOUN: &'static str = "preview";

@@ -2,17 +2,17 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::base::sys::metrics::Metrics;
-use crate::node::common::Config;
-use crate::node::common::sockets::Sockets;
-use crate::node::common::startup_server::Progress;
-use crate::node::common::task_host::TaskHost;
-use crate::node::datadir::DataDir;
-use crate::node::datadir::keys::Keys;
-use crate::node::own_address::OwnAddress;
-use crate::transport::access::witness::WitnessSlot;
-use crate::transport::net::Site;
-use crate::worker::agent::SharedIdentity;
+use crate::common::Config;
+use crate::common::sockets::Sockets;
+use crate::common::startup_server::Progress;
+use crate::common::task_host::TaskHost;
+use crate::datadir::DataDir;
+use crate::datadir::keys::Keys;
+use crate::own_address::OwnAddress;
+use skep_base::sys::metrics::Metrics;
+use skep_transport::access::witness::WitnessSlot;
+use skep_transport::net::Site;
+use skep_worker::agent::SharedIdentity;
 
 #[derive(Debug)]
 pub struct NodeContext {

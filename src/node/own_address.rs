@@ -13,9 +13,9 @@ use super::common::Config;
 use super::common::exposure::PortNotes;
 use super::common::links::AddressWatch;
 use super::common::links::{self, LinkAddress};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::addresses::is_relative;
-use crate::node::datadir::DataDir;
+use crate::datadir::DataDir;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::addresses::is_relative;
 
 /// The addresses of `--listen` and `--advertise`. Clones share them.
 #[derive(Clone, Debug)]

@@ -7,15 +7,15 @@ use std::time::Duration;
 use rustix::event::PollFlags;
 
 use super::{Config, Node};
-use crate::base::sys::time::monotonic;
-use crate::base::sys::wake::Wake;
-use crate::base::types::api::{Answer, QueryKind};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{Code, Expect, Role};
-use crate::manager::records::Rules as _;
-use crate::manager::records::testing::{Note, note};
-use crate::transport::client::AssignmentStream;
+use skep_base::sys::time::monotonic;
+use skep_base::sys::wake::Wake;
+use skep_base::types::api::{Answer, QueryKind};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::{Code, Expect, Role};
+use skep_manager::records::Rules as _;
+use skep_manager::records::testing::{Note, note};
+use skep_transport::client::AssignmentStream;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use super::check::{is_refused, replaces_nothing, updates_have_ended};
 use super::spec::{GIB, Program, SERVE, Spec};
 use super::world::{DOWN_AFTER_MS, World};
-use crate::base::types::Kind;
-use crate::base::types::object::*;
-use crate::base::types::workload::Convergence;
-use crate::base::types::workload::wire::WorkloadWrite;
+use skep_base::types::Kind;
+use skep_base::types::object::*;
+use skep_base::types::workload::Convergence;
+use skep_base::types::workload::wire::WorkloadWrite;
 
 const NODES: u64 = 4;
 /// The first one runs out of addresses.
@@ -194,7 +194,7 @@ fn partition(world: &mut World, number: usize) {
     pick(world, &faults)(world, number);
 }
 
-fn has_reported(world: &World, task: crate::base::types::ObjectId) -> bool {
+fn has_reported(world: &World, task: skep_base::types::ObjectId) -> bool {
     world.state().task(task).is_none_or(|task| task.status.state >= TaskState::Starting)
 }
 

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::spec::Program;
-use crate::base::codec::envelope;
-use crate::base::sys::time::Instant;
-use crate::base::template::NodeFields;
-use crate::base::types::labels::KEEPS_UNHEALTHY;
-use crate::base::types::object::{ContainerStatus, PortConfig, Sensitive, Task, TaskState, TaskStatus};
-use crate::base::types::workload::details::{TaskCause, TaskDetails, TaskError};
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::pull::PullState;
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::workload::survey::{Found, Survey};
-use crate::base::types::workload::wire::{Assignment, StatusBatch};
-use crate::base::types::workload::{DOCKER_EXECUTOR, IngressPort, PROCESS_EXECUTOR};
-use crate::base::types::{NodeId, ObjectId, Timestamp};
-use crate::worker::executor::Reports;
-use crate::worker::network::state::TunnelState;
-use crate::worker::tasks::{Effect, Machine, PullKey};
+use skep_base::codec::envelope;
+use skep_base::sys::time::Instant;
+use skep_base::template::NodeFields;
+use skep_base::types::labels::KEEPS_UNHEALTHY;
+use skep_base::types::object::{ContainerStatus, PortConfig, Sensitive, Task, TaskState, TaskStatus};
+use skep_base::types::workload::details::{TaskCause, TaskDetails, TaskError};
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::pull::PullState;
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::survey::{Found, Survey};
+use skep_base::types::workload::wire::{Assignment, StatusBatch};
+use skep_base::types::workload::{DOCKER_EXECUTOR, IngressPort, PROCESS_EXECUTOR};
+use skep_base::types::{NodeId, ObjectId, Timestamp};
+use skep_worker::executor::Reports;
+use skep_worker::network::state::TunnelState;
+use skep_worker::tasks::{Effect, Machine, PullKey};
 
 pub const PULL_MS: u64 = 3000;
 /// No program can start with a secret that has this text.
@@ -37,9 +37,9 @@ pub struct SimNode {
     /// How many whole overlays and lists of ingress ports it has received.
     pub whole_lists: usize,
     pub peers: Option<Vec<String>>,
-    pub route_ports: crate::worker::executor::RoutePorts,
+    pub route_ports: skep_worker::executor::RoutePorts,
     pub tunnel: Option<Box<TunnelState>>,
-    pub entry: Option<Box<crate::worker::tasks::EntryView>>,
+    pub entry: Option<Box<skep_worker::tasks::EntryView>>,
     /// Its stream of assignments, and the beginning of a record.
     pub stream: Option<(u64, Vec<u8>)>,
     /// Its stream has something to send.
@@ -271,7 +271,7 @@ impl SimNode {
                     *process = Process { was_given_up: process.was_given_up, restarts: process.restarts + 1, ..run };
                 }
                 Effect::Start(_, launch) => {
-                    for attachment in crate::base::types::workload::network::overlays_of(&launch.task) {
+                    for attachment in skep_base::types::workload::network::overlays_of(&launch.task) {
                         let overlay = self.overlays.iter().find(|it| it.id == attachment.network_id).unwrap();
                         assert!(overlay.nodes.iter().any(|node| node.id == self.id), "the node has no address");
                     }

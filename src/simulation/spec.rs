@@ -1,6 +1,6 @@
 //! Specs for tests.
 
-use crate::base::types::object::*;
+use skep_base::types::object::*;
 
 /// What a pretended process does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -85,7 +85,7 @@ impl Spec {
         self.container(|container| container.image = "busybox".to_owned())
     }
 
-    pub fn network(self, target: crate::base::types::ObjectId) -> Self {
+    pub fn network(self, target: skep_base::types::ObjectId) -> Self {
         self.with(|spec| spec.task.networks.push(NetworkAttachmentConfig { target, ..Default::default() }))
     }
 

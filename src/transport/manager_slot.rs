@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::client::Dialer;
 use super::stream::Stream;
-use crate::base::sys::mutex::lock;
-use crate::base::types::workload::stream::Request;
-use crate::base::types::{Code, Status};
+use skep_base::sys::mutex::lock;
+use skep_base::types::workload::stream::Request;
+use skep_base::types::{Code, Status};
 
 /// Leads to the manager that the node's assignments last came from. Clones share it.
 #[derive(Clone, Debug, Default)]

@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::base::image::config::ImageConfig;
-use crate::base::image::digest::{Digest, Hasher};
-use crate::base::image::error::{PullError, cannot};
-use crate::base::image::manifest::{self, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
-use crate::base::image::platform::Platform;
-use crate::base::image::registry::Patience;
-use crate::base::image::source::Chosen;
-use crate::base::sys::time::monotonic;
-use crate::base::types::workload::stream::{Message, Request};
-use crate::base::types::{Code, Status};
-use crate::transport::client::of_manager;
-use crate::transport::manager_slot::ManagerSlot;
-use crate::transport::stream::unexpected;
+use crate::client::of_manager;
+use crate::manager_slot::ManagerSlot;
+use crate::stream::unexpected;
+use skep_base::image::config::ImageConfig;
+use skep_base::image::digest::{Digest, Hasher};
+use skep_base::image::error::{PullError, cannot};
+use skep_base::image::manifest::{self, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
+use skep_base::image::platform::Platform;
+use skep_base::image::registry::Patience;
+use skep_base::image::source::Chosen;
+use skep_base::sys::time::monotonic;
+use skep_base::types::workload::stream::{Message, Request};
+use skep_base::types::{Code, Status};
 
 pub struct Pushed {
     manager: ManagerSlot,

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::base::types::ObjectId;
-use crate::base::types::workload::stream::Usage;
-use crate::worker::docker::{Engine, Records};
-use crate::worker::linux::procfs::{self, ProcessId};
-use crate::worker::linux::usage;
-use crate::worker::linux::user::Accounts;
-use crate::worker::shim::Record;
-use crate::worker::shim::layout::Layout;
+use crate::docker::{Engine, Records};
+use crate::linux::procfs::{self, ProcessId};
+use crate::linux::usage;
+use crate::linux::user::Accounts;
+use crate::shim::Record;
+use crate::shim::layout::Layout;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::stream::Usage;
 
 pub struct Target {
     pub kind: Kind,

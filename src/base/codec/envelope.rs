@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::DecodeError;
-use crate::base::types::access::Principal;
+use crate::types::access::Principal;
 
 /// The version of everything that is stored in the state, and of the calls of feature level 2.
 pub const VERSION: u8 = 1;
@@ -57,29 +57,29 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, Deco
 }
 
 /// Encodes `value` under version 2.
-pub(crate) fn encode_v2<T: Serialize>(value: &T) -> Vec<u8> {
+pub fn encode_v2<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = encode(value);
     bytes[0] = VERSION_2;
     bytes
 }
 
 /// Whether `bytes` are an envelope of version 2.
-pub(crate) fn is_v2(bytes: &[u8]) -> bool {
+pub fn is_v2(bytes: &[u8]) -> bool {
     bytes.first() == Some(&VERSION_2)
 }
 
 /// Decodes what [`encode_v2`] wrote.
-pub(crate) fn decode_v2<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub fn decode_v2<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     decode_version(bytes, VERSION_2, bytes.len())
 }
 
 /// The length of the envelope of `value`.
-pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
+pub fn encoded_len<T: Serialize>(value: &T) -> usize {
     1 + options().serialized_size(value).expect("our types have no unsized sequences") as usize
 }
 
 /// Puts `principal` before the envelope of a call.
-pub(crate) fn with_principal(principal: Principal, envelope: &[u8]) -> Vec<u8> {
+pub fn with_principal(principal: Principal, envelope: &[u8]) -> Vec<u8> {
     let mut bytes = encode(&principal);
     bytes[0] = VERSION_3;
     bytes.extend_from_slice(envelope);
@@ -87,7 +87,7 @@ pub(crate) fn with_principal(principal: Principal, envelope: &[u8]) -> Vec<u8> {
 }
 
 /// Undoes [`with_principal`]. An envelope of another version is returned as it is.
-pub(crate) fn split_principal(bytes: &[u8]) -> Result<(Option<Principal>, &[u8]), DecodeError> {
+pub fn split_principal(bytes: &[u8]) -> Result<(Option<Principal>, &[u8]), DecodeError> {
     let Some(mut rest) = bytes.strip_prefix(&[VERSION_3]) else { return Ok((None, bytes)) };
     let principal = options().with_limit(USUAL_BYTES as u64).deserialize_from(&mut rest);
     Ok((Some(principal.map_err(|_| DecodeError::Malformed)?), rest))
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_principal_is_split_from_its_call() {
-        let principal = Principal::from(&crate::base::types::Caller::Local);
+        let principal = Principal::from(&crate::types::Caller::Local);
         let call = encode(&7_u8);
         let bytes = with_principal(principal, &call);
         assert_eq!(bytes, [3, 2, 0, 0, 0, 0, 1, 0, 0, 0, 0, 1, 7]);

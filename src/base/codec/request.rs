@@ -5,7 +5,7 @@
 //! ```
 
 use super::{DecodeError, Reader, envelope};
-use crate::base::types::api::{Call, DiskLevel, Forwarded};
+use crate::types::api::{Call, DiskLevel, Forwarded};
 
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl Ping {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::Caller;
+    use crate::types::Caller;
 
     #[test]
     fn a_request_round_trips_and_a_truncated_one_is_refused() {

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ring::lines;
 use super::{History, Saved};
-use crate::base::sys::time::monotonic;
-use crate::base::types::NodeId;
-use crate::base::types::event::{Event, Position, Ring};
+use crate::sys::time::monotonic;
+use crate::types::NodeId;
+use crate::types::event::{Event, Position, Ring};
 
 /// What a manager has.
 #[derive(Serialize, Deserialize)]

@@ -48,12 +48,12 @@ use self::peers::Peers;
 use self::recorder::Budgets;
 pub use self::recorder::{Inbox, Recorder};
 use self::ring::{Mark, Segments};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::event::{Event, Gap, GapReason, Position, Ring};
-use crate::base::types::{ClusterId, NodeId, Timestamp};
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::sys::mutex::lock;
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::types::event::{Event, Gap, GapReason, Position, Ring};
+use crate::types::{ClusterId, NodeId, Timestamp};
 
 /// In the data directory.
 pub const HISTORY_DIR: &str = "event-history";

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::time::Instant;
-use crate::base::types::event::{Gap, GapReason};
-use crate::base::types::{NodeId, Timestamp};
+use crate::sys::time::Instant;
+use crate::types::event::{Gap, GapReason};
+use crate::types::{NodeId, Timestamp};
 
 /// Another manager, as the store and the connections show it.
 #[derive(Clone, Debug)]

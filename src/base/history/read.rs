@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::History;
 use super::ring::{Part, damaged, is_alike, lines, widen};
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::Timestamp;
-use crate::base::types::event::{Event, Gap, GapReason, Position, Query, Reading, Reply, Ring};
+use crate::sys::order::Order as _;
+use crate::sys::time::{monotonic, wall_ms};
+use crate::types::Timestamp;
+use crate::types::event::{Event, Gap, GapReason, Position, Query, Reading, Reply, Ring};
 
 pub struct Reader<'a> {
     history: &'a History,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{Receiver, Sender, bounded};
-use crate::base::sys::time::{Instant, wall_ms};
-use crate::base::types::Timestamp;
-use crate::base::types::event::{Event, Gap, GapReason, Ring};
+use crate::sys::metrics::Gauge;
+use crate::sys::mutex::lock;
+use crate::sys::queue::{Receiver, Sender, bounded};
+use crate::sys::time::{Instant, wall_ms};
+use crate::types::Timestamp;
+use crate::types::event::{Event, Gap, GapReason, Ring};
 
 /// Adds events to a manager's history. The default records nothing.
 #[derive(Clone, Debug, Default)]
@@ -56,7 +56,7 @@ impl Recorder {
     }
 
     /// The function returns the events since its last call.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn for_test() -> (Self, impl Fn() -> Vec<Event>) {
         let (recorder, inbox) = Self::new(Gauge::default());
         (recorder, move || inbox.batch().collect())

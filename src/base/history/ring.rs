@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::create_dir;
-use crate::base::types::Timestamp;
-use crate::base::types::event::{Event, Gap, GapReason, Ring, RingPosition};
+use crate::types::Timestamp;
+use crate::types::event::{Event, Gap, GapReason, Ring, RingPosition};
 
 pub struct Segments {
     dir: PathBuf,

@@ -4,8 +4,8 @@ use tempfile::TempDir;
 
 use super::read::Reader;
 use super::*;
-use crate::base::sys::metrics::Gauge;
-use crate::base::types::event::{Kind, Query, Reading, Reply};
+use crate::sys::metrics::Gauge;
+use crate::types::event::{Kind, Query, Reading, Reply};
 
 /// A manager without threads.
 struct Host {

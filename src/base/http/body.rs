@@ -6,7 +6,7 @@ use super::{MAX_HEAD_BYTES, ended_early, malformed, too_large};
 
 /// How the end of a body is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Framing {
+pub enum Framing {
     Length(u64),
     Chunked,
     /// Responses only.
@@ -17,7 +17,7 @@ pub(crate) enum Framing {
 ///
 /// A read timeout of the connection loses nothing: the read can be repeated.
 #[derive(Debug)]
-pub(crate) struct Body<R> {
+pub struct Body<R> {
     reader: R,
     state: State,
     /// The part of a framing line that has been read.
@@ -120,7 +120,7 @@ impl<R: BufRead> Read for Body<R> {
 
 /// Writes a chunked body, one chunk for each write. Without [`ChunkedWriter::finish`] the reader sees a cut-off body.
 #[derive(Debug)]
-pub(crate) struct ChunkedWriter<W>(W);
+pub struct ChunkedWriter<W>(W);
 
 impl<W: Write> ChunkedWriter<W> {
     pub fn new(writer: W) -> ChunkedWriter<W> {

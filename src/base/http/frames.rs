@@ -6,7 +6,7 @@ use super::{MAX_FRAME_BYTES, ended_early, malformed, too_large};
 
 /// The origin of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stream {
+pub enum Stream {
     Stdout = 1,
     Stderr = 2,
     /// A fatal error of the server; the payload is its message.
@@ -14,7 +14,7 @@ pub(crate) enum Stream {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Frame {
+pub struct Frame {
     pub stream: Stream,
     pub payload: Vec<u8>,
 }

@@ -6,7 +6,7 @@ use super::{Framing, MAX_HEAD_BYTES, MAX_HEADERS, Query, ended_early, malformed,
 
 /// The head of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Request {
+pub struct Request {
     pub method: String,
     /// The path and the query, still percent-encoded.
     pub target: String,
@@ -73,7 +73,7 @@ impl Request {
 
 /// The head of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Response {
+pub struct Response {
     pub status: u16,
     pub headers: Headers,
 }
@@ -114,7 +114,7 @@ impl Response {
 
 /// Header lines in order. Names match without case.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Headers(Vec<(String, String)>);
+pub struct Headers(Vec<(String, String)>);
 
 impl Headers {
     /// The first value of a header.

@@ -19,20 +19,20 @@ mod tests;
 
 use std::io::{self, BufReader};
 
-pub(crate) use body::{Body, ChunkedWriter, Framing};
-pub(crate) use frames::{Frame, Stream};
-pub(crate) use head::{Headers, Request, Response};
-pub(crate) use query::{Query, decode_path, encode_path};
+pub use body::{Body, ChunkedWriter, Framing};
+pub use frames::{Frame, Stream};
+pub use head::{Headers, Request, Response};
+pub use query::{Query, decode_path, encode_path};
 
 /// The largest head, and the largest trailer of a chunked body. Registry credentials travel in a header.
 pub(crate) const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// The most header lines in a head.
 pub(crate) const MAX_HEADERS: usize = 100;
 /// The largest payload of a log frame.
-pub(crate) const MAX_FRAME_BYTES: usize = 4 * 1024 * 1024;
+pub const MAX_FRAME_BYTES: usize = 4 * 1024 * 1024;
 
 /// Ends HTTP on a connection. Returns the connection, and the bytes of the new protocol that were already read.
-pub(crate) fn upgrade<S>(reader: BufReader<S>) -> (S, Vec<u8>) {
+pub fn upgrade<S>(reader: BufReader<S>) -> (S, Vec<u8>) {
     let buffered = reader.buffer().to_vec();
     (reader.into_inner(), buffered)
 }

@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 
 /// The parameters of a query, decoded. `Display` encodes them, without the `?`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Query(Vec<(String, String)>);
+pub struct Query(Vec<(String, String)>);
 
 impl Query {
     pub fn parse(encoded: &str) -> Query {
@@ -34,11 +34,11 @@ impl fmt::Display for Query {
 }
 
 /// Encodes a name for a path. `/`, `:` and `@` stay, as the engine expects them in an image reference.
-pub(crate) fn encode_path(text: &str) -> Cow<'_, str> {
+pub fn encode_path(text: &str) -> Cow<'_, str> {
     percent_encoding::utf8_percent_encode(text, ESCAPED_IN_PATH).into()
 }
 
-pub(crate) fn decode_path(encoded: &str) -> Cow<'_, str> {
+pub fn decode_path(encoded: &str) -> Cow<'_, str> {
     percent_encoding::percent_decode_str(encoded).decode_utf8_lossy()
 }
 

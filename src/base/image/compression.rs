@@ -6,8 +6,8 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
 use super::archive::invalid;
-use crate::base::sys::child::find_program;
-use crate::base::sys::credentials::NOBODY;
+use crate::sys::child::find_program;
+use crate::sys::credentials::NOBODY;
 
 /// The first bytes tell the compression, because media types are often wrong.
 pub fn decompressed(mut blob: BufReader<File>) -> io::Result<Box<dyn Read>> {

@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 
 use super::error::PullError;
 use super::settings::{SettingsDirs, read_json};
-use crate::base::image::login::{Login, is_for_registry, normal_host, without_scheme};
-use crate::base::image::reference::{DOCKER_HUB, Reference};
-use crate::base::sys::child;
-use crate::base::sys::error::describe;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::base64;
-use crate::base::types::object::Sensitive;
+use crate::image::login::{Login, is_for_registry, normal_host, without_scheme};
+use crate::image::reference::{DOCKER_HUB, Reference};
+use crate::sys::child;
+use crate::sys::error::describe;
+use crate::sys::order::Order as _;
+use crate::sys::time::{Instant, monotonic};
+use crate::types::base64;
+use crate::types::object::Sensitive;
 
 /// What `docker login` has stored in `config_dir` for an image's registry, in the form of a spec's `registry_auth`.
 pub fn stored_registry_auth(config_dir: &Path, image: &str) -> Result<Option<Sensitive>, PullError> {

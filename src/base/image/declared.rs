@@ -7,8 +7,8 @@ use super::error::PullError;
 use super::manifest::{self, Manifest};
 use super::settings::SettingsDirs;
 use super::source::{KeptManifests, Source};
-use crate::base::image::platform::Platform;
-use crate::base::types::object::Sensitive;
+use crate::image::platform::Platform;
+use crate::types::object::Sensitive;
 
 /// Returns the platforms of an image, and the configuration of one of them. Docker Hub counts that as a pull.
 pub fn declared_in_registry(

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-pub use crate::base::outbound::printable;
-use crate::base::sys::error::describe;
+pub use crate::outbound::printable;
+use crate::sys::error::describe;
 
 /// Each text continues `cannot pull IMAGE: `, and holds no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

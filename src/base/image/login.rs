@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::reference::DOCKER_HUB;
-use crate::base::types::base64;
-use crate::base::types::object::Sensitive;
+use crate::types::base64;
+use crate::types::object::Sensitive;
 
 /// Unset fields are empty.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use serde::de::DeserializeOwned;
 use super::config::{ImageConfig, nullable};
 use super::error::{PullError, printable};
 use super::json;
-use crate::base::image::digest::Digest;
-use crate::base::image::emulation::emulated;
-use crate::base::image::platform::Platform;
+use crate::image::digest::Digest;
+use crate::image::emulation::emulated;
+use crate::image::platform::Platform;
 
 /// Without all four, a registry answers 404 or chooses a platform itself.
 pub const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \

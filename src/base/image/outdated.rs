@@ -20,12 +20,12 @@ use super::reference::{DOCKER_HUB, Reference};
 use super::registry::Patience;
 use super::settings::SettingsDirs;
 use super::source::{KeptManifests, Source};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::monotonic;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::outdated::ImageState;
+use crate::sys::mutex::lock;
+use crate::sys::order::Order as _;
+use crate::sys::time::monotonic;
+use crate::types::duration::short_duration;
+use crate::types::object::Sensitive;
+use crate::types::workload::outdated::ImageState;
 
 /// The images to check.
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object;
+use crate::types::object;
 
 /// In Go's words, as images have them: `linux`, `arm64`, `v8`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

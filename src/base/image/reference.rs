@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::Ipv6Addr;
 
 use super::digest::Digest;
-use crate::base::outbound::dial::split_port;
+use crate::outbound::dial::split_port;
 
 pub const DOCKER_HUB: &str = "docker.io";
 

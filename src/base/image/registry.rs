@@ -15,10 +15,10 @@ use super::challenge::{self, Challenge};
 use super::error::{PullError, printable};
 use super::settings::{Endpoint, PullSettings};
 use super::transport::{self, Response, Transport, header, origin, read_body};
-use crate::base::image::login::Login;
-use crate::base::outbound::retry_after_ms;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::image::login::Login;
+use crate::outbound::retry_after_ms;
+use crate::sys::mutex::lock;
+use crate::sys::time::{Instant, monotonic, wall_ms};
 
 /// How long the caller waits.
 #[derive(Clone, Default)]

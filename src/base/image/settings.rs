@@ -13,13 +13,13 @@ use serde_json::Value;
 
 use super::config::nullable;
 use super::error::{PullError, cannot};
-use crate::base::image::login::without_scheme;
-use crate::base::image::reference::{DOCKER_HUB, is_host};
-use crate::base::outbound::dial::{bare_host, is_loopback};
-use crate::base::outbound::proxy::Proxies;
-use crate::base::sys::file_names::is_finder_file;
-use crate::base::sys::files::entries;
-use crate::base::sys::lookup;
+use crate::image::login::without_scheme;
+use crate::image::reference::{DOCKER_HUB, is_host};
+use crate::outbound::dial::{bare_host, is_loopback};
+use crate::outbound::proxy::Proxies;
+use crate::sys::file_names::is_finder_file;
+use crate::sys::files::entries;
+use crate::sys::lookup;
 
 /// Where a node's settings and logins are.
 #[derive(Clone, Debug, Default)]

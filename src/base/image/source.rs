@@ -11,14 +11,14 @@ use super::manifest::{self, ACCEPT, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, 
 use super::registry::{Patience, Registry};
 use super::settings::{Endpoint, PullSettings, SettingsDirs};
 use super::transport::header;
-use crate::base::image::digest::Digest;
-use crate::base::image::login::Login;
-use crate::base::image::platform::Platform;
-use crate::base::image::reference::Reference;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::monotonic;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::pushed;
+use crate::image::digest::Digest;
+use crate::image::login::Login;
+use crate::image::platform::Platform;
+use crate::image::reference::Reference;
+use crate::sys::mutex::lock;
+use crate::sys::time::monotonic;
+use crate::types::object::Sensitive;
+use crate::types::workload::pushed;
 
 /// What a name stands for in its registry: an index, or the manifest of one image.
 #[derive(Clone, Debug, PartialEq, Eq)]

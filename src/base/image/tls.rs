@@ -13,8 +13,8 @@ use zeroize::Zeroizing;
 
 use super::error::{PullError, cannot};
 use super::settings::PullSettings;
-use crate::base::outbound::dial::bare_host;
-use crate::base::outbound::tls::{Trust, provider, trusting};
+use crate::outbound::dial::bare_host;
+use crate::outbound::tls::{Trust, provider, trusting};
 
 #[derive(Debug)]
 pub struct Tls {

@@ -10,10 +10,10 @@ use ureq::{Agent, AsSendBody, Body, Proxy};
 use super::error::{PullError, printable};
 use super::settings::{Endpoint, PullSettings};
 use super::tls::{KEY_TYPES, Tls};
-use crate::base::outbound::dial::port;
-use crate::base::outbound::proxy::Proxies;
-use crate::base::outbound::{self, is_cut};
-use crate::base::sys::time::{Instant, monotonic};
+use crate::outbound::dial::port;
+use crate::outbound::proxy::Proxies;
+use crate::outbound::{self, is_cut};
+use crate::sys::time::{Instant, monotonic};
 
 pub type Response = ureq::http::Response<Body>;
 

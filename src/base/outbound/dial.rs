@@ -14,7 +14,7 @@ use ureq::unversioned::transport::{
 };
 use ureq::{Error, Proxy, ProxyProtocol};
 
-use crate::base::sys::{lookup, thread};
+use crate::sys::{lookup, thread};
 
 #[derive(Debug)]
 pub struct Names;

@@ -18,7 +18,7 @@ use ureq::http::Uri;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _};
 use ureq::{Agent, Error, Proxy};
 
-use crate::base::sys::error::describe;
+use crate::sys::error::describe;
 
 /// A request fails if the server is silent for `stall_timeout`.
 pub fn agent(trust: impl tls::Trust, stall_timeout: Duration) -> Agent {

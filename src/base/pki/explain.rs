@@ -4,8 +4,8 @@ use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
 
 use super::PkiError;
 use super::user::ForeignManager;
-use crate::base::types::duration::short_duration;
-use crate::base::types::{Status, Timestamp};
+use crate::types::duration::short_duration;
+use crate::types::{Status, Timestamp};
 
 /// Says what a TLS error means and what to do about it: (message, hint); the hint may be empty.
 ///
@@ -140,13 +140,13 @@ fn date(seconds: u64) -> Timestamp {
 
 /// Whether a handshake failed because this node does not know the root of the peer's certificate. A `Status` has no
 /// field for the cause, so this is the one place that looks for [`UNKNOWN_ROOT`].
-pub(crate) fn is_unknown_root(status: &Status) -> bool {
+pub fn is_unknown_root(status: &Status) -> bool {
     status.message.contains(UNKNOWN_ROOT)
 }
 
 /// Whether a handshake failed for a reason that a wrong clock explains. The status may come from a released manager,
 /// so the words of [`CLOCKS`] never change.
-pub(crate) fn blames_clocks(status: &Status) -> bool {
+pub fn blames_clocks(status: &Status) -> bool {
     status.hint == CLOCKS
 }
 

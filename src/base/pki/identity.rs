@@ -8,7 +8,7 @@ use x509_parser::prelude::FromDer;
 
 use super::keys::{PrivateKey, PublicKey};
 use super::{PkiError, pem, tls};
-use crate::base::types::{Caller, ClusterId, NodeId, Role};
+use crate::types::{Caller, ClusterId, NodeId, Role};
 
 /// The identity in a node's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -257,9 +257,9 @@ mod tests {
     use rcgen::{CertificateParams, DistinguishedName, DnType};
 
     use super::*;
-    use crate::base::pki::generate_key;
-    use crate::base::pki::testing::*;
-    use crate::base::sys::entropy::SeededEntropy;
+    use crate::pki::generate_key;
+    use crate::pki::testing::*;
+    use crate::sys::entropy::SeededEntropy;
 
     /// A self-signed certificate with this subject.
     fn with_subject(parts: &[(DnType, &str)]) -> Vec<u8> {

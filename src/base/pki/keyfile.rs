@@ -30,8 +30,8 @@ use zeroize::Zeroizing;
 use super::seal::{DataKey, SALT_BYTES, TAG_BYTES};
 use super::unlock::UnlockKey;
 use super::{PrivateKey, pem};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::{Revision, base64};
+use crate::sys::entropy::Entropy;
+use crate::types::{Revision, base64};
 
 /// What a key file holds. Its `Debug` shows ids of keys only.
 #[derive(Clone, Debug)]
@@ -335,8 +335,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::pki::generate_key;
-    use crate::base::sys::entropy::SeededEntropy;
+    use crate::pki::generate_key;
+    use crate::sys::entropy::SeededEntropy;
 
     fn unlock_key(byte: u8) -> UnlockKey {
         UnlockKey::from_bytes(&[byte; 32]).unwrap()
@@ -373,7 +373,7 @@ mod tests {
     #[test]
     fn the_bytes_never_change() {
         for (name, key) in [("key-file", None), ("key-file-sealed", Some(unlock_key(9)))] {
-            let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
+            let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(name);
             if std::env::var_os("SKEP_WRITE_GOLDEN").is_some() {
                 std::fs::write(&path, encode(&file(key.clone()))).unwrap();
             }

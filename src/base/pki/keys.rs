@@ -11,7 +11,7 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 use zeroize::{Zeroize, Zeroizing};
 
 use super::{PkiError, pem, pkcs8};
-use crate::base::sys::entropy::Entropy;
+use crate::sys::entropy::Entropy;
 
 /// A private key, PKCS#8. Wiped when dropped; its `Debug` shows the kind of key only.
 #[derive(Clone)]
@@ -300,8 +300,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::pki::testing::p256_key;
-    use crate::base::sys::entropy::SeededEntropy;
+    use crate::pki::testing::p256_key;
+    use crate::sys::entropy::SeededEntropy;
 
     #[test]
     fn a_key_is_a_function_of_the_entropy() {

@@ -44,12 +44,12 @@
 //! # Inputs
 //!
 //! Everything is a function of bytes, time and entropy: the caller passes milliseconds since 1970 and an
-//! [`Entropy`](crate::base::sys::entropy::Entropy). There are two exceptions. A handshake reads the wall clock of
+//! [`Entropy`](crate::sys::entropy::Entropy). There are two exceptions. A handshake reads the wall clock of
 //! `sys`, and ring draws ECDSA keys and nonces from the operating system (Ed25519 needs no nonce).
 //!
 //! Not here: files, sockets, and revocation and authorisation, which need the store.
 
-use crate::base::types::{Code, Status, Timestamp};
+use crate::types::{Code, Status, Timestamp};
 
 pub mod ca;
 mod der;
@@ -61,17 +61,17 @@ pub mod keys;
 mod pem;
 mod pkcs8;
 pub mod seal;
-pub(crate) mod site;
-#[cfg(test)]
-pub(crate) mod testing;
+pub mod site;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod tls;
 pub mod token;
 mod unlock;
-pub(crate) mod user;
+pub mod user;
 
 pub use ca::{BACKDATED_MS, RootCa, RootFacts, check_request, root_facts};
 pub use explain::{CLOCKS, UNKNOWN_ROOT, clock_words, concerns_time, explain};
-pub(crate) use explain::{blames_clocks, is_unknown_root};
+pub use explain::{blames_clocks, is_unknown_root};
 pub use identity::{Class, Identity, NodeIdentity, classify, identity_of, identity_of_pem, issuer_of};
 pub use keyfile::KeyFile;
 pub use keyring::Keyring;

@@ -5,7 +5,7 @@ use rustls::pki_types::pem::PemObject;
 use zeroize::Zeroizing;
 
 use super::PkiError;
-use crate::base::types::base64;
+use crate::types::base64;
 
 /// Certificates in PEM text, in order; at least one. `what` names them in errors.
 pub(super) fn certificates(text: &str, what: &'static str) -> Result<Vec<CertificateDer<'static>>, PkiError> {

@@ -10,7 +10,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::{hkdf, pbkdf2};
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
-use crate::base::sys::entropy::Entropy;
+use crate::sys::entropy::Entropy;
 
 /// Bytes that sealing adds: the authentication tag.
 pub const TAG_BYTES: usize = 16;
@@ -134,7 +134,7 @@ impl hkdf::KeyType for Length {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::sys::entropy::SeededEntropy;
+    use crate::sys::entropy::SeededEntropy;
 
     fn check(number: u64, aad: &[u8], salt: u8, flip: Option<usize>) -> Result<Vec<u8>, SealBroken> {
         let key = DataKey::from_bytes([7; 32]);

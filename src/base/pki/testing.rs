@@ -8,8 +8,8 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 
 use super::*;
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::{ClusterId, NodeId, Role};
+use crate::sys::entropy::SeededEntropy;
+use crate::types::{ClusterId, NodeId, Role};
 
 /// 2026-01-01T00:00:00Z.
 pub const NOW_MS: u64 = 1_767_225_600_000;
@@ -59,5 +59,5 @@ pub fn member(root: &RootCa, key: PrivateKey, node: NodeId, cluster: ClusterId, 
 
 /// A file of `tests/roots`: a root certificate with its key, in a form that other tools write.
 pub fn root_file(name: &str) -> String {
-    std::fs::read_to_string(format!("{}/tests/roots/{name}.pem", env!("CARGO_MANIFEST_DIR"))).unwrap()
+    std::fs::read_to_string(format!("{}/../../tests/roots/{name}.pem", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }

@@ -11,10 +11,10 @@ use ring::digest::{SHA256, digest};
 use zeroize::Zeroize;
 
 use super::PkiError;
-use crate::base::codec::digest128;
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::ObjectId;
-use crate::base::types::ids::{base36, parse_base36};
+use crate::codec::digest128;
+use crate::sys::entropy::Entropy;
+use crate::types::ObjectId;
+use crate::types::ids::{base36, parse_base36};
 
 /// A join token. Its `Display` is the token itself, its `Debug` hides the secret.
 #[derive(Clone)]
@@ -211,7 +211,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::sys::entropy::SeededEntropy;
+    use crate::sys::entropy::SeededEntropy;
 
     const GOLDEN: &str = "SWMTKN-1-1so4ucii0bd9x5eo25vxsidhbybz04lgq0rn75oio1sss5vsmq-bg3rc9mbhjsuarbvmvbw76fni";
 

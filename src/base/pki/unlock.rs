@@ -8,8 +8,8 @@ use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use super::pem;
 use super::seal::Length;
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::base64;
+use crate::sys::entropy::Entropy;
+use crate::types::base64;
 
 /// What an unlock key's text begins with; the rest is 32 bytes of standard base64 without padding.
 pub const UNLOCK_KEY_PREFIX: &str = "SWMKEY-1-";

@@ -22,10 +22,10 @@ use x509_parser::oid_registry;
 use super::identity::{is_signed_by, key_digest, only, parse};
 use super::tls::{self, signatures_by_provider};
 use super::{PkiError, PrivateKey, ca, pem};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::duration::short_duration;
-use crate::base::types::user::is_name;
-use crate::base::types::{ClusterId, Role, Timestamp};
+use crate::sys::entropy::Entropy;
+use crate::types::duration::short_duration;
+use crate::types::user::is_name;
+use crate::types::{ClusterId, Role, Timestamp};
 
 /// The most rotations of the root that a client can follow. They must fit into a handshake.
 pub const MAX_SUCCESSIONS: usize = 16;
@@ -207,10 +207,10 @@ mod tests {
     use rustls::{ClientConnection, Connection, ServerConnection};
 
     use super::*;
-    use crate::base::pki::testing::{CLUSTER, HOUR, NODE, manager, member, root, succeeding};
-    use crate::base::pki::{Class, NodeIdentity, RootCa, Trust, classify, explain, generate_key, signing_request};
-    use crate::base::sys::entropy::SeededEntropy;
-    use crate::base::sys::time::wall_ms;
+    use crate::pki::testing::{CLUSTER, HOUR, NODE, manager, member, root, succeeding};
+    use crate::pki::{Class, NodeIdentity, RootCa, Trust, classify, explain, generate_key, signing_request};
+    use crate::sys::entropy::SeededEntropy;
+    use crate::sys::time::wall_ms;
 
     fn certificate(key: &PrivateKey, name: &str, ttl: Duration) -> String {
         certify(key, name, CLUSTER, wall_ms(), ttl, &mut SeededEntropy::new(1)).unwrap()

@@ -259,7 +259,7 @@ pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// On macOS `sync_all` uses `F_FULLFSYNC`, which a network share may not support. Like Go (golang/go#64215), this then
 /// falls back to fsync(2).
-pub(crate) fn sync(file: &std::fs::File) -> io::Result<()> {
+pub fn sync(file: &std::fs::File) -> io::Result<()> {
     match file.sync_all() {
         Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOTSUP | Errno::NOTTY)) => {
             Ok(rustix::fs::fsync(file)?)
@@ -269,7 +269,7 @@ pub(crate) fn sync(file: &std::fs::File) -> io::Result<()> {
 }
 
 /// The entries of a directory; none if it cannot be read.
-pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
+pub fn entries(dir: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_buffer_size_force};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::base::sys::error::describe;
+use crate::sys::error::describe;
 
 pub fn open() -> Result<Socket, String> {
     let open = || {

@@ -18,7 +18,7 @@ pub fn allow_open_files(wanted: u64) -> u64 {
 /// Whether a new descriptor falls in the reserve that clients and workers must not use. The reserve is for the log,
 /// snapshots, other managers and the operator. The kernel assigns the lowest free number, so a high number means that
 /// few are left.
-pub(crate) fn is_kept_back(descriptor: &impl AsFd) -> bool {
+pub fn is_kept_back(descriptor: &impl AsFd) -> bool {
     let allowed = allow_open_files(0);
     u64::from(descriptor.as_fd().as_raw_fd().unsigned_abs()) >= allowed - RESERVED_DESCRIPTORS.min(allowed / 2)
 }

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net};
 
-use crate::base::sys::error::describe;
-use crate::base::sys::netlink::{Netlink, array, attribute, text, value};
+use crate::sys::error::describe;
+use crate::sys::netlink::{Netlink, array, attribute, text, value};
 
 /// The label of the swarm's floating address, if that is an IPv4 address.
 pub const FLOATING_LABEL: &str = "skep:floating";

@@ -193,7 +193,8 @@ impl Metrics {
     }
 
     /// Like [`Self::render`], but only for metrics whose names begin with one of `prefixes`.
-    pub(crate) fn render_with(&self, prefixes: &[&str]) -> String {
+    #[doc(hidden)]
+    pub fn render_with(&self, prefixes: &[&str]) -> String {
         let mut text = String::new();
         let mut last_family = String::new();
         for (name, metric) in self.lock().iter().filter(|(name, _)| prefixes.iter().any(|it| name.starts_with(it))) {

@@ -2,10 +2,10 @@
 
 use std::fmt::{Display, Write as _};
 
-pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Writes the `# HELP` and `# TYPE` lines of a family. A metric that an embedder added has no help.
-pub(crate) fn write_header(text: &mut String, family: &str, kind: &str) {
+pub fn write_header(text: &mut String, family: &str, kind: &str) {
     if let Some(renamed) = RENAMED.iter().find(|renamed| renamed.old == family) {
         let _ = writeln!(text, "# HELP {family} Deprecated: use {}.", renamed.new);
     } else if let Some((_, help)) = HELP.iter().find(|(name, _)| *name == family) {
@@ -15,7 +15,7 @@ pub(crate) fn write_header(text: &mut String, family: &str, kind: &str) {
 }
 
 /// Returns the labels in braces. The format escapes only backslashes, quotes and line feeds.
-pub(crate) fn label_set(labels: &[(&str, &str)]) -> String {
+pub fn label_set(labels: &[(&str, &str)]) -> String {
     let escape = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escape(value))).collect();
     format!("{{{}}}", pairs.join(","))
@@ -23,7 +23,7 @@ pub(crate) fn label_set(labels: &[(&str, &str)]) -> String {
 
 /// Writes a family of gauges. Each sample is a label set in braces and a value. A deprecated family is also written
 /// under its new name.
-pub(crate) fn write_gauges(text: &mut String, family: &str, samples: &[(String, i128)]) {
+pub fn write_gauges(text: &mut String, family: &str, samples: &[(String, i128)]) {
     write_family(text, family, "gauge", samples.iter().map(|(labels, value)| (labels, value)));
     write_successor(text, family, samples);
 }
@@ -36,7 +36,7 @@ pub(super) fn write_successor(text: &mut String, family: &str, samples: &[(Strin
 }
 
 /// Writes a family's header and samples, or nothing if there are no samples.
-pub(crate) fn write_family<'a>(
+pub fn write_family<'a>(
     text: &mut String,
     family: &str,
     kind: &str,
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_metric_and_no_other() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/monitoring.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/monitoring.md");
         let page = std::fs::read_to_string(path).unwrap();
         let mut named = BTreeSet::new();
         for (backtick, _) in page.match_indices("`skep_") {

@@ -10,42 +10,44 @@
 //! Invariants: a panic in a thread started by [`thread::spawn`] ends the process; no [`queue`] blocks its sender; every
 //! queue is bounded and has a gauge.
 
-pub(crate) mod backoff;
-pub(crate) mod child;
+pub mod backoff;
+pub mod child;
 #[cfg(node)]
-pub(crate) mod confined;
-pub(crate) mod credentials;
-pub(crate) mod descriptor;
+pub mod confined;
+pub mod credentials;
+pub mod descriptor;
 pub mod entropy;
-pub(crate) mod environment;
-pub(crate) mod error;
+pub mod environment;
+pub mod error;
 pub mod faults;
-pub(crate) mod file_names;
+pub mod file_names;
 pub mod files;
 pub mod heavy;
 #[cfg(node)]
-pub(crate) mod icmp;
+pub mod icmp;
 pub mod limits;
 #[cfg(node)]
-pub(crate) mod links;
-pub(crate) mod lookup;
+pub mod links;
+pub mod lookup;
 pub mod memory;
 pub mod metrics;
-pub(crate) mod metrics_text;
-pub(crate) mod mutex;
+pub mod metrics_text;
+pub mod mutex;
 #[cfg(node)]
-pub(crate) mod netlink;
-pub(crate) mod order;
+pub mod netlink;
+pub mod order;
 pub mod queue;
-pub(crate) mod ready;
-pub(crate) mod signal;
-pub(crate) mod socket;
+pub mod ready;
+pub mod signal;
+pub mod socket;
 pub mod stage;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod thread;
 pub mod time;
 #[cfg(node)]
-pub(crate) mod tree;
+pub mod tree;
 #[cfg(node)]
-pub(crate) mod wake;
+pub mod wake;
 #[cfg(node)]
-pub(crate) mod walk;
+pub mod walk;

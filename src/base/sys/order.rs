@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-pub(crate) trait Order<T> {
+pub trait Order<T> {
     /// As `slice::sort_by`.
     fn order_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 

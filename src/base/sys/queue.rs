@@ -363,7 +363,8 @@ impl Drop for Notifier {
 
 impl Waiter {
     /// Rings as a [`Notifier`] does, but does not keep the waiter waiting once the notifiers are gone.
-    pub(crate) fn weak_notifier(&self) -> impl Fn() + Send + Sync + use<> {
+    #[doc(hidden)]
+    pub fn weak_notifier(&self) -> impl Fn() + Send + Sync + use<> {
         let state = self.0.clone();
         move || state.ring()
     }
@@ -384,7 +385,7 @@ impl Waiter {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::sys::metrics::Metrics;
+    use crate::sys::metrics::Metrics;
     use std::time::Duration;
 
     #[test]

@@ -68,7 +68,7 @@ pub fn wall_ms() -> u64 {
 }
 
 /// How far [`wall_ms`] is ahead of a system clock that was never set.
-pub(crate) fn correction_ms() -> u64 {
+pub fn correction_ms() -> u64 {
     wall_ms().saturating_sub(system_ms().saturating_add_signed(wound_ms()))
 }
 
@@ -121,11 +121,11 @@ static WOUND_MS: AtomicI64 = AtomicI64::new(0);
 
 /// The offset that tests have added to the wall clock. It simulates elapsed time, not a clock step.
 #[cfg(debug_assertions)]
-pub(crate) fn wound_ms() -> i64 {
+pub fn wound_ms() -> i64 {
     WOUND_MS.load(Relaxed)
 }
 
 #[cfg(not(debug_assertions))]
-pub(crate) const fn wound_ms() -> i64 {
+pub const fn wound_ms() -> i64 {
     0
 }

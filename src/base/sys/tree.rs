@@ -18,7 +18,7 @@ use super::walk::{DirectoryMoved, MountIdSource, Step, Walker, mount_id, path_in
 ///
 /// Mount points are kept, with their contents and parent directories, even if `path` itself is one. Everything else is
 /// deleted, and the error names the first entry that was kept.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
+pub fn remove(path: &Path) -> io::Result<()> {
     remove_with(path, mount_id)
 }
 
@@ -113,7 +113,7 @@ mod tests {
     use rustix::fs::{OFlags, openat};
 
     use super::*;
-    use crate::base::sys::walk::mount_id_from_proc;
+    use crate::sys::walk::mount_id_from_proc;
 
     const HANDLE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::NodeId;
-use crate::base::types::object::{ContainerSpec, MountKind, Task};
+use crate::types::NodeId;
+use crate::types::object::{ContainerSpec, MountKind, Task};
 
 mod eval;
 mod format;

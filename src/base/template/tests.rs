@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::types::ObjectId;
+use crate::types::ObjectId;
 
 fn context(slot: u64) -> Context {
     let mut task = Task { id: ObjectId(35), slot, node_id: Some(NodeId(1)), ..Task::default() };

@@ -8,11 +8,11 @@ use super::user::UserRef;
 use super::{Caller, NodeId, ObjectId, Role};
 
 /// The feature level from which a forwarded request can name its [`Principal`].
-pub(crate) const PRINCIPAL_LEVEL: u32 = 5;
+pub const PRINCIPAL_LEVEL: u32 = 5;
 
 /// The caller for whom a request is made. New variants go at the end, because the encoding stores their position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Principal {
+pub enum Principal {
     /// A caller on TLS without a certificate.
     Anonymous,
     /// A node that its certificate identifies. `role` is the role that the store allows it.
@@ -25,7 +25,7 @@ pub(crate) enum Principal {
 
 /// The caller that has connected to a Unix socket of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum LocalCaller {
+pub enum LocalCaller {
     /// The daemon's own process, which includes a program that embeds the node.
     Daemon,
     /// Another process. `uid` is `None` if a manager below [`PRINCIPAL_LEVEL`] has forwarded the request.
@@ -36,7 +36,7 @@ pub(crate) enum LocalCaller {
 
 /// The permission that a principal needs for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Permission {
+pub enum Permission {
     /// To ask for a certificate. The authority checks the join token.
     Enroll,
     /// To make the reads behind the read-only Docker socket. The Docker API removes the confidential fields.

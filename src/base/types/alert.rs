@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::finding::{Cause, Finding, Impact};
 use super::record::Record;
 use super::{ObjectId, Timestamp};
-use crate::base::sys::order::Order as _;
+use crate::sys::order::Order as _;
 
 /// The feature level from which a swarm has alerts.
 pub const LEVEL: u32 = 5;
@@ -159,7 +159,7 @@ impl AlertKind {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Subject {
     /// Returns the most specific name of the subject.
     pub fn name(&self) -> &str {

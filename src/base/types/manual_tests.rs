@@ -30,7 +30,7 @@ fn the_manual_lists_every_state_of_a_site() {
 
 /// Asserts that the first column of the table below `heading` has the serialized names of `T`, apart from `unlisted`.
 fn check<T: DeserializeOwned>(page: &str, heading: &str, unlisted: &[&str]) {
-    let path = format!("{}/docs/reference/{page}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../docs/reference/{page}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).unwrap();
     let section = text.lines().skip_while(|line| *line != heading).skip(1).take_while(|line| !line.starts_with('#'));
     let mut listed: BTreeSet<&str> = unlisted.iter().copied().collect();

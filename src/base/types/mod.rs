@@ -7,31 +7,31 @@
 //! `usize`, no hash map and no recursion; ids have 128 bits and print as 25 base36 characters; `Debug` never shows the
 //! bytes of a secret.
 
-pub(crate) mod access;
-pub(crate) mod alert;
+pub mod access;
+pub mod alert;
 pub mod api;
 pub mod base64;
 pub mod change;
-pub(crate) mod duration;
+pub mod duration;
 pub mod error;
-pub(crate) mod event;
-pub(crate) mod finding;
-pub(crate) mod flaps;
+pub mod event;
+pub mod finding;
+pub mod flaps;
 pub mod ids;
-pub(crate) mod labels;
+pub mod labels;
 pub mod limits;
 pub mod log;
 #[cfg(test)]
 mod manual_tests;
 pub mod member;
 pub mod object;
-pub(crate) mod preview;
-pub(crate) mod receiver;
-pub(crate) mod record;
+pub mod preview;
+pub mod receiver;
+pub mod record;
 pub mod selector;
-pub(crate) mod session;
-pub(crate) mod size;
-pub(crate) mod user;
+pub mod session;
+pub mod size;
+pub mod user;
 pub mod workload;
 
 pub use change::{Change, Expect, Operation, Outcome, Refusal};

@@ -4,13 +4,13 @@ use bytesize::ByteSize;
 
 /// Why a text is not a size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SizeError {
+pub enum SizeError {
     Malformed,
     TooLarge,
 }
 
 /// Parses a size in bytes as Docker does: `k`, `kB` and `KiB` all mean 1024.
-pub(crate) fn parse_binary(text: &str) -> Result<u64, SizeError> {
+pub fn parse_binary(text: &str) -> Result<u64, SizeError> {
     let number = text.trim_end_matches(|character: char| character.is_ascii_alphabetic());
     match text[number.len()..].to_ascii_lowercase().as_bytes() {
         [prefix @ (b'k' | b'm' | b'g' | b't' | b'p')] | [prefix @ (b'k' | b'm' | b'g' | b't' | b'p'), b'b'] => {
@@ -21,7 +21,7 @@ pub(crate) fn parse_binary(text: &str) -> Result<u64, SizeError> {
 }
 
 /// Parses a size in bytes: `kB` means 1000, while `k` and `KiB` mean 1024.
-pub(crate) fn parse_mixed(text: &str) -> Result<u64, SizeError> {
+pub fn parse_mixed(text: &str) -> Result<u64, SizeError> {
     if text.ends_with(['b', 'B']) { parse(text) } else { parse_binary(text) }
 }
 
@@ -41,7 +41,7 @@ fn parse(text: &str) -> Result<u64, SizeError> {
 }
 
 /// With four significant digits: `23.54GiB`.
-pub(crate) fn binary_size(bytes: u64) -> String {
+pub fn binary_size(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let power = bytes.checked_ilog(1024).unwrap_or(0);
     let value = bytes as f64 / 1024_u64.pow(power) as f64;

@@ -177,7 +177,7 @@ impl User {
         }
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn for_test(name: &str, role: UserRole, stacks: &[&str]) -> Self {
         Self {
             name: name.to_owned(),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use raft::eraftpb::Entry;
 
 use super::read::{Commands, Content, Decoded, Decoder, Head, read};
-use crate::base::codec::DecodeError;
-use crate::base::types::api::Action;
-use crate::base::types::log::{Command, StateHash};
-use crate::base::types::{Index, MemberChange, NodeId, Object, Outcome, Position, Role};
-use crate::consensus::store::{Event, EventBatch, Prepared, State, Store};
+use crate::store::{Event, EventBatch, Prepared, State, Store};
+use skep_base::codec::DecodeError;
+use skep_base::types::api::Action;
+use skep_base::types::log::{Command, StateHash};
+use skep_base::types::{Index, MemberChange, NodeId, Object, Outcome, Position, Role};
 
 /// Applies entries to the store. There is one per node: it is the only writer.
 #[derive(Debug)]
@@ -246,9 +246,9 @@ pub(super) mod tests {
     use raft::eraftpb::{ConfChange, ConfChangeType, EntryType};
 
     use super::*;
-    use crate::base::codec::envelope;
-    use crate::base::types::object::{Config, MembershipState, Node};
-    use crate::base::types::{
+    use skep_base::codec::envelope;
+    use skep_base::types::object::{Config, MembershipState, Node};
+    use skep_base::types::{
         Change, ChangeId, Kind, Lineage, ObjectId, Operation, RaftId, Refusal, Revision, Timestamp,
     };
 
@@ -489,7 +489,7 @@ pub(super) mod tests {
         let replayed = replayed.store();
         assert_eq!(applied.view(State::hash), replayed.view(State::hash));
         let oldest = |store: &Store| match store.watch_from(Lineage(1), Revision(1)) {
-            Err(crate::consensus::store::WatchError::TooOld { oldest }) => oldest,
+            Err(crate::store::WatchError::TooOld { oldest }) => oldest,
             found => panic!("{found:?}"),
         };
         assert_eq!(oldest(applied), oldest(replayed));

@@ -8,7 +8,7 @@
 //! # Guarantees
 //!
 //! - Replicas that applied the same entries have the same state, because the result of an entry depends only on the
-//!   entry, its term and the state. [`crate::consensus::store::State::hash`] verifies this.
+//!   entry, its term and the state. [`crate::store::State::hash`] verifies this.
 //! - Entries arrive without gaps or repeats. Anything else panics: Raft and the store disagree about their position,
 //!   and any guess could make this replica diverge.
 //! - An entry that cannot be decoded stops the process with exit code 5, because skipping it would also diverge. Such
@@ -32,9 +32,9 @@ pub use machine::{Applier, ApplyError, Effect};
 pub use read::{Decoded, Decoder};
 pub use run::{Handle, Progress, Request, Work, spawn};
 
-use crate::base::codec::{DecodeError, envelope};
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::log::Command;
+use skep_base::codec::{DecodeError, envelope};
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::log::Command;
 
 /// The payload of a normal log entry.
 pub fn encode(command: &Command) -> Vec<u8> {

@@ -11,13 +11,13 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 
 use super::ApplyError;
-use crate::base::codec::{DecodeError, envelope};
-use crate::base::sys::memory;
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::log::Command;
-use crate::base::types::workload::change::{TaskChange, TaskOperation};
-use crate::base::types::{Change, Index, MemberChange, Operation, Position, Revision, Term};
-use crate::consensus::store::{Prepared, State};
+use crate::store::{Prepared, State};
+use skep_base::codec::{DecodeError, envelope};
+use skep_base::sys::memory;
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::log::Command;
+use skep_base::types::workload::change::{TaskChange, TaskOperation};
+use skep_base::types::{Change, Index, MemberChange, Operation, Position, Revision, Term};
 
 /// Decodes and prepares the entries of a replay on another thread, to offload the applier.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The apply thread and its handle.
 //!
 //! If the queue is empty and no other request is running, a small request runs on the caller's thread
-//! ([`crate::base::sys::stage`]). Switching threads and back costs more than applying one small write.
+//! ([`skep_base::sys::stage`]). Switching threads and back costs more than applying one small write.
 
 use std::io;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use raft::eraftpb::Entry;
 
 use super::{Applier, ApplyError, Effect};
-use crate::base::sys::metrics::{Counter, Histogram, Metrics};
-use crate::base::sys::queue::{self, Full, Receiver, Sender};
-use crate::base::sys::stage::Stage;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::monotonic;
-use crate::base::types::log::StateHash;
-use crate::base::types::{Index, NodeId, Outcome, Position};
-use crate::consensus::store::State;
+use crate::store::State;
+use skep_base::sys::metrics::{Counter, Histogram, Metrics};
+use skep_base::sys::queue::{self, Full, Receiver, Sender};
+use skep_base::sys::stage::Stage;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::monotonic;
+use skep_base::types::log::StateHash;
+use skep_base::types::{Index, NodeId, Outcome, Position};
 
 /// Committed entries in log order.
 #[derive(Debug)]
@@ -211,8 +211,8 @@ mod tests {
 
     use super::super::machine::tests::{applier, create, entry, learner, member};
     use super::*;
-    use crate::base::types::log::Command;
-    use crate::base::types::{Kind, Revision};
+    use skep_base::types::log::Command;
+    use skep_base::types::{Kind, Revision};
 
     const SOON: Duration = Duration::from_secs(10);
 

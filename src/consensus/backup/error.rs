@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::consensus::store::SnapshotError;
+use crate::store::SnapshotError;
 
 /// Why a backup cannot be read.
 #[derive(Debug, thiserror::Error)]

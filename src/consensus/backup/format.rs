@@ -1,7 +1,7 @@
 //! The encoding of the preamble and of record heads. It is frozen: backups outlive the program that wrote them.
 
 use super::BackupError;
-use crate::base::pki::seal::{DataKey, SALT_BYTES};
+use skep_base::pki::seal::{DataKey, SALT_BYTES};
 
 pub const MAGIC: [u8; 8] = *b"SKEPBACK";
 /// The newest supported format. Since format 2, the state hash uses XXH3.

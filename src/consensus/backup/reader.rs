@@ -6,10 +6,10 @@ use ring::digest::{Context, SHA256};
 
 use super::BackupError;
 use super::format::{CHUNK_BYTES, HEAD, HEAD_AAD, Head, MAGIC, PREAMBLE, Preamble, RecordKind};
-use crate::base::codec::envelope;
-use crate::base::pki::seal::{SegmentKey, TAG_BYTES};
-use crate::base::types::api::BackupInfo;
-use crate::consensus::store::{SnapshotDecoder, State};
+use crate::store::{SnapshotDecoder, State};
+use skep_base::codec::envelope;
+use skep_base::pki::seal::{SegmentKey, TAG_BYTES};
+use skep_base::types::api::BackupInfo;
 
 /// Reads one backup, a chunk at a time.
 pub struct Reader<R> {

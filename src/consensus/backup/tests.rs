@@ -1,11 +1,11 @@
 use super::*;
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::api::BackupInfo;
-use crate::base::types::object::{Cluster, Config, Profile, RootCa};
-use crate::base::types::{
+use crate::store::{SnapshotEncoder, State};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::types::api::BackupInfo;
+use skep_base::types::object::{Cluster, Config, Profile, RootCa};
+use skep_base::types::{
     Change, ChangeId, ClusterId, Lineage, NodeId, Object, ObjectId, Operation, Outcome, Revision, Term, Timestamp,
 };
-use crate::consensus::store::{SnapshotEncoder, State};
 
 const PASSPHRASE: &[u8] = b"correct horse";
 /// Few rounds, because the tests derive the key hundreds of times.
@@ -144,7 +144,7 @@ fn a_sealed_backup_shows_nothing_of_its_contents() {
 fn records_that_change_places_are_noticed_even_with_their_sums() {
     // Two chunks of the same length, exchanged.
     let bytes = save(&state(900_000), Some(PASSPHRASE));
-    let record = format::HEAD + format::CHUNK_BYTES + crate::base::pki::seal::TAG_BYTES;
+    let record = format::HEAD + format::CHUNK_BYTES + skep_base::pki::seal::TAG_BYTES;
     let first = format::PREAMBLE + format::HEAD + head_len(&bytes[format::PREAMBLE..]);
     let mut swapped = bytes.clone();
     swapped[first..first + record].copy_from_slice(&bytes[first + record..first + 2 * record]);
@@ -188,7 +188,7 @@ fn a_backup_from_the_future_is_refused_by_its_number() {
 fn a_backup_keeps_its_golden_bytes() {
     // `SKEP_GOLDEN=write cargo test golden` regenerates the files. A difference makes old backups unreadable.
     for (name, passphrase) in [("backup-plain", None), ("backup-sealed", Some(PASSPHRASE))] {
-        let path = std::path::PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
+        let path = std::path::PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(name);
         let bytes = save(&state(10), passphrase);
         if std::env::var("SKEP_GOLDEN").as_deref() == Ok("write") {
             std::fs::write(&path, &bytes).unwrap();

@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use ring::digest::{Context, SHA256};
 
 use super::format::{CHUNK_BYTES, HEAD_AAD, Head, Preamble, ROUNDS, RecordKind, SealedWith};
-use crate::base::codec::envelope;
-use crate::base::pki::seal::{SALT_BYTES, SegmentKey};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::api::BackupInfo;
+use skep_base::codec::envelope;
+use skep_base::pki::seal::{SALT_BYTES, SegmentKey};
+use skep_base::sys::entropy::Entropy;
+use skep_base::types::api::BackupInfo;
 
 /// Writes one backup, which is valid only after [`Self::finish`].
 pub struct Writer<W> {
@@ -91,7 +91,7 @@ impl<W: Write> Writer<W> {
     }
 
     fn record(&mut self, kind: RecordKind, mut payload: Vec<u8>) -> io::Result<()> {
-        let tag = if self.seal.is_some() { crate::base::pki::seal::TAG_BYTES } else { 0 };
+        let tag = if self.seal.is_some() { skep_base::pki::seal::TAG_BYTES } else { 0 };
         let len = u32::try_from(payload.len() + tag).expect("a header or a chunk is far below 4 GiB");
         let mut head = Head { kind, len, number: self.number, payload_crc: 0 };
         if let Some(seal) = &self.seal {

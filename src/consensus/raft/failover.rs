@@ -16,9 +16,9 @@
 use std::time::Duration;
 
 use super::journal::Cause;
-use crate::base::codec::digest128;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::time::Instant;
+use skep_base::codec::digest128;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::time::Instant;
 
 /// Maximum retries of a campaign before the next election timeout.
 const MAX_RETRIES: u8 = 3;

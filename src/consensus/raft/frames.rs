@@ -6,8 +6,8 @@ use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::Outgoing;
 use super::run::Outlet;
-use crate::base::codec::raft_message;
-use crate::base::types::NodeId;
+use skep_base::codec::raft_message;
+use skep_base::types::NodeId;
 
 /// A frame of messages is sent when it is this long.
 const FRAME_BYTES: usize = 1 << 20;

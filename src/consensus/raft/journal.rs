@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use crate::base::sys::time::Instant;
-use crate::base::types::api::RaftEvent;
-use crate::base::types::{Index, NodeId, RaftId, Term};
+use skep_base::sys::time::Instant;
+use skep_base::types::api::RaftEvent;
+use skep_base::types::{Index, NodeId, RaftId, Term};
 
 /// Why a manager asked for votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -55,11 +55,11 @@ use bytes::Bytes;
 pub use reads::Token;
 pub use storage::{Fetch, SnapshotMark};
 
-use crate::base::types::api::{Answer, DiskLevel, DiskSpace, RaftReport};
-use crate::base::types::log::StateHash;
-use crate::base::types::object::{Profile, RaftSettings};
-use crate::base::types::{Index, Member, NodeId, Position, RaftId, Status, Term};
-use crate::consensus::wal::Persist;
+use crate::wal::Persist;
+use skep_base::types::api::{Answer, DiskLevel, DiskSpace, RaftReport};
+use skep_base::types::log::StateHash;
+use skep_base::types::object::{Profile, RaftSettings};
+use skep_base::types::{Index, Member, NodeId, Position, RaftId, Status, Term};
 
 /// Timing of a profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use super::{OrderResult, Reply, Token};
-use crate::base::sys::time::Instant;
-use crate::base::types::member::MemberChange;
-use crate::base::types::{Index, NodeId, RaftId, Term};
+use skep_base::sys::time::Instant;
+use skep_base::types::member::MemberChange;
+use skep_base::types::{Index, NodeId, RaftId, Term};
 
 /// Maximum queued membership changes. Each takes one round of consensus.
 const MAX_WAITING: usize = 64;

@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::time::Instant;
-use crate::base::types::Index;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::time::Instant;
+use skep_base::types::Index;
 
 /// Identifies a request. The caller chooses it.
 pub type Token = u64;

@@ -5,7 +5,7 @@
 //! machine, and wakes each affected thread once.
 //!
 //! Any thread can run a turn, that is, process one batch of events. If few events are queued and no turn is running,
-//! the sender runs it inline ([`Handle::turn`], [`crate::base::sys::stage`]). A single write then crosses 6 threads on
+//! the sender runs it inline ([`Handle::turn`], [`skep_base::sys::stage`]). A single write then crosses 6 threads on
 //! leader and follower instead of 12. Larger batches go to the raft thread, so that a busy leader uses one core for
 //! sockets and one for Raft.
 
@@ -25,19 +25,19 @@ use super::frames::send_all;
 use super::journal::Journal;
 use super::machine::{Durable, Machine};
 use super::{Applied, Effects, Event, FetchSnapshot, Leadership, Outgoing, Replicated, Reply, Report, Stop};
-use crate::base::sys::heavy::Heavy;
-use crate::base::sys::metrics::{Counter, Gauge, Histogram, Metrics};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{self, Notifier, Receiver, Sender, Waiter, Waker};
-use crate::base::sys::stage::Stage;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::RaftEvent;
-use crate::base::types::log::StateHash;
-use crate::base::types::{Index, Member, NodeId, Outcome, Position};
-use crate::consensus::apply;
-use crate::consensus::store::{State, Store};
-use crate::consensus::wal::{self, LogReader, ReadError};
+use crate::apply;
+use crate::store::{State, Store};
+use crate::wal::{self, LogReader, ReadError};
+use skep_base::sys::heavy::Heavy;
+use skep_base::sys::metrics::{Counter, Gauge, Histogram, Metrics};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{self, Notifier, Receiver, Sender, Waiter, Waker};
+use skep_base::sys::stage::Stage;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::RaftEvent;
+use skep_base::types::log::StateHash;
+use skep_base::types::{Index, Member, NodeId, Outcome, Position};
 
 /// The output of the raft, wal and apply threads to the rest of the node. No call may block.
 pub trait Outlet: Send + Sync + 'static {
@@ -265,9 +265,10 @@ pub struct Inbox {
     shared: Arc<Shared>,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Inbox {
     /// The next report from a local thread.
+    #[doc(hidden)]
     pub fn next_reported(&self) -> Option<Event> {
         match *self.internal.try_recv()? {
             Input::Event(event) => Some(event),
@@ -635,7 +636,7 @@ pub fn replicated(state: &State) -> Replicated {
     Replicated {
         members: state.members().values().cloned().collect(),
         next_raft_id: state.next_raft_id(),
-        settings: settings.unwrap_or(crate::base::types::object::RaftSettings::for_profile(Default::default())),
+        settings: settings.unwrap_or(skep_base::types::object::RaftSettings::for_profile(Default::default())),
     }
 }
 

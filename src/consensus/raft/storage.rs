@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::types::log::Configuration;
-use crate::base::types::{Index, Position, Term};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::log::Configuration;
+use skep_base::types::{Index, Position, Term};
 
 /// Bytes of applied and synced entries kept in memory for members that lack them.
 const CATCH_UP_BYTES: u64 = 8 << 20;
@@ -482,7 +482,7 @@ mod tests {
     #[test]
     fn a_snapshot_taken_before_the_follower_was_added_is_not_sent() {
         let mut log = view(&[(1, 2), (1, 3)]);
-        let configuration = Configuration { voters: vec![crate::base::types::RaftId(1)], learners: Vec::new() };
+        let configuration = Configuration { voters: vec![skep_base::types::RaftId(1)], learners: Vec::new() };
         log.snapshot_created(SnapshotMark { position: position(1, 3), configuration, bytes: 1 });
         assert!(log.snapshot(2, 1).is_ok());
         assert!(log.take_snapshot_wanted().is_none());

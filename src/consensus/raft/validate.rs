@@ -6,7 +6,7 @@
 use raft::eraftpb::{ConfState, EntryType, Message, MessageType};
 use raft::{RaftLog, Storage};
 
-use crate::base::sys::faults::{Fault, planted};
+use skep_base::sys::faults::{Fault, planted};
 
 /// Why a message was rejected instead of being passed to raft-rs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

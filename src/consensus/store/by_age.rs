@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::{Objects, Stored};
-use crate::base::types::{ObjectId, Timestamp};
+use skep_base::types::{ObjectId, Timestamp};
 
 /// A resource's creation time and id. New keys go to the end of the set, which is in the CPU cache. Random ids alone
 /// would each touch a different leaf.
@@ -153,8 +153,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
-    use crate::base::types::object::Resource;
+    use skep_base::sys::entropy::{Entropy as _, SeededEntropy};
+    use skep_base::types::object::Resource;
 
     fn resource(id: u128, created: u64) -> Arc<Stored> {
         let mut resource = Resource { id: ObjectId(id), kind: "k".to_owned(), ..Resource::default() };

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use super::state::{State, Stored};
 use super::table::{Conflict, New};
 use super::watch::{Event, EventBatch, Events};
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::time;
-use crate::base::types::api::Action;
-use crate::base::types::change::InvalidChange;
-use crate::base::types::limits::MAX_LABEL_BYTES;
-use crate::base::types::object::Meta;
-use crate::base::types::workload::change::{TaskEdit, TaskOperation};
-use crate::base::types::{Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::time;
+use skep_base::types::api::Action;
+use skep_base::types::change::InvalidChange;
+use skep_base::types::limits::MAX_LABEL_BYTES;
+use skep_base::types::object::Meta;
+use skep_base::types::workload::change::{TaskEdit, TaskOperation};
+use skep_base::types::{Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
 
 /// An operation, with the work that can be done in advance: outside the store's lock, or on another thread.
 #[derive(Debug)]

@@ -16,10 +16,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::hash;
 use super::pages::Pages;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::types::limits::{MAX_REMEMBERED_BYTES, MAX_REMEMBERED_CHANGES};
-use crate::base::types::{ChangeId, Outcome, Refusal, Revision};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::limits::{MAX_REMEMBERED_BYTES, MAX_REMEMBERED_CHANGES};
+use skep_base::types::{ChangeId, Outcome, Refusal, Revision};
 
 /// The ids and outcomes of recent changes, oldest first. A clone shares everything until one side writes.
 #[derive(Clone)]
@@ -383,7 +383,7 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
-    use crate::base::sys::entropy::SeededEntropy;
+    use skep_base::sys::entropy::SeededEntropy;
 
     /// Checks that the ring holds exactly these records and finds each by id.
     fn check(ring: &Ring, expected: &VecDeque<Record>) {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::dedup::{Limits, Ring};
 use super::state::{State, Stored};
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::types::{Kind, Lineage, NodeId, Object, Position, Revision, Term};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::{Kind, Lineage, NodeId, Object, Position, Revision, Term};
 
 /// How much a new lineage adds to the revision. No lineage makes this many changes, so revisions are never reused, and
 /// their high bits show which of two lineages is later.
@@ -76,11 +76,11 @@ impl State {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Config;
-    use crate::base::types::{
+    use crate::store::{Store, WatchError};
+    use skep_base::types::object::Config;
+    use skep_base::types::{
         Change, ChangeId, Index, MemberChange, MemberRole, ObjectId, Operation, Outcome, RaftId, Refusal, Timestamp,
     };
-    use crate::consensus::store::{Store, WatchError};
 
     fn create(id: u128, after: u64) -> Change {
         let mut config = Config { id: ObjectId(id), ..Config::default() };
@@ -179,8 +179,8 @@ mod tests {
         assert_eq!(remembered[4], late(ERA + 4));
         assert_eq!((state.revision(), state.hash()), (Revision(ERA + 4), state.recompute_hash()));
         // The state survives a snapshot round trip.
-        let chunks = crate::consensus::store::SnapshotEncoder::new(state.clone()).map(Result::unwrap);
-        let mut decoder = crate::consensus::store::SnapshotDecoder::new();
+        let chunks = crate::store::SnapshotEncoder::new(state.clone()).map(Result::unwrap);
+        let mut decoder = crate::store::SnapshotDecoder::new();
         for chunk in chunks {
             decoder.push(&chunk).unwrap();
         }

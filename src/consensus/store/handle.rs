@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::state::State;
 use super::watch::{Cursor, EVENT_OVERHEAD_BYTES, EventBatch, RecentChanges, WatchError};
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::heavy::Heavy;
-use crate::base::types::{Lineage, Revision};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::heavy::Heavy;
+use skep_base::types::{Lineage, Revision};
 
 /// One state, one writer, any number of readers and watchers. Shared as `Arc<Store>`.
 pub struct Store {

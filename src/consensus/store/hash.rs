@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::dedup::Record;
 use super::state::State;
-use crate::base::codec::{digest128, envelope};
-use crate::base::types::{Kind, Object};
+use skep_base::codec::{digest128, envelope};
+use skep_base::types::{Kind, Object};
 
 /// The XXH3 seed for objects. Each part of the state has its own seed, so that their digests do not cancel out. The
 /// seed of a deduplication record is the complement of its sequence number, so the records' order affects the hash.

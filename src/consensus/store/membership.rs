@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::revoked::Revocations;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::types::log::Configuration;
-use crate::base::types::{Index, Member, MemberChange, MemberRole, NodeId, RaftId};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::log::Configuration;
+use skep_base::types::{Index, Member, MemberChange, MemberRole, NodeId, RaftId};
 
 /// The members, the id counter, the voters' known log positions, and the revoked nodes. Nothing here grows with the
 /// total number of former members.

@@ -6,15 +6,15 @@
 //!
 //! # Guarantees
 //!
-//! - *Determinism.* [`State::apply_change`] decides a [`Change`](crate::base::types::Change) from the change, its
+//! - *Determinism.* [`State::apply_change`] decides a [`Change`](skep_base::types::Change) from the change, its
 //!   entry's term and the state alone. A change is applied in full, or leaves only its outcome. Replicas that applied
 //!   the same entries give the same outcomes and have the same [`State::hash`].
 //! - *At most once.* The state includes the outcomes of the latest changes. A repeated change gets its first outcome
 //!   before anything else is checked. A change so old that its outcome may have been evicted gets
-//!   [`Forgotten`](crate::base::types::Outcome::Forgotten), and is never applied.
+//!   [`Forgotten`](skep_base::types::Outcome::Forgotten), and is never applied.
 //! - *Dense revisions.* Every committed change takes the next revision, and a refused one takes none. The objects that
 //!   a change writes have its revision as their version.
-//! - *Indexes agree with [`Selector::matches`](crate::base::types::Selector::matches).* [`State::find`] returns what a
+//! - *Indexes agree with [`Selector::matches`](skep_base::types::Selector::matches).* [`State::find`] returns what a
 //!   scan would, in id order, each object once.
 //! - *No gaps.* The ring is the only buffer of events. A watcher is a [`Cursor`], a position in the ring. It costs
 //!   nothing while it waits, cannot slow the writer, and gets [`WatchError::TooOld`] when the ring has moved past it.
@@ -59,16 +59,16 @@ mod pages;
 mod prefetch;
 mod radix;
 mod revoked;
+#[cfg(any(test, feature = "testing"))]
+pub mod samples;
 pub mod scrub;
 mod snapshot;
 mod state;
 mod table;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-pub(crate) mod tests;
+mod tests;
 mod typed;
-#[cfg(test)]
-pub(crate) use tests::samples;
 pub mod watch;
 
 pub use change::Prepared;

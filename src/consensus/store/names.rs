@@ -7,7 +7,7 @@ use imbl::OrdMap;
 
 use super::radix::{EACH, Paths, Radix};
 use super::{Objects, Stored};
-use crate::base::types::{Object, ObjectId};
+use skep_base::types::{Object, ObjectId};
 
 /// Maps names to objects. A clone shares everything until one side writes.
 #[derive(Clone, Default)]
@@ -260,7 +260,7 @@ const fn lower(word: u64) -> u64 {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
+    use skep_base::sys::entropy::{Entropy as _, SeededEntropy};
 
     #[test]
     fn eight_letters_change_their_case_at_once() {

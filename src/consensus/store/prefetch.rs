@@ -7,7 +7,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use super::Stored;
-use crate::base::types::Object;
+use skep_base::types::Object;
 
 /// Objects per group: two or three times the number of loads that a core keeps in flight.
 const AHEAD: usize = 32;
@@ -52,8 +52,8 @@ fn fetch(objects: &[&Arc<Stored>]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::ObjectId;
-    use crate::base::types::object::{Annotations, Config, Meta, Resource};
+    use skep_base::types::ObjectId;
+    use skep_base::types::object::{Annotations, Config, Meta, Resource};
 
     #[test]
     fn the_same_objects_come_in_the_same_order_however_many_there_are() {

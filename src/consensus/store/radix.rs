@@ -552,7 +552,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
+    use skep_base::sys::entropy::{Entropy as _, SeededEntropy};
 
     /// Checks that keys are in the right nodes, no bit is tested twice, and no node is redundant. Returns the entry
     /// count.

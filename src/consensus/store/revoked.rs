@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::{NodeId, Timestamp};
+use skep_base::types::{NodeId, Timestamp};
 
 /// The managers to reject until their certificates expire. Rejecting all unknown managers would not work: one may have
 /// joined while this replica was partitioned, and its votes are needed.
@@ -78,7 +78,7 @@ impl From<Revocations> for BTreeMap<NodeId, Timestamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::codec::envelope;
+    use skep_base::codec::envelope;
 
     /// Applies each (node, until, now) of `script`, and checks that the entries in `left` remain.
     #[track_caller]

@@ -19,11 +19,11 @@ use super::membership::Membership;
 use super::prefetch::ahead;
 use super::state::{State, Stored};
 use super::table::Loading;
-use crate::base::codec::{DecodeError, envelope};
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::memory;
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::{Kind, Lineage, Object, ObjectId, Position, Revision};
+use skep_base::codec::{DecodeError, envelope};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::memory;
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::{Kind, Lineage, Object, ObjectId, Position, Revision};
 
 /// Bytes of one chunk of the stream; only the last one is shorter.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;

@@ -14,12 +14,12 @@ use super::names::NameKey;
 use super::radix::Paths;
 use super::table::{Conflict, New, Search, Table};
 use super::watch::EventBatch;
-use crate::base::codec::digest128;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::types::log::{Configuration, StateHash};
-use crate::base::types::object::{Cluster, MembershipState};
-use crate::base::types::record::is_record;
-use crate::base::types::{
+use skep_base::codec::digest128;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::log::{Configuration, StateHash};
+use skep_base::types::object::{Cluster, MembershipState};
+use skep_base::types::record::is_record;
+use skep_base::types::{
     Change, ChangeId, Index, Kind, Lineage, Member, MemberChange, NodeId, Object, ObjectId, Operation, Outcome,
     Position, RaftId, Refusal, Revision, Role, Selector, Standing, Term, Timestamp,
 };

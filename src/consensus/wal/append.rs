@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::sys::files::{DIRECT_ALIGN, Disk, File};
+use skep_base::sys::files::{DIRECT_ALIGN, Disk, File};
 
 /// The size limit of one direct write and of its buffer. A full batch fits at any offset.
 const PIECE: usize = super::BATCH_BYTES + 2 * DIRECT_ALIGN;
@@ -111,8 +111,8 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
     use super::*;
-    use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
-    use crate::base::sys::files::{self, RealDisk};
+    use skep_base::sys::entropy::{Entropy as _, SeededEntropy};
+    use skep_base::sys::files::{self, RealDisk};
 
     /// A file that enforces direct I/O alignment on any file system, and fails one write.
     #[derive(Debug)]

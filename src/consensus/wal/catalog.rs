@@ -8,7 +8,7 @@ use ::raft::eraftpb::Entry;
 use super::error::{ReadError, WalError};
 use super::format::{self, Record, SECTOR};
 use super::segment::Segment;
-use crate::base::types::{Index, Position};
+use skep_base::types::{Index, Position};
 
 /// What a durable batch did to the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use crate::base::types::Lineage;
+use skep_base::types::Lineage;
 
 /// Why a log or snapshot file could not be used. After any error of [`super::Wal`] the process stops, because the state
 /// of the disk is unknown until the next open.

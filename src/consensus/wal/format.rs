@@ -13,8 +13,8 @@ use ::raft::eraftpb::{Entry, EntryType};
 use bytes::Bytes;
 
 use super::error::WalError;
-use crate::base::pki::seal::{SALT_BYTES, TAG_BYTES};
-use crate::base::types::{Index, Lineage, Position, RaftId, Term};
+use skep_base::pki::seal::{SALT_BYTES, TAG_BYTES};
+use skep_base::types::{Index, Lineage, Position, RaftId, Term};
 
 /// The unit that a disk writes atomically, in bytes.
 pub(super) const SECTOR: u64 = 512;

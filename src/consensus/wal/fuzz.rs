@@ -6,8 +6,8 @@ use bytes::Bytes;
 use super::error::WalError;
 use super::format::{BATCH_AAD, BATCH_HEADER, FILLER, SECTOR_BYTES, put_record};
 use super::format::{BatchHeader, HardState, Record, Records, SegmentHeader};
-use crate::base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
-use crate::base::types::{Lineage, Position};
+use skep_base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
+use skep_base::types::{Lineage, Position};
 
 /// Reads the first sector of a segment.
 pub fn segment_header(sector: &[u8; SECTOR_BYTES]) -> Result<SegmentHeader, WalError> {

@@ -16,10 +16,10 @@ use super::format::{BATCH_HEADER, BatchHeader, Record, Records, SECTOR, SECTOR_B
 use super::newest::{self, NEWEST};
 use super::segment::{self, Next, Segment};
 use super::snapshot::{self, SnapshotReader};
-use crate::base::pki::Keyring;
-use crate::base::pki::seal::DataKey;
-use crate::base::sys::files::Disk;
-use crate::base::types::{Index, Lineage};
+use skep_base::pki::Keyring;
+use skep_base::pki::seal::DataKey;
+use skep_base::sys::files::Disk;
+use skep_base::types::{Index, Lineage};
 
 /// One thing found in a log's directory.
 #[derive(Clone, Debug, PartialEq)]

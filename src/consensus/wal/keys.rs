@@ -7,8 +7,8 @@ use super::error::{IoContext, WalError};
 use super::format::SEGMENT_MAGIC;
 use super::segment;
 use super::snapshot;
-use crate::base::sys::files::Disk;
-use crate::base::types::Index;
+use skep_base::sys::files::Disk;
+use skep_base::types::Index;
 
 /// What [`named_keys`] found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -206,7 +206,7 @@ mod tests {
             let _ = map.copy(8200, &mut [0; 16]);
             unreachable!("the read faults");
         }
-        let name = "consensus::wal::map::tests::a_media_error_under_a_map_names_the_segment_and_exits_with_5";
+        let name = "wal::map::tests::a_media_error_under_a_map_names_the_segment_and_exits_with_5";
         let output = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", name, "--nocapture"])
             .env(CHILD, "1")

@@ -77,7 +77,7 @@ pub mod run;
 mod segment;
 mod snapshot;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -94,7 +94,7 @@ pub use self::format::{BatchHeader, HardState, Record, SegmentHeader};
 pub use self::inspect::{Found, Inspect, inspect};
 pub use self::keys::{NamedKeys, named_keys};
 pub use self::map::report_media_errors;
-pub(crate) use self::monitor::{FileMonitor, Loss};
+pub use self::monitor::{FileMonitor, Loss};
 use self::newest::{NEWEST, Newest};
 use self::preallocate::{Preallocator, SPARE};
 pub use self::read_only::{committed_at_least, lineage_of, look};
@@ -105,12 +105,12 @@ pub use self::snapshot::{
     SnapshotFile, SnapshotMeta, SnapshotReader, SnapshotWriter, list_snapshots, remove_snapshots_before,
     remove_unfinished_snapshots,
 };
-use crate::base::pki::Keyring;
-use crate::base::pki::seal::DataKey;
-use crate::base::sys::entropy::{Entropy, OsEntropy};
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::files::Disk;
-use crate::base::types::{Index, Lineage, Position};
+use skep_base::pki::Keyring;
+use skep_base::pki::seal::DataKey;
+use skep_base::sys::entropy::{Entropy, OsEntropy};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::files::Disk;
+use skep_base::types::{Index, Lineage, Position};
 
 /// How a log is laid out.
 #[derive(Clone, Copy, Debug)]
@@ -485,7 +485,7 @@ impl Wal {
         }
         format::put_entry(&mut self.buffer, entry);
         self.entries += 1;
-        self.state.last = Position { term: crate::base::types::Term(entry.term), index: Index(entry.index) };
+        self.state.last = Position { term: skep_base::types::Term(entry.term), index: Index(entry.index) };
         let first = self.effect.entries.map_or(self.state.last.index, |(first, _)| first);
         self.effect.entries = Some((first, self.state.last));
         Ok(())
@@ -514,7 +514,7 @@ impl Wal {
         if bytes > self.segment.header.bytes - self.appender.end() || self.key_is_old() {
             self.roll(bytes)?;
         }
-        let records = self.buffer.len() - BATCH_HEADER + crate::base::pki::seal::TAG_BYTES;
+        let records = self.buffer.len() - BATCH_HEADER + skep_base::pki::seal::TAG_BYTES;
         let mut header = BatchHeader {
             length: u32::try_from(records).expect("a batch fits into a segment, which has less than 4 GiB"),
             epoch: self.segment.header.epoch,
@@ -598,7 +598,7 @@ impl NewSegment {
         entropy: &mut EntropySource,
         preallocator: &mut Preallocator,
     ) -> Result<(Arc<Segment>, Appender), WalError> {
-        let mut salt = [0; crate::base::pki::seal::SALT_BYTES];
+        let mut salt = [0; skep_base::pki::seal::SALT_BYTES];
         entropy.0.fill(&mut salt);
         let header = SegmentHeader {
             lineage: options.lineage,

@@ -13,7 +13,7 @@ use super::{LogReader, snapshot};
 
 /// A file that the next start needs and would not find.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Loss {
+pub enum Loss {
     /// The segment that is being written. New entries are not durable.
     OpenSegment(PathBuf),
     /// An older segment, or the recorded snapshot. A new snapshot replaces it.
@@ -22,19 +22,19 @@ pub(crate) enum Loss {
 
 /// Compares the files that a log has open with the files in its directory.
 #[derive(Debug)]
-pub(crate) struct FileMonitor {
+pub struct FileMonitor {
     log: LogReader,
     /// The open segment's sequence number and end at the last successful check.
     verified: (u64, u64),
 }
 
 impl FileMonitor {
-    pub(crate) const fn new(log: LogReader) -> Self {
+    pub const fn new(log: LogReader) -> Self {
         Self { log, verified: (0, 0) }
     }
 
     /// Returns the most serious loss. An I/O error is not a loss: the log's writer and readers report those.
-    pub(crate) fn check(&mut self) -> Option<Loss> {
+    pub fn check(&mut self) -> Option<Loss> {
         let (mut segments, snapshot) = {
             let catalog = self.log.lock();
             (catalog.segments(), catalog.snapshot().index)

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::error::{IoContext, WalError};
 use super::format::{self, Cursor, MIN_READER, SECTOR, SECTOR_BYTES, VERSION};
 use super::reserve::with_reserve;
-use crate::base::sys::files::{self, Disk, File};
+use skep_base::sys::files::{self, Disk, File};
 
 pub(super) const NEWEST: &str = "newest";
 const MAGIC: [u8; 8] = *b"SKEPNEW\n";

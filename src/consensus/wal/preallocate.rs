@@ -21,10 +21,10 @@ use super::append::{Appender, aligned};
 use super::error::{IoContext, WalError};
 use super::format::SECTOR_BYTES;
 use super::{reserve, segment};
-use crate::base::sys::files::{DIRECT_ALIGN, Disk, File};
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{self, Receiver, Sender};
-use crate::base::sys::thread::{self, Thread};
+use skep_base::sys::files::{DIRECT_ALIGN, Disk, File};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{self, Receiver, Sender};
+use skep_base::sys::thread::{self, Thread};
 
 /// The name of a segment that is not in use yet.
 pub(super) const SPARE: &str = "spare";

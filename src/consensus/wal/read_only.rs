@@ -11,9 +11,9 @@ use std::sync::Arc;
 use super::catalog::LogReader;
 use super::error::WalError;
 use super::{Options, Recovered, recover, segment, snapshot};
-use crate::base::pki::Keyring;
-use crate::base::sys::files::{Disk, File};
-use crate::base::types::{Index, Lineage};
+use skep_base::pki::Keyring;
+use skep_base::sys::files::{Disk, File};
+use skep_base::types::{Index, Lineage};
 
 /// Recovers the log in `dir` as [`super::Wal::open`] does, but writes nothing. A torn last write is skipped and left in
 /// place. The log must not be written concurrently.

@@ -18,10 +18,10 @@ use super::format::{BATCH_HEADER, BatchHeader, FILLER, HardState, Record, Record
 use super::newest;
 use super::reserve::with_reserve;
 use super::segment::{self, Next, Segment};
-use crate::base::pki::Keyring;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::files::{self, Disk};
-use crate::base::types::{Index, Position, Term};
+use skep_base::pki::Keyring;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::files::{self, Disk};
+use skep_base::types::{Index, Position, Term};
 
 /// An unfinished write at the end of the log that was cut off. Nothing of it had been acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]

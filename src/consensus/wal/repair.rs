@@ -28,9 +28,9 @@ use super::read_only::look;
 use super::recover::{self, LOST};
 use super::segment::{self, Segment};
 use super::snapshot::{self, SnapshotReader};
-use crate::base::pki::Keyring;
-use crate::base::sys::files::{Disk, File};
-use crate::base::types::Index;
+use skep_base::pki::Keyring;
+use skep_base::sys::files::{Disk, File};
+use skep_base::types::Index;
 
 /// What [`carry_out`] would do.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use super::preallocate::{SPARE, UNFINISHED};
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::files::Disk;
-use crate::base::types::api::{DiskLevel, DiskSpace};
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::files::Disk;
+use skep_base::types::api::{DiskLevel, DiskSpace};
 
 /// The reserve's file.
 const RESERVE: &str = "reserve";

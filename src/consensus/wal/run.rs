@@ -6,11 +6,11 @@ use std::time::Duration;
 use std::{io, mem};
 
 use super::{Persist, Wal, WalError, format};
-use crate::base::sys::metrics::{Counter, Histogram, Metrics};
-use crate::base::sys::queue::Receiver;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::Index;
+use skep_base::sys::metrics::{Counter, Histogram, Metrics};
+use skep_base::sys::queue::Receiver;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::Index;
 
 /// A request to the log's thread.
 #[derive(Debug)]

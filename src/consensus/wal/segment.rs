@@ -10,10 +10,10 @@ use bytes::Bytes;
 use super::error::{IoContext, WalError};
 use super::format::{BATCH_AAD, BATCH_HEADER, BatchHeader, FILLER, SECTOR, SECTOR_BYTES, SegmentHeader};
 use super::map::Map;
-use crate::base::pki::Keyring;
-use crate::base::pki::seal::{DataKey, SegmentKey};
-use crate::base::sys::files::{Disk, File};
-use crate::base::types::Lineage;
+use skep_base::pki::Keyring;
+use skep_base::pki::seal::{DataKey, SegmentKey};
+use skep_base::sys::files::{Disk, File};
+use skep_base::types::Lineage;
 
 /// An open segment file. Readers can keep using it after the log has removed it.
 #[derive(Debug)]

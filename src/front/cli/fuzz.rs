@@ -2,13 +2,13 @@
 
 use clap::Parser as _;
 
-pub use crate::front::command::address::check as address;
-pub use crate::front::command::exit::show_write_id;
-pub use crate::front::command::parse::*;
-pub use crate::front::daemon::advertise::choose as advertised;
-pub use crate::front::docker_api::fuzz as docker_api;
-pub use crate::worker::image::fuzz as image;
-pub use crate::worker::network::dns::fuzz as dns;
+pub use crate::command::address::check as address;
+pub use crate::command::exit::show_write_id;
+pub use crate::command::parse::*;
+pub use crate::daemon::advertise::choose as advertised;
+pub use crate::docker_api::fuzz as docker_api;
+pub use skep_worker::image::fuzz as image;
+pub use skep_worker::network::dns::fuzz as dns;
 
 /// Whether these words, the program's name first, are a command line.
 pub fn command_line(words: &[&str]) -> bool {
@@ -17,5 +17,5 @@ pub fn command_line(words: &[&str]) -> bool {
 
 /// Reads the body of a message on a stream, and encodes it again.
 pub fn stream_message(body: &[u8]) -> Option<Vec<u8>> {
-    bincode::serialize(&crate::transport::stream::decode(body).ok()?).ok()
+    bincode::serialize(&skep_transport::stream::decode(body).ok()?).ok()
 }

@@ -35,13 +35,13 @@ use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::{ProjectCommand, StackCommand, UpArgs};
 use super::workload::volume::VolumeCommand;
 use super::{help, label_help};
-use crate::front::command::args::Common;
-use crate::front::command::context::OPTIONS_FILE;
-use crate::front::command::format::FormatArg;
-use crate::front::command::unlock_key::UnlockArgs;
-use crate::front::setup::install_args::{InstallArgs, UninstallArgs};
-use crate::front::setup::run_args::RunArgs;
-use crate::front::setup::shim_args::ShimArgs;
+use crate::command::args::Common;
+use crate::command::context::OPTIONS_FILE;
+use crate::command::format::FormatArg;
+use crate::command::unlock_key::UnlockArgs;
+use crate::setup::install_args::{InstallArgs, UninstallArgs};
+use crate::setup::run_args::RunArgs;
+use crate::setup::shim_args::ShimArgs;
 
 /// Docker Swarm mode in one binary: run services across a group of machines
 #[derive(Clone, Debug, Parser)]

@@ -10,17 +10,17 @@ use super::swarm::nodes::NodeCommand;
 use super::workload::https::RouteCommand;
 use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::StackCommand;
-use crate::base::types::Code;
-use crate::base::types::api::Filter;
-use crate::base::types::object::Annotations;
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::Output;
-use crate::front::command::remote;
-use crate::front::deploy::project::LoadedProject;
-use crate::front::deploy::project::files::FileOptions;
-use crate::front::stack::{NAMESPACE_LABEL, Warnings};
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::output::Output;
+use crate::command::remote;
+use crate::deploy::project::LoadedProject;
+use crate::deploy::project::files::FileOptions;
+use crate::stack::{NAMESPACE_LABEL, Warnings};
+use skep_base::types::Code;
+use skep_base::types::api::Filter;
+use skep_base::types::object::Annotations;
 
 /// Replaces the keys among the arguments. A command with a key also goes to the swarm that the project's files name.
 pub fn resolve(Cli { common, command }: &mut Cli) -> Result<(), Failure> {

@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use clap::Command;
 use clap::error::ErrorKind;
 
-use crate::base::types::labels::{self, Label, OnChange};
-use crate::base::types::workload::WORKLOAD_LEVEL;
+use skep_base::types::labels::{self, Label, OnChange};
+use skep_base::types::workload::WORKLOAD_LEVEL;
 
 /// The help, if the arguments ask for it. clap has help only for commands, so the topic is one during this parse alone.
 pub fn requested(grammar: Command, arguments: &[OsString]) -> Option<clap::Error> {
@@ -69,7 +69,7 @@ Do not set them.
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::front::cli::grammar::Cli;
+    use crate::cli::grammar::Cli;
 
     const PAGE_NOTE: &str = "\
 <!-- Generated from src/base/types/labels/table.rs: see contributing.md. -->
@@ -86,7 +86,7 @@ mod tests {
             text.extend(facts(label).chain(page).map(|fact| format!("- {fact}\n")));
         }
         text += &format!("\n## Other labels\n\n{OTHER_LABELS}");
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/labels.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/labels.md");
         if std::env::var_os("SKEP_BLESS").is_some() {
             std::fs::write(path, &text).unwrap();
         }

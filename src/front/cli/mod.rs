@@ -1,7 +1,7 @@
 //! What a person types and reads: the grammar of the command line, and the commands that operate a swarm.
 //!
 //! [`main`] is the whole of the binary. Most commands are a conversation with a running manager over its control socket,
-//! through [`crate::transport::client`]. `run` is the daemon itself; `recover`, `backup inspect`, `backup restore`, `wal` and
+//! through [`skep_transport::client`]. `run` is the daemon itself; `recover`, `backup inspect`, `backup restore`, `wal` and
 //! `snapshot` work on files of one that does not run; `doctor` and `debug bundle` take whatever they can get of either.
 //!
 //! What people and scripts may rely on:
@@ -46,17 +46,17 @@ use std::process::ExitCode;
 
 use clap::CommandFactory as _;
 
-use crate::base::types::Kind;
-use crate::front::command::context::{CommandContext, require_local};
-use crate::front::command::error::CommandError;
-use crate::front::command::exit::{DONE, Ended};
-pub use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::output::{self, Output};
-use crate::front::command::{escape, journal, remote, unlock_key};
+use crate::command::context::{CommandContext, require_local};
+use crate::command::error::CommandError;
+use crate::command::exit::{DONE, Ended};
+pub use crate::command::exit::{Exit, Failure};
+use crate::command::output::{self, Output};
+use crate::command::{escape, journal, remote, unlock_key};
 #[cfg(node)]
-pub use crate::front::daemon::lifecycle::{Daemon, Stopped};
+pub use crate::daemon::lifecycle::{Daemon, Stopped};
+use skep_base::types::Kind;
 #[cfg(node)]
-pub use crate::node::Config as Options;
+pub use skep_node::Config as Options;
 
 #[cfg(node)]
 mod bench;
@@ -85,15 +85,15 @@ use workload::service::ServiceCommand;
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
-    crate::base::sys::lookup::load_no_modules();
+    skep_base::sys::lookup::load_no_modules();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // Before the grammar is built, which would add milliseconds to the start of each container.
     #[cfg(node)]
-    if arguments.get(1).is_some_and(|word| word == crate::worker::oci::bundle::HELPER_ARGUMENT) {
-        return crate::worker::helper::main(&arguments[2..]);
+    if arguments.get(1).is_some_and(|word| word == skep_worker::oci::bundle::HELPER_ARGUMENT) {
+        return skep_worker::helper::main(&arguments[2..]);
     }
     // `run` reads its log through a map.
-    if let Err(error) = crate::consensus::wal::report_media_errors() {
+    if let Err(error) = skep_consensus::wal::report_media_errors() {
         output::tell(&format!("skep: cannot install the handler for disk read errors: {error}"));
     }
     let mut cli = match Cli::read(&arguments) {
@@ -112,7 +112,7 @@ pub fn main() -> ExitCode {
     }
     #[cfg(node)]
     {
-        cli.common.firewall = Some(&crate::front::install::firewall::MachineFirewall);
+        cli.common.firewall = Some(&crate::install::firewall::MachineFirewall);
     }
     if let Err(failure) = remote::take_variable(&mut cli.common) {
         complain(&failure.into(), json);

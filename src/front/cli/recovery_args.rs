@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::front::cli::swarm::backup::args::{ResumeArgs, SaveArgs};
-use crate::front::cli::workload::backup;
-use crate::front::cli::workload::backup::source::SourceArgs;
-use crate::front::cli::workload::volume::restore::pick::Moment;
-use crate::front::command::passphrase::PassphraseArgs;
-use crate::front::command::unlock_key::UnlockArgs;
+use crate::cli::swarm::backup::args::{ResumeArgs, SaveArgs};
+use crate::cli::workload::backup;
+use crate::cli::workload::backup::source::SourceArgs;
+use crate::cli::workload::volume::restore::pick::Moment;
+use crate::command::passphrase::PassphraseArgs;
+use crate::command::unlock_key::UnlockArgs;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum BackupCommand {

@@ -7,7 +7,7 @@ use std::any::TypeId;
 use clap::Parser as _;
 
 use super::*;
-use crate::front::command::format::Format;
+use crate::command::format::Format;
 
 #[test]
 fn the_grammar_holds_together() {
@@ -173,7 +173,7 @@ fn a_join_token_is_not_printed() {
 fn named_commands() -> Vec<(String, String)> {
     let begin = format!("`{} ", "skep");
     let mut found = Vec::new();
-    let mut folders = vec![std::path::PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/src"))];
+    let mut folders = vec![std::path::PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../src"))];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();

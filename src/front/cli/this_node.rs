@@ -3,11 +3,11 @@
 use super::grammar::Command;
 use super::recovery_args::{BackupCommand, DebugCommand};
 use super::{bench, recovery};
-use crate::front::command::args::Common;
-use crate::front::command::exit::Ended;
-use crate::front::command::output::Output;
-use crate::front::{daemon, install};
-use crate::worker::linux::heap;
+use crate::command::args::Common;
+use crate::command::exit::Ended;
+use crate::command::output::Output;
+use crate::{daemon, install};
+use skep_worker::linux::heap;
 
 /// Runs a command of a node. `dispatch` passes on no other.
 pub fn run(common: &Common, command: &Command, mut out: Output) -> Ended {

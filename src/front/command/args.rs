@@ -9,9 +9,9 @@ use clap::{Args, ValueEnum};
 use super::firewall::LocalFirewall;
 use super::format::FormatArg;
 use super::parse;
-use crate::base::types::object::Sensitive;
-use crate::base::types::{Revision, Role};
-use crate::transport::client::WriteId;
+use skep_base::types::object::Sensitive;
+use skep_base::types::{Revision, Role};
+use skep_transport::client::WriteId;
 
 /// Flags that every command accepts.
 #[derive(Clone, Debug, Args)]

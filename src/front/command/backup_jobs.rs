@@ -5,18 +5,18 @@ use std::time::Duration;
 use super::context::CommandContext;
 use super::exit::Failure;
 use super::output::warn;
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::order::{Access, Event, Job, Order, Outcome, Phase, Progress, Reply};
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{BackupSettings, Cause, Fault, LEVEL};
-use crate::base::types::workload::stream::{Message, Request};
-use crate::base::types::{Code, Kind, NodeId, Object, Role, Status, record};
-use crate::transport::client::{Dialer, of_manager};
-use crate::transport::stream::backup::interrupted;
-use crate::transport::stream::{Stream, unexpected};
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::order::{Access, Event, Job, Order, Outcome, Phase, Progress, Reply};
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{BackupSettings, Cause, Fault, LEVEL};
+use skep_base::types::workload::stream::{Message, Request};
+use skep_base::types::{Code, Kind, NodeId, Object, Role, Status, record};
+use skep_transport::client::{Dialer, of_manager};
+use skep_transport::stream::backup::interrupted;
+use skep_transport::stream::{Stream, unexpected};
 
 /// A handle with which a client asks one node to run jobs. Any thread may use a clone.
 #[derive(Clone)]
@@ -131,7 +131,7 @@ pub fn list_copies(context: &mut CommandContext, part: &Part) -> Result<Vec<Good
             Ok(Ok(copies)) => return Ok(copies),
             Ok(Err(fault)) => fault,
             Err(status) if status.code == Code::PermissionDenied => return Err(status.into()),
-            Err(status) if status == crate::manager::backup::not_enabled() => return Err(status.into()),
+            Err(status) if status == skep_manager::backup::not_enabled() => return Err(status.into()),
             Err(status) => not_accepted(status),
         };
         // An attempt at a repository that hangs takes long, so at most two nodes get that far.

@@ -11,13 +11,13 @@ use super::firewall::LocalFirewall;
 use super::heartbeat::{self, Pause};
 use super::output::{Output, warn};
 use super::remote;
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{Admin, Answer, Call, QueryKind, Write};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, NodeId};
-use crate::manager::backup::standby;
-use crate::transport::client::{Client, ClientError, SshTarget, Written};
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{Admin, Answer, Call, QueryKind, Write};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, NodeId};
+use skep_manager::backup::standby;
+use skep_transport::client::{Client, ClientError, SshTarget, Written};
 
 /// One command's dealings with a manager.
 pub struct CommandContext {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::exit::Failure;
 use super::text::TextFile;
-use crate::base::types::Code;
+use skep_base::types::Code;
 
 /// Returns the variables of `files` and then those of `flags`, each as `NAME=VALUE`. A later variable overrides an
 /// earlier one with the same name.

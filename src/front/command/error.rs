@@ -1,14 +1,14 @@
 //! The error of a command that waits for services, and the helpers that say what was attempted.
 //!
-//! A service that fails gives exit code 7. That code lives here, because [`Exit`](crate::front::command::exit::Exit) is
+//! A service that fails gives exit code 7. That code lives here, because [`Exit`](crate::command::exit::Exit) is
 //! a released, exhaustive enum and cannot get another variant.
 
 use serde_json::{Value, json};
 
 use super::escape::clean;
 use super::exit::Failure;
-use crate::base::types::{Code, ObjectId};
-use crate::transport::client::ClientError;
+use skep_base::types::{Code, ObjectId};
+use skep_transport::client::ClientError;
 
 /// Why a command failed.
 #[derive(Debug)]

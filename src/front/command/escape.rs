@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-pub use crate::base::outbound::is_unsafe;
+pub use skep_base::outbound::is_unsafe;
 
 /// One line of what others have stored, without unsafe characters.
 pub fn clean(text: &str) -> String {

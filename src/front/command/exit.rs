@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use super::escape::clean;
-use crate::base::types::{Code, Status};
-use crate::transport::client::{ClientError, WriteId};
+use skep_base::types::{Code, Status};
+use skep_transport::client::{ClientError, WriteId};
 
 /// The exit codes. Scripts depend on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -227,7 +227,7 @@ pub fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::{ChangeId, Revision};
+    use skep_base::types::{ChangeId, Revision};
 
     #[test]
     fn every_code_has_its_exit() {

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::exit::Failure;
 use super::sudo::as_root;
-use crate::base::types::object::Protocol;
-use crate::base::types::workload::addresses;
-use crate::base::types::workload::host_ports::protocol_name;
+use skep_base::types::object::Protocol;
+use skep_base::types::workload::addresses;
+use skep_base::types::workload::host_ports::protocol_name;
 
 /// Returns whether the operator admits VRRP in ufw's own files, which `ufw status` does not list.
 pub fn has_manual_vrrp_rule() -> bool {

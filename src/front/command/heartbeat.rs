@@ -11,9 +11,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::escape::clean;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
 
 /// The thread runs until this is dropped. A command has at most one.
 pub struct Heartbeat(());

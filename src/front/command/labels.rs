@@ -6,8 +6,8 @@ use super::args::WriteArgs;
 use super::context::CommandContext;
 use super::escape::clean;
 use super::output::warn;
-use crate::base::types::Kind;
-use crate::base::types::api::{Answer, QueryKind};
+use skep_base::types::Kind;
+use skep_base::types::api::{Answer, QueryKind};
 
 /// The keys that `--label-rm` names as `K` or `K=V`. Warns of each that the object does not have.
 pub fn keys_to_remove(

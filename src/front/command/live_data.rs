@@ -3,8 +3,8 @@
 
 use super::context::CommandContext;
 use super::escape::clean;
-use crate::base::types::workload::volumes::VolumeSummary;
-use crate::base::types::workload::volumes::paths::quoted;
+use skep_base::types::workload::volumes::VolumeSummary;
+use skep_base::types::workload::volumes::paths::quoted;
 
 /// Returns the claims that hold a service's data on the connected node, or `None` if no manager answers.
 pub fn find(context: &mut CommandContext, is_manager: bool) -> Option<Vec<VolumeSummary>> {

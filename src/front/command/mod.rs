@@ -39,6 +39,7 @@
 //! | `live_data` | the data that services lose with a node |
 
 pub mod address;
+#[allow(rustdoc::broken_intra_doc_links, rustdoc::invalid_html_tags, reason = "its comments are help texts")]
 pub mod args;
 pub mod backup_jobs;
 pub mod context;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::context::{CommandContext, unexpected};
 use super::exit::Failure;
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{Answer, MemberReport, QueryKind, Write};
-use crate::base::types::object::Kind;
-use crate::base::types::{Code, Role};
-use crate::transport::client::ClientError;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{Answer, MemberReport, QueryKind, Write};
+use skep_base::types::object::Kind;
+use skep_base::types::{Code, Role};
+use skep_transport::client::ClientError;
 
 /// Replaces `self` by the id of the node that answers, unless a node has that name.
 pub fn resolve_self(context: &mut CommandContext, node: &str) -> Result<String, Failure> {

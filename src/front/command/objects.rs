@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::base::types::api::MemberReport;
-use crate::base::types::object::{Kind, Node, NodeState, TokenEnd};
-use crate::base::types::{Object, Timestamp, base64};
-use crate::manager::roles;
+use skep_base::types::api::MemberReport;
+use skep_base::types::object::{Kind, Node, NodeState, TokenEnd};
+use skep_base::types::{Object, Timestamp, base64};
+use skep_manager::roles;
 
 /// The columns of `ls`, as (heading, key of the row).
 pub const fn columns(kind: Kind) -> &'static [(&'static str, &'static str)] {
@@ -242,8 +242,8 @@ pub const SHORT_ID: usize = 12;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{Annotations, Config, ConfigSpec, Meta, Secret, SecretSpec, Sensitive};
-    use crate::base::types::{ObjectId, Revision};
+    use skep_base::types::object::{Annotations, Config, ConfigSpec, Meta, Secret, SecretSpec, Sensitive};
+    use skep_base::types::{ObjectId, Revision};
 
     fn annotations(name: &str) -> Annotations {
         Annotations { name: name.to_owned(), ..Annotations::default() }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::exit::Failure;
-use crate::base::types::api::Filter;
-use crate::base::types::limits::MAX_CONFIG_BYTES;
-use crate::base::types::object::{Kind, Sensitive};
-use crate::base::types::size::{self, SizeError};
-use crate::base::types::{ChangeId, Revision};
-use crate::transport::client::WriteId;
+use skep_base::types::api::Filter;
+use skep_base::types::limits::MAX_CONFIG_BYTES;
+use skep_base::types::object::{Kind, Sensitive};
+use skep_base::types::size::{self, SizeError};
+use skep_base::types::{ChangeId, Revision};
+use skep_transport::client::WriteId;
 
-pub use crate::front::syntax::values::{any_duration, pair};
+pub use crate::syntax::values::{any_duration, pair};
 
 /// `64MiB`, `1.5GiB`, `100000`: bytes. Powers of 1024 for KiB and its like, of 1000 for kB.
 pub fn size(text: &str) -> Result<u64, String> {
@@ -126,7 +126,7 @@ pub fn filters(terms: &[FilterTerm]) -> Result<Filter, Failure> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::front::command::exit::show_write_id;
+    use crate::command::exit::show_write_id;
 
     #[test]
     fn sizes() {

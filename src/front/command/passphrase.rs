@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use super::exit::Failure;
 use super::text::{TextFile, open_descriptor};
-use crate::base::types::Code;
+use skep_base::types::Code;
 
 impl PassphraseArgs {
     /// Whether the passphrase comes from standard input.

@@ -3,12 +3,12 @@
 use super::backup_jobs;
 use super::context::CommandContext;
 use super::output::warn;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::{Node, NodeState, ServiceSpec};
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::volumes::{self, Claim, VolumeSummary};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::{Node, NodeState, ServiceSpec};
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::volumes::{self, Claim, VolumeSummary};
 
 /// Returns whether a new service has a local volume, and neither a pin nor a constraint keeps its tasks on that node.
 pub fn is_loose(spec: &ServiceSpec) -> bool {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Kind, Object, TaskState};
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::{DOCKER_EXECUTOR, ServiceSummary, TaskFilter};
-use crate::transport::client::Client;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Kind, Object, TaskState};
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::{DOCKER_EXECUTOR, ServiceSummary, TaskFilter};
+use skep_transport::client::Client;
 
 /// What to do in a swarm that [lacks a runtime](lacks_runtime).
 pub const ADD_RUNTIME: &str = "on each node, `skep install --install-packages` adds crun, and `skep doctor` says more";
@@ -30,7 +30,7 @@ pub fn on_one_node(client: &mut Client, services: &[ServiceSummary], stale: bool
     let candidates = services.iter().filter(|summary| (2..=MAX_REPLICAS).contains(&summary.running));
     for summary in candidates.take(MAX_SERVICES) {
         let id = summary.service.id.to_string();
-        let filter = TaskFilter { states: vec![TaskState::Running], ..TaskFilter::of_service(id.as_str()) };
+        let filter = TaskFilter::of_service(id.as_str()).with_states(vec![TaskState::Running]);
         // A manager that does not answer would cost the timeout for each service.
         let Ok(nodes) = client.tasks_as(&filter, stale, timeout, |running| running.task.node_id) else { break };
         let nodes: BTreeSet<_> = nodes.into_iter().collect();

@@ -9,14 +9,14 @@ use std::path::Path;
 use super::context::OPTIONS_FILE;
 use super::firewall::{Firewall, LocalFirewall, has_manual_vrrp_rule};
 use super::sudo::as_root;
-use crate::base::types::labels::FIREWALL;
-use crate::base::types::object::{Protocol, PublishMode, ServiceSpec};
-use crate::base::types::workload::host_ports::{self, HostPort, Port, Reach};
-use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::output::warn;
-use crate::manager::settings;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::output::warn;
+use skep_base::types::labels::FIREWALL;
+use skep_base::types::object::{Protocol, PublishMode, ServiceSpec};
+use skep_base::types::workload::host_ports::{self, HostPort, Port, Reach};
+use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
+use skep_manager::settings;
 
 /// What a command does to a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,7 +158,7 @@ fn passing(spec: &ServiceSpec) -> Option<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{ContainerSpec, PortConfig, Runtime};
+    use skep_base::types::object::{ContainerSpec, PortConfig, Runtime};
 
     /// The service has 5432 behind the firewall, 81 in host mode without it, and 8080 in ingress mode.
     fn spec() -> ServiceSpec {

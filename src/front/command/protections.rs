@@ -8,8 +8,8 @@ use std::io::{IsTerminal as _, stderr, stdin};
 use super::escape::clean;
 use super::output::warn;
 use super::question::ask;
-use crate::base::types::workload::https::route::protection::{Loss, describe};
-use crate::base::types::{Code, Status};
+use skep_base::types::workload::https::route::protection::{Loss, describe};
+use skep_base::types::{Code, Status};
 
 /// How far the command line has agreed to the losses.
 #[derive(Clone, Copy)]

@@ -6,7 +6,7 @@ use super::context::CommandContext;
 use super::exit::Failure;
 use super::heartbeat::Pause;
 use super::output::tell;
-use crate::base::types::Code;
+use skep_base::types::Code;
 
 /// Goes on only if the answer to `question`, read from `input`, is `yes`, or `assumed` says so. With `json` a script asks, to
 /// which nothing is said but the error.

@@ -7,8 +7,8 @@ use super::context::CommandContext;
 use super::escape::clean;
 use super::exit::{DONE, Ended, Failure};
 use super::output::{tell, tree, warn};
-use crate::base::types::api::Write;
-use crate::transport::client::Written;
+use skep_base::types::api::Write;
+use skep_transport::client::Written;
 
 /// Prints all reasons against a command but the last, which ends the command.
 pub fn refuse(mut problems: Vec<Failure>, json: bool) -> Failure {

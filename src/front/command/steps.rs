@@ -13,12 +13,12 @@ use super::format::rows;
 use super::nodes::member_reports;
 use super::output::{Written, warn};
 use super::{objects, parse, several};
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Answer, QueryKind, Write};
-use crate::base::types::object::Kind;
-use crate::base::types::{Object, ObjectId};
-use crate::transport::client;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Answer, QueryKind, Write};
+use skep_base::types::object::Kind;
+use skep_base::types::{Object, ObjectId};
+use skep_transport::client;
 
 pub fn list(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Result<Vec<Object>, Failure> {
     list_as(context, kind, args, |object| object)

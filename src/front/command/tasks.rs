@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::escape::is_unsafe;
-use crate::base::types::workload::{Reason, TaskFilter, TaskSummary};
-use crate::base::types::{NodeId, ObjectId, Timestamp};
-use crate::transport::client::{Client, LogEvent, LogOptions};
+use skep_base::types::workload::{Reason, TaskFilter, TaskSummary};
+use skep_base::types::{NodeId, ObjectId, Timestamp};
+use skep_transport::client::{Client, LogEvent, LogOptions};
 
 /// Returns a key that sorts tasks by service, then by slot, and then the newest task first.
 pub fn task_order(summary: &TaskSummary) -> (String, u64, Option<NodeId>, Reverse<(u64, Timestamp)>) {
@@ -27,13 +27,15 @@ pub fn describe_reason(reason: &Reason) -> String {
 
 /// Returns the filter that selects one task.
 pub fn of_task(task: ObjectId) -> TaskFilter {
-    TaskFilter { id_prefixes: vec![task.to_string()], ..TaskFilter::default() }
+    TaskFilter::default().with_id_prefixes(vec![task.to_string()])
 }
 
 /// Returns the last lines that a task has printed, for the report of a failure. There are none if its node does not
 /// answer.
 pub fn last_lines(client: &Client, task: ObjectId) -> Vec<String> {
-    let options = LogOptions { tail: Some(LAST_LINES), stale: true, ..LogOptions::default() };
+    let mut options = LogOptions::default();
+    options.tail = Some(LAST_LINES);
+    options.stale = true;
     let events =
         client.logs(of_task(task), options, Duration::from_secs(3)).into_iter().flatten().map_while(Result::ok);
     let text = |event| match event {

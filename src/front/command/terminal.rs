@@ -5,7 +5,7 @@ use std::os::fd::AsFd as _;
 
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcgetwinsize, tcsetattr};
 
-use crate::base::types::workload::stream::WindowSize;
+use skep_base::types::workload::stream::WindowSize;
 
 /// Standard input passes every key at once, and shows none. Dropping it, or any clone, undoes that.
 #[derive(Clone)]

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 
 use super::context::{read_data, read_data_with_hint};
 use super::exit::Failure;
-use crate::base::types::Code;
+use skep_base::types::Code;
 
 /// The contents of a text file.
 pub struct TextFile {
@@ -115,7 +115,7 @@ const DOS_END_OF_FILE: char = '\u{1a}';
 /// Opens the descriptor that a flag such as `--unlock-key-fd` names. It may be a socket, or a pipe of another user, which
 /// cannot be opened through `/proc/self/fd`. A regular file is read from its start, so several commands can share it.
 pub fn open_descriptor(number: u32) -> io::Result<File> {
-    let mut file = crate::base::sys::descriptor::duplicate_descriptor(number)?;
+    let mut file = skep_base::sys::descriptor::duplicate_descriptor(number)?;
     if file.metadata()?.is_file() {
         // The descriptor may be open for writing only. Only Linux can open it anew, for reading.
         if cfg!(node)

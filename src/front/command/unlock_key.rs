@@ -11,8 +11,8 @@ use zeroize::Zeroizing;
 
 use super::exit::Failure;
 use super::text::{TextFile, open_descriptor};
-use crate::base::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
-use crate::base::types::Code;
+use skep_base::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
+use skep_base::types::Code;
 
 /// Where to read the unlock key. It is never an argument, because arguments are visible in `ps`.
 #[derive(Clone, Debug, Default, Args)]
@@ -160,7 +160,7 @@ pub fn key_to_unlock_with(args: &UnlockArgs) -> Result<UnlockKey, Failure> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::front::command::exit::Exit;
+    use crate::command::exit::Exit;
 
     const TEXT: &str = "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";
 

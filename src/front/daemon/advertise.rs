@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::sys::{links, lookup};
-use crate::base::types::Code;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::tell;
-use crate::node::{LinkAddress, addresses, link_addresses};
+use crate::command::exit::Failure;
+use crate::command::output::tell;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::{links, lookup};
+use skep_base::types::Code;
+use skep_node::{LinkAddress, addresses, link_addresses};
 
 /// The address to advertise: what was asked for; else `None` when `listen` names an interface, because the node then
 /// advertises what it listens on; else the only one of `interfaces` with `listen`'s port. Of several it is the one

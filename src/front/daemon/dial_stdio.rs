@@ -7,13 +7,13 @@ use std::os::fd::AsFd as _;
 
 use rustix::net::{RecvFlags, recv};
 
-use crate::base::sys::error::describe;
-use crate::base::sys::thread;
-use crate::base::types::{Code, Status};
-use crate::front::command::args::Common;
-use crate::front::command::context::socket_of;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::transport::client::connect_control_socket;
+use crate::command::args::Common;
+use crate::command::context::socket_of;
+use crate::command::exit::{DONE, Ended, Failure};
+use skep_base::sys::error::describe;
+use skep_base::sys::thread;
+use skep_base::types::{Code, Status};
+use skep_transport::client::connect_control_socket;
 
 /// Ends when either side does, because the protocol has no half-close.
 pub fn run(common: &Common) -> Ended {

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::socket_links::{self, SocketLinks};
-use crate::front::command::context::{DOCKER_SOCKET_FILE, SOCKET_FILE};
-use crate::front::docker_api::{self, Accepting, Containers};
-use crate::node::{self, Config, Node, SocketName, StartError, StartFailure};
+use crate::command::context::{DOCKER_SOCKET_FILE, SOCKET_FILE};
+use crate::docker_api::{self, Accepting, Containers};
+use skep_node::{Config, Node, SocketName, StartError, StartFailure};
 
 /// The socket of a node's Docker API. Dropping it stops listening and removes the file, if it was made.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl DockerSocket {
     pub fn start_node(
         &mut self,
         config: Config,
-        mut tasks: node::Options,
+        mut tasks: skep_node::Options,
         containers: Containers,
         while_waiting: Option<&mut dyn FnMut(&str)>,
     ) -> Result<Node, StartError> {
@@ -71,7 +71,7 @@ impl DockerSocket {
 
     fn listen(&mut self, group: Option<&str>, api: docker_api::Options) -> Result<(), StartError> {
         let name = SocketName { noun: "the Docker API's socket", flag: "--docker-socket" };
-        match node::bind_private_socket(&self.path, group, name) {
+        match skep_node::bind_private_socket(&self.path, group, name) {
             Ok(listener) => {
                 let accepting = docker_api::serve(listener, api).map_err(|error| {
                     StartError::new(StartFailure::Internal, "cannot serve the Docker API", error, "")

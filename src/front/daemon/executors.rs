@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use super::server::ServerOptions;
-use crate::front::command::context::SYSTEM_DATA_DIR;
-use crate::front::setup::executor_args::{ContainersArg, EngineSocket, ExecutorArgs};
-use crate::node;
-use crate::worker::docker::{self, Discovery};
-use crate::worker::executor::choice::ContainerKind;
-use crate::worker::oci::runtime;
-use crate::worker::tasks::StreamOptions;
+use crate::command::context::SYSTEM_DATA_DIR;
+use crate::setup::executor_args::{ContainersArg, EngineSocket, ExecutorArgs};
+use skep_worker::docker::{self, Discovery};
+use skep_worker::executor::choice::ContainerKind;
+use skep_worker::oci::runtime;
+use skep_worker::tasks::StreamOptions;
 
 impl ExecutorArgs {
     /// What runs the containers of this data directory, if anything does.
@@ -22,7 +21,7 @@ impl ExecutorArgs {
                 let is_builtin = self.engine_socket.is_none()
                     && !docker::has_records(data_dir)
                     && !Discovery::is_engine_installed()
-                    && node::has_current_defaults(data_dir)
+                    && skep_node::has_current_defaults(data_dir)
                     && rustix::process::geteuid().is_root()
                     && runtime::installed().is_some();
                 if is_builtin { ContainerKind::Builtin } else { ContainerKind::Engine }
@@ -32,16 +31,14 @@ impl ExecutorArgs {
     }
 
     pub fn options(&self, program: PathBuf, data_dir: &Path) -> ServerOptions {
-        let node = node::Options {
-            generic_resources: self.generic_resource.clone(),
-            publish_ips: self.publish_addr.clone(),
-            task_port_clients: self.task_ports_allow.clone(),
-            task_ports: self.task_ports.clone(),
-            tunnel_port: self.tunnel_port,
-            is_installed: data_dir == Path::new(SYSTEM_DATA_DIR),
-            streams: StreamOptions { refuses_exec: self.no_exec, ..StreamOptions::default() },
-            ..node::Options::default()
-        };
+        let mut node = skep_node::Options::default();
+        node.generic_resources = self.generic_resource.clone();
+        node.publish_ips = self.publish_addr.clone();
+        node.task_port_clients = self.task_ports_allow.clone();
+        node.task_ports = self.task_ports.clone();
+        node.tunnel_port = self.tunnel_port;
+        node.is_installed = data_dir == Path::new(SYSTEM_DATA_DIR);
+        node.streams = StreamOptions { refuses_exec: self.no_exec, ..StreamOptions::default() };
         let is_engine_named =
             self.executor.is_some() || self.engine_socket.is_some() || self.containers == ContainersArg::Engine;
         ServerOptions {

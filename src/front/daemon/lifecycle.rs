@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::base::types::Code;
-use crate::front::command::exit::{DATA_LOSS, Exit, Failure};
-use crate::node::{self, Node, StartError, StartFailure};
+use crate::command::exit::{DATA_LOSS, Exit, Failure};
+use skep_base::types::Code;
+use skep_node::{Node, StartError, StartFailure};
 
 /// A running node, as far as the command line deals with it.
 pub trait Daemon: Send + Sync {
@@ -49,8 +49,10 @@ impl Daemon for Node {
 
     fn wait(&self) -> Stopped {
         match Self::wait(self) {
-            node::Stopped::Asked => Stopped { reason: "stopped".to_owned(), hint: String::new(), exit: Exit::Done },
-            node::Stopped::Removed => Stopped {
+            skep_node::Stopped::Asked => {
+                Stopped { reason: "stopped".to_owned(), hint: String::new(), exit: Exit::Done }
+            }
+            skep_node::Stopped::Removed => Stopped {
                 reason: "this node is no longer a member of the swarm: it left the swarm or was removed from it"
                     .to_owned(),
                 hint: format!(
@@ -60,12 +62,12 @@ impl Daemon for Node {
                 ),
                 exit: Exit::Refused,
             },
-            node::Stopped::Demoted => Stopped {
+            skep_node::Stopped::Demoted => Stopped {
                 reason: "this manager was demoted to a worker; its log was moved aside".to_owned(),
                 hint: "`skep node promote NODE` on another manager makes it a manager again".to_owned(),
                 exit: Exit::Done,
             },
-            node::Stopped::Outlived(why) => Stopped {
+            skep_node::Stopped::Outlived(why) => Stopped {
                 reason: why,
                 hint: format!(
                     "to use the recovered swarm, stop the node's tasks (`skep shim --stop --data-dir {0}`), move \
@@ -75,7 +77,7 @@ impl Daemon for Node {
                 ),
                 exit: Exit::Refused,
             },
-            node::Stopped::Outvoted(why) => Stopped {
+            skep_node::Stopped::Outvoted(why) => Stopped {
                 reason: why,
                 hint: format!(
                     "the other managers are not affected; `skep run` rebuilds the state from the log; if this \
@@ -86,7 +88,7 @@ impl Daemon for Node {
                 ),
                 exit: Exit::Damaged,
             },
-            node::Stopped::Fenced(why) => Stopped {
+            skep_node::Stopped::Fenced(why) => Stopped {
                 reason: why,
                 hint: format!(
                     "the other managers are not affected; to rejoin, run `skep node rm --force NODE` on another \
@@ -98,7 +100,7 @@ impl Daemon for Node {
                 ),
                 exit: Exit::Damaged,
             },
-            node::Stopped::Twice(why) => Stopped {
+            skep_node::Stopped::Twice(why) => Stopped {
                 reason: why,
                 hint: format!(
                     "the other process keeps running; if this is a copy of its data directory, do not start it \
@@ -108,7 +110,7 @@ impl Daemon for Node {
                 ),
                 exit: Exit::Refused,
             },
-            node::Stopped::Rotten(why) => Stopped {
+            skep_node::Stopped::Rotten(why) => Stopped {
                 reason: format!("{why}: faulty memory is likely"),
                 hint: format!(
                     "test this machine's memory; then `skep run` rebuilds the state from disk, or stop the node's \

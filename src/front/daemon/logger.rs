@@ -10,11 +10,11 @@ use env_logger::Target;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::OFlags;
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::front::command::escape::clean;
-use crate::front::command::journal;
-use crate::manager::notify;
+use crate::command::escape::clean;
+use crate::command::journal;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_manager::notify;
 
 /// Installs it. A second call, and a program that has a logger already, keep the first one.
 pub fn install(level: log::LevelFilter) {

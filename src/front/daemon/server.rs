@@ -7,22 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::docker_socket::DockerSocket;
-use crate::base::types::workload::addresses::DEFAULT_TASK_PORTS;
-use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
-use crate::front::docker_api::Containers;
-use crate::node::{self, Config, Node, Options, StartError};
-use crate::worker::container::{self, ContainerExecutor};
-use crate::worker::docker::{self, Discovery, DockerExecutor};
-use crate::worker::executor::choice::{self, ContainerKind};
-use crate::worker::executor::stores::StoreSetup;
-use crate::worker::process::ProcessExecutor;
-use crate::worker::shim;
+use crate::docker_api::Containers;
+use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;
+use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use skep_node::{Config, Node, Options, StartError};
+use skep_worker::container::{self, ContainerExecutor};
+use skep_worker::docker::{self, Discovery, DockerExecutor};
+use skep_worker::executor::choice::{self, ContainerKind};
+use skep_worker::executor::stores::StoreSetup;
+use skep_worker::process::ProcessExecutor;
+use skep_worker::shim;
 
 /// A [`Node`] that runs processes and containers and serves the Docker API, as `skep run` does.
 ///
 /// It installs no logger and no signal handler. Its tasks outlive it; `skep shim --stop` ends them.
 ///
 /// ```no_run
+/// # mod skep { pub use {skep_front::*, skep_node::*, skep_worker::executor::choice::*}; }
 /// use skep::{Config, ContainerKind, Server, ServerOptions};
 ///
 /// let options = ServerOptions::new("/usr/local/bin/skep", Some(ContainerKind::Builtin));
@@ -185,7 +186,7 @@ impl ServerOptions {
                 let executor = if self.is_engine_optional { executor.optional() } else { executor };
                 (node.with_executor(executor), Containers::Engine(discovery))
             }
-            None => (
+            _ => (
                 if self.runs_processes { node.with_executor(processes) } else { node },
                 if self.always_seeks_engine { Containers::Engine(discovery) } else { Containers::None },
             ),
@@ -199,7 +200,7 @@ fn remove_earlier_containers(data_dir: &Path) -> Result<(), StartError> {
         return Ok(());
     }
     // The containers may belong to another daemon.
-    let _lock = node::lock_data_dir(data_dir)?;
+    let _lock = skep_node::lock_data_dir(data_dir)?;
     if docker::has_records(data_dir) {
         info!("removing the containers of an earlier start, because the node runs without the docker executor");
         docker::remove_containers(data_dir).unwrap_or_else(|error| warn!("{error}"));
@@ -213,7 +214,7 @@ fn stop_earlier_processes(program: &Path, data_dir: &Path, needs_shim: bool) -> 
     if !shim::layout::has_state(data_dir) && shim::layout::unavailable_reason(data_dir).is_none() {
         return Ok(());
     }
-    let _lock = node::lock_data_dir(data_dir)?;
+    let _lock = skep_node::lock_data_dir(data_dir)?;
     shim::layout::forget_unavailable_reason(data_dir);
     if shim::layout::has_state(data_dir) {
         info!("stopping the tasks of an earlier start, because the node runs without the process executor");

@@ -3,16 +3,15 @@
 use std::path::Path;
 
 use super::logger;
-use crate::base::types::Code;
-use crate::front::command::args::Common;
-use crate::front::command::context::data_dir;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::setup::shim_args::ShimArgs;
-use crate::node;
-use crate::worker::docker;
-use crate::worker::network::firewall;
-use crate::worker::shim::layout::Layout;
-use crate::worker::shim::{self, ServeOptions};
+use crate::command::args::Common;
+use crate::command::context::data_dir;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::setup::shim_args::ShimArgs;
+use skep_base::types::Code;
+use skep_worker::docker;
+use skep_worker::network::firewall;
+use skep_worker::shim::layout::Layout;
+use skep_worker::shim::{self, ServeOptions};
 
 /// `skep shim`.
 pub fn run(common: &Common, args: &ShimArgs) -> Ended {
@@ -34,7 +33,7 @@ pub fn run(common: &Common, args: &ShimArgs) -> Ended {
 
 /// A daemon that runs keeps its containers. Processes are stopped even if the engine does not answer.
 fn stop_all(data_dir: &Path) -> std::io::Result<()> {
-    let lock = if docker::has_records(data_dir) { node::lock_data_dir(data_dir).ok() } else { None };
+    let lock = if docker::has_records(data_dir) { skep_node::lock_data_dir(data_dir).ok() } else { None };
     let removed = lock.map_or(Ok(()), |_lock| docker::remove_containers(data_dir));
     // Stopping the shim may change the working directory.
     let data_dir = std::path::absolute(data_dir)?;

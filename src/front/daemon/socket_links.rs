@@ -7,8 +7,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::front::command::context::{DOCKER_SOCKET_FILE, SOCKET_FILE};
-use crate::transport::client::connect_unix;
+use crate::command::context::{DOCKER_SOCKET_FILE, SOCKET_FILE};
+use skep_transport::client::connect_unix;
 
 /// Dropping it removes the links.
 #[derive(Debug, Default)]

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use super::run;
 use super::server::Server;
-use crate::front::command::args::Common;
-use crate::front::command::exit::{Ended, Failure};
-use crate::front::command::output::warn;
-use crate::front::setup::run_args::RunArgs;
-use crate::node::Config;
-use crate::transport::net::{Pages, Site};
-use crate::worker::linux::procfs;
+use crate::command::args::Common;
+use crate::command::exit::{Ended, Failure};
+use crate::command::output::warn;
+use crate::setup::run_args::RunArgs;
+use skep_node::Config;
+use skep_transport::net::{Pages, Site};
+use skep_worker::linux::procfs;
 
 /// `skep run`.
 pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
@@ -41,6 +41,6 @@ fn site(args: &RunArgs, config: &Config) -> Result<Site, Failure> {
 
 fn status_page(args: &RunArgs, config: &Config) -> Result<Pages, Failure> {
     let socket = config.control_socket();
-    crate::front::web::start(&socket, args.executors.task_ports_allow.clone())
+    crate::web::start(&socket, args.executors.task_ports_allow.clone())
         .map_err(|error| Failure::internal(format!("cannot start the status page: {error}")))
 }

@@ -9,17 +9,17 @@ use super::logins::LoginCheck;
 use super::observer::Observer;
 use super::untouched::{self, Untouched};
 use super::wait::{Goal, Monitored, Target, Waiter};
-use crate::base::sys::order::Order as _;
-use crate::base::types::workload::ServiceSummary;
-use crate::base::types::workload::revision::DeployOutcome;
-use crate::base::types::{Code, Kind};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, repeatable};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::output::warn;
-use crate::front::stack::{Action, Condition, DeployPlan, Step, Swarm};
-use crate::transport::client::Written;
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, repeatable};
+use crate::command::escape::clean;
+use crate::command::exit::{Exit, Failure};
+use crate::command::output::warn;
+use crate::stack::{Action, Condition, DeployPlan, Step, Swarm};
+use skep_base::sys::order::Order as _;
+use skep_base::types::workload::ServiceSummary;
+use skep_base::types::workload::revision::DeployOutcome;
+use skep_base::types::{Code, Kind};
+use skep_transport::client::Written;
 
 /// Carries out the plan of one deploy or one rollback.
 pub struct PlanRun<'a> {

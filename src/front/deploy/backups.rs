@@ -6,17 +6,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::duration::ago;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::base::types::workload::volumes::{is_name, path_name};
-use crate::base::types::{Kind, Timestamp};
-use crate::front::command::context::CommandContext;
-use crate::front::command::output::warn;
-use crate::front::stack::{Action, DeployPlan, MountState};
+use crate::command::context::CommandContext;
+use crate::command::output::warn;
+use crate::stack::{Action, DeployPlan, MountState};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::duration::ago;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_base::types::workload::volumes::{is_name, path_name};
+use skep_base::types::{Kind, Timestamp};
 
 /// The volumes and paths that already had no backup before a deploy. The deploy does not warn of them again.
 pub struct KnownGaps {

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::base::sys::child;
-use crate::base::sys::time::monotonic;
-use crate::base::types::workload::revision::GitCommit;
-use crate::front::command::heartbeat;
+use crate::command::heartbeat;
+use skep_base::sys::child;
+use skep_base::sys::time::monotonic;
+use skep_base::types::workload::revision::GitCommit;
 
 /// Returns the commit that is checked out in `directory`. It returns `None` outside a repository, before the first
 /// commit, and if Git is not installed. The deploy then goes on without a commit.

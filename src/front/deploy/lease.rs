@@ -11,22 +11,22 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use super::wait::{Poll, Waiter, is_transient};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::Code;
-use crate::base::types::workload::revision::{
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::heartbeat;
+use crate::command::output::warn;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::Code;
+use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
 };
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::heartbeat;
-use crate::front::command::output::warn;
-use crate::transport::client::{Client, ClientError};
+use skep_transport::client::{Client, ClientError};
 
 /// The lease of one stack. The caller must always end it with [`Self::finish`], even after an error. Otherwise other
 /// commands have to wait until the lease expires.

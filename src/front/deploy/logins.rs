@@ -7,15 +7,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::Filter;
-use crate::base::types::workload::https::route::{self, Login};
-use crate::base::types::workload::https::status::{Problem, RouteStatus};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, ServiceFailure};
-use crate::front::command::exit::Failure;
-use crate::front::command::heartbeat;
-use crate::transport::client::ClientError;
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, ServiceFailure};
+use crate::command::exit::Failure;
+use crate::command::heartbeat;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::route::{self, Login};
+use skep_base::types::workload::https::status::{Problem, RouteStatus};
+use skep_transport::client::ClientError;
 
 /// Compares the logins before and after a command's writes.
 pub struct LoginCheck {
@@ -194,8 +194,8 @@ const POLL: Duration = Duration::from_millis(100);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::https::status::{Cause, Scope, Severity};
-    use crate::base::types::{Code, Status};
+    use skep_base::types::workload::https::status::{Cause, Scope, Severity};
+    use skep_base::types::{Code, Status};
 
     fn closed(path: &str) -> RouteLogin {
         let problem = Problem {

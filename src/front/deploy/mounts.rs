@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::base::types::{Code, Status};
-use crate::front::command::output::{self, tell, warn};
-use crate::front::command::question::ask;
-use crate::front::stack::{MountRow, StoragePlan};
+use crate::command::output::{self, tell, warn};
+use crate::command::question::ask;
+use crate::stack::{MountRow, StoragePlan};
+use skep_base::types::{Code, Status};
 
 /// Prints the table of mounts if it may surprise the user. Then fails if the plan refuses any mount: the last refusal
 /// becomes the error, and the earlier ones are printed as warnings.

@@ -1,13 +1,13 @@
 //! The trait through which a command shows a deploy, a rollback or a removal.
 
 use super::wait::{Target, Waiter};
-use crate::base::types::object::Service;
-use crate::base::types::workload::ServiceSummary;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::CommandError;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::stack::{DeployPlan, Step, Warnings};
+use crate::command::context::CommandContext;
+use crate::command::error::CommandError;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::stack::{DeployPlan, Step, Warnings};
+use skep_base::types::object::Service;
+use skep_base::types::workload::ServiceSummary;
 
 /// Callbacks for the stages of a deploy, through which a command shows the deploy to the user.
 ///

@@ -12,21 +12,21 @@ use super::project::LoadedProject;
 use super::project::files::FileOptions;
 use super::queries::{is_preview, services_of};
 use super::rollout::{self, RolloutOptions};
-use crate::base::types::Code;
-use crate::base::types::object::Runtime;
-use crate::base::types::preview::PATTERN_RULE;
-use crate::base::types::user::UserRole;
-use crate::base::types::workload::image;
-use crate::base::types::workload::revision::GitCommit;
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
-use crate::front::command::heartbeat::{self, Heartbeat};
-use crate::front::command::output::Output;
-use crate::front::command::progress::Board;
-use crate::front::command::remote;
-use crate::front::stack::{Stack, Warnings};
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use crate::command::heartbeat::{self, Heartbeat};
+use crate::command::output::Output;
+use crate::command::progress::Board;
+use crate::command::remote;
+use crate::stack::{Stack, Warnings};
+use skep_base::types::Code;
+use skep_base::types::object::Runtime;
+use skep_base::types::preview::PATTERN_RULE;
+use skep_base::types::user::UserRole;
+use skep_base::types::workload::image;
+use skep_base::types::workload::revision::GitCommit;
 
 /// What `skep up` was asked to do.
 pub struct UpOptions {

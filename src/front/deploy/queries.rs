@@ -1,14 +1,14 @@
 //! Reads the services, the tasks and the history of a stack.
 
-use crate::base::types::Code;
-use crate::base::types::api::Filter;
-use crate::base::types::preview::{self, Preview};
-use crate::base::types::workload::revision::StackHistory;
-use crate::base::types::workload::{ServiceSummary, TaskFilter};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::stack::{Swarm, stack_labels};
-use crate::transport::client::ClientError;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::stack::{Swarm, stack_labels};
+use skep_base::types::Code;
+use skep_base::types::api::Filter;
+use skep_base::types::preview::{self, Preview};
+use skep_base::types::workload::revision::StackHistory;
+use skep_base::types::workload::{ServiceSummary, TaskFilter};
+use skep_transport::client::ClientError;
 
 /// Returns the services of a stack, and fails if it has none.
 pub fn require(context: &mut CommandContext, stack: &str) -> Result<Vec<ServiceSummary>, Failure> {
@@ -29,7 +29,7 @@ pub fn services_of(context: &mut CommandContext, stack: Option<&str>) -> Result<
 
 /// Returns the filter that selects the tasks of a stack.
 pub fn tasks_of(stack: &str) -> TaskFilter {
-    TaskFilter { labels: stack_labels(Some(stack)), ..TaskFilter::default() }
+    TaskFilter::default().with_labels(stack_labels(Some(stack)))
 }
 
 /// Reads the history of a stack. The history is empty if the stack has no revisions.

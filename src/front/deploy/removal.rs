@@ -5,13 +5,13 @@ use super::lease::Lease;
 use super::observer::Observer;
 use super::queries::{swarm, tasks_of};
 use super::wait::{Poll, WaitOptions, Waiter, is_transient};
-use crate::base::types::workload::TaskFilter;
-use crate::base::types::workload::revision::{DeployOutcome, Purpose};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::transport::client::ClientError;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::workload::revision::{DeployOutcome, Purpose};
+use skep_transport::client::ClientError;
 
 /// Removes the stacks in order. The leader may refuse to remove an object, such as a network that another stack uses.
 /// The other objects are then still removed, and the error is returned at the end. If `waits` is true, the function

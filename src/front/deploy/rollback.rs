@@ -12,19 +12,19 @@ use super::observer::{Observer, with_warnings};
 use super::queries::{no_history, read_history, swarm};
 use super::untouched::Untouched;
 use super::wait::{WaitOptions, Waiter};
-use crate::base::types::workload::https::route::protection::describe;
-use crate::base::types::workload::readiness::Delay;
-use crate::base::types::workload::revision::{DeployOutcome, Purpose, StackHistory, StackRevision};
-use crate::base::types::{Code, Kind, ObjectId};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, cannot, repeatable};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::output::{tell, warn};
-use crate::front::command::protections::{self, Consent};
-use crate::front::command::question::ask;
-use crate::front::stack::{Action, DeployPlan, Rollback, Warnings};
-use crate::transport::client::ClientError;
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, cannot, repeatable};
+use crate::command::escape::clean;
+use crate::command::exit::{Exit, Failure};
+use crate::command::output::{tell, warn};
+use crate::command::protections::{self, Consent};
+use crate::command::question::ask;
+use crate::stack::{Action, DeployPlan, Rollback, Warnings};
+use skep_base::types::workload::https::route::protection::describe;
+use skep_base::types::workload::readiness::Delay;
+use skep_base::types::workload::revision::{DeployOutcome, Purpose, StackHistory, StackRevision};
+use skep_base::types::{Code, Kind, ObjectId};
+use skep_transport::client::ClientError;
 
 /// How `skep stack rollback` rolls a stack back.
 pub struct RollbackOptions {

@@ -13,19 +13,19 @@ use super::queries::{read_history, swarm};
 use super::untouched::Untouched;
 use super::wait::{WaitOptions, Waiter};
 use super::{mounts, rollback};
-use crate::base::types::object::{Runtime, Service};
-use crate::base::types::workload::revision::{GitCommit, Purpose};
-use crate::base::types::{Code, Kind};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, repeatable};
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::command::port_warnings::{PortChange, warn_of_ports};
-use crate::front::command::protections::{self, Consent};
-use crate::front::command::{heartbeat, pinned};
-use crate::front::stack::images::PullPolicy;
-use crate::front::stack::{Action, Condition, DeployOptions, DeployPlan, Stack, Step, Swarm, Warnings};
-use crate::transport::client::ClientError;
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, repeatable};
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::port_warnings::{PortChange, warn_of_ports};
+use crate::command::protections::{self, Consent};
+use crate::command::{heartbeat, pinned};
+use crate::stack::images::PullPolicy;
+use crate::stack::{Action, Condition, DeployOptions, DeployPlan, Stack, Step, Swarm, Warnings};
+use skep_base::types::object::{Runtime, Service};
+use skep_base::types::workload::revision::{GitCommit, Purpose};
+use skep_base::types::{Code, Kind};
+use skep_transport::client::ClientError;
 
 /// How a stack is deployed.
 pub struct RolloutOptions {

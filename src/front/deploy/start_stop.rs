@@ -10,17 +10,17 @@ use super::lease::Lease;
 use super::observer::Observer;
 use super::queries::{require, tasks_of};
 use super::wait::{Goal, Target, WaitOptions, Waiter};
-use crate::base::sys::order::Order as _;
-use crate::base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
-use crate::base::types::object::{Service, UpdateState};
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::revision::{DeployOutcome, Purpose};
-use crate::base::types::{Code, Revision};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, cannot};
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::transport::client::{Client, ClientError};
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, cannot};
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use skep_base::sys::order::Order as _;
+use skep_base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
+use skep_base::types::object::{Service, UpdateState};
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::revision::{DeployOutcome, Purpose};
+use skep_base::types::{Code, Revision};
+use skep_transport::client::{Client, ClientError};
 
 /// What a command does to the services of a stack.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::queries::{read_history, services_of};
-use crate::base::types::workload::revision::{DeployOutcome, StackHistory};
-use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter};
-use crate::base::types::{Kind, Revision};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::stack::{Action, Change, DeployPlan, Step};
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::stack::{Action, Change, DeployPlan, Step};
+use skep_base::types::workload::revision::{DeployOutcome, StackHistory};
+use skep_base::types::workload::{Convergence, ServiceSummary, TaskFilter};
+use skep_base::types::{Kind, Revision};
 
 /// The services of a plan that the files have not changed. The keys of both maps are their names.
 #[derive(Default)]
@@ -84,9 +84,9 @@ fn last_change_of(context: &mut CommandContext, summary: &ServiceSummary) -> Res
 /// Warns if a service that the deploy has left alone runs fewer tasks than it should.
 pub fn warn_of(json: bool, summary: &ServiceSummary) {
     let detail = match &summary.tasks {
-        Convergence::Converged => return,
         Convergence::Failed { reason, .. } => reason,
         Convergence::Converging { obstacle } => obstacle,
+        _ => return,
     };
     let ServiceSummary { service, running, desired, .. } = summary;
     if running >= desired {

@@ -5,16 +5,16 @@ use std::os::unix::net::UnixStream;
 
 use super::Options;
 use super::routes::Route;
-use crate::base::sys::credentials;
-use crate::base::types::access::{LocalCaller, Permission, Principal};
-use crate::base::types::event::Kind;
-use crate::base::types::workload::docker_socket::Relayed;
-use crate::base::types::{Code, Status};
-use crate::front::docker_model::error::Result;
-use crate::transport::access::audit::{self, Action};
-use crate::transport::access::witness::{Subject, WitnessSlot};
-use crate::transport::access::{Operation, authorize, peer_of};
-use crate::transport::client::ClientError;
+use crate::docker_model::error::Result;
+use skep_base::sys::credentials;
+use skep_base::types::access::{LocalCaller, Permission, Principal};
+use skep_base::types::event::Kind;
+use skep_base::types::workload::docker_socket::Relayed;
+use skep_base::types::{Code, Status};
+use skep_transport::access::audit::{self, Action};
+use skep_transport::access::witness::{Subject, WitnessSlot};
+use skep_transport::access::{Operation, authorize, peer_of};
+use skep_transport::client::ClientError;
 
 /// Whether the process at the other end may use the socket at all.
 pub fn check_peer(socket: &UnixStream, options: &Options) -> Result<()> {

@@ -14,10 +14,10 @@ use super::Options;
 use super::exchange::Reply;
 use super::server::{SERVER_PREFIX, send_error};
 use super::version::ApiVersion;
-use crate::base::http::{Body, Request, Response};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::transport::access::audit;
-use crate::transport::client::connect_unix;
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::http::{Body, Request, Response};
+use skep_transport::access::audit;
+use skep_transport::client::connect_unix;
 
 /// For the requests whose answers are merged with the swarm's. An engine that hangs delays those by this much.
 const MERGE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -12,15 +12,15 @@ use super::Options;
 use super::engine::Engine;
 use super::filters::Filters;
 use super::version::ApiVersion;
-use crate::base::http::{ChunkedWriter, Headers, Query};
-use crate::base::types::access::Principal;
-use crate::base::types::api::{Answer, Filter, QueryKind, ReportedState, StatusReport};
-use crate::base::types::{Kind, Object, Revision};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::front::docker_model::json::{self, FromJson};
-use crate::transport::client::Client;
-use crate::worker::container::ContainerView;
-use crate::worker::docker::ExecutorView;
+use crate::docker_model::error::{ApiError, Result};
+use crate::docker_model::json::{self, FromJson};
+use skep_base::http::{ChunkedWriter, Headers, Query};
+use skep_base::types::access::Principal;
+use skep_base::types::api::{Answer, Filter, QueryKind, ReportedState, StatusReport};
+use skep_base::types::{Kind, Object, Revision};
+use skep_transport::client::Client;
+use skep_worker::container::ContainerView;
+use skep_worker::docker::ExecutorView;
 
 /// How long a call to the managers may take. Docker waits as long.
 pub const TIMEOUT: Duration = Duration::from_secs(20);

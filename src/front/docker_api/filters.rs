@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use regex_lite::RegexBuilder;
 use serde_json::Value;
 
-use crate::base::http::Query;
-use crate::base::types::api::Filter;
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::front::docker_model::json::{self, FromJson, Words};
+use crate::docker_model::error::{ApiError, Result};
+use crate::docker_model::json::{self, FromJson, Words};
+use skep_base::http::Query;
+use skep_base::types::api::Filter;
 
 /// An object must match every key, and any value of a key. Labels are the exception: it must have them all.
 #[derive(Clone, Debug, Default)]

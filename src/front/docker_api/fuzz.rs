@@ -5,12 +5,12 @@ use std::io::{self, BufReader};
 use super::filters::Filters;
 use super::routes;
 use super::version::ApiVersion;
-use crate::base::http::{self, Body, Frame, Request, Response};
-use crate::base::types::{ObjectId, object};
-use crate::front::docker_model::data::DataSpec;
-use crate::front::docker_model::json;
-use crate::front::docker_model::network::NetworkCreate;
-use crate::front::docker_model::service::ServiceSpec;
+use crate::docker_model::data::DataSpec;
+use crate::docker_model::json;
+use crate::docker_model::network::NetworkCreate;
+use crate::docker_model::service::ServiceSpec;
+use skep_base::http::{self, Body, Frame, Request, Response};
+use skep_base::types::{ObjectId, object};
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 

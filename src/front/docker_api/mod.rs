@@ -1,6 +1,6 @@
 //! The Docker Engine API on a unix socket, so that the `docker` CLI and other Swarm clients work unchanged.
 //!
-//! The swarm's endpoints are translated to calls of [`crate::transport::client`] on the node's control socket. Every other request is
+//! The swarm's endpoints are translated to calls of [`skep_transport::client`] on the node's control socket. Every other request is
 //! passed to the node's container engine, if it has one. Events, networks and `/info` are merged from both. On a node
 //! with built-in containers, `routes::builtin` answers in the engine's place.
 //!

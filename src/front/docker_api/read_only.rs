@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::base::types::ObjectId;
-use crate::base::types::object::{self as stored, UpdateState};
-use crate::front::docker_model::json;
-use crate::front::docker_model::service::{Service, ServiceSpec};
-use crate::front::docker_model::task::Task;
-use crate::manager::control::redact::values;
+use crate::docker_model::json;
+use crate::docker_model::service::{Service, ServiceSpec};
+use crate::docker_model::task::Task;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{self as stored, UpdateState};
+use skep_manager::control::redact::values;
 
 #[test]
 fn an_answer_has_labels_and_nothing_that_can_hold_a_password() {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::front::docker_model::error::{ApiError, Result};
+use crate::docker_model::error::{ApiError, Result};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApiVersion(u32, u32);

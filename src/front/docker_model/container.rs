@@ -4,7 +4,7 @@ use super::error::{ApiError, Result};
 use super::json::{Base64, Empty, Millis, Word, model, words};
 use super::mount::Mount;
 use super::{Labels, convert_all, parse_id};
-use crate::base::types::object::{self as stored, Apparmor, Isolation, Sensitive};
+use skep_base::types::object::{self as stored, Apparmor, Isolation, Sensitive};
 
 model! {
     struct ContainerSpec {

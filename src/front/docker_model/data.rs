@@ -5,8 +5,8 @@ use serde::Serialize;
 use super::error::{Result, refuse_if};
 use super::json::{Base64, model, non_default};
 use super::{Driver, Labels, Meta, annotations};
-use crate::base::types::Object;
-use crate::base::types::object::{self as stored, Sensitive};
+use skep_base::types::Object;
+use skep_base::types::object::{self as stored, Sensitive};
 
 /// A secret or a config.
 #[derive(Serialize)]

@@ -1,7 +1,7 @@
 //! A failed request, as a Docker client sees it.
 
-use crate::base::types::Code;
-use crate::transport::client::ClientError;
+use skep_base::types::Code;
+use skep_transport::client::ClientError;
 
 pub type Result<T> = std::result::Result<T, ApiError>;
 

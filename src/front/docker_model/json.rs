@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use super::error::{ApiError, Result};
-use crate::base::types::base64;
+use skep_base::types::base64;
 
 /// Declares structs whose fields are written `"JsonKey" name: Type`.
 macro_rules! model {
@@ -19,17 +19,17 @@ macro_rules! model {
         #[derive(Default, PartialEq, serde::Serialize)]
         pub struct $name {
             $(
-                #[serde(rename = $key, skip_serializing_if = "crate::front::docker_model::json::is_default")]
+                #[serde(rename = $key, skip_serializing_if = "crate::docker_model::json::is_default")]
                 pub $field: $type,
             )*
         }
 
-        impl $crate::front::docker_model::json::FromJson for $name {
-            fn from_value(value: serde_json::Value) -> $crate::front::docker_model::error::Result<Self> {
+        impl $crate::docker_model::json::FromJson for $name {
+            fn from_value(value: serde_json::Value) -> $crate::docker_model::error::Result<Self> {
                 let mut object = Self::default();
-                for (key, value) in $crate::front::docker_model::json::members(value)? {
+                for (key, value) in $crate::docker_model::json::members(value)? {
                     $(if key.eq_ignore_ascii_case($key) {
-                        object.$field = $crate::front::docker_model::json::field($key, value)?;
+                        object.$field = $crate::docker_model::json::field($key, value)?;
                         continue;
                     })*
                 }
@@ -38,12 +38,12 @@ macro_rules! model {
         }
     )*};
 }
-pub(in crate::front) use model;
+pub(crate) use model;
 
 /// Gives the variants of stored enums their words in the API.
 macro_rules! words {
     ($($type:ty { $($word:literal $variant:ident,)* })*) => {$(
-        impl $crate::front::docker_model::json::Words for $type {
+        impl $crate::docker_model::json::Words for $type {
             const WORDS: &[(&str, Self)] = &[$(($word, Self::$variant)),*];
 
             fn word(self) -> &'static str {
@@ -54,7 +54,7 @@ macro_rules! words {
         }
     )*};
 }
-pub(in crate::front) use words;
+pub(crate) use words;
 
 pub trait FromJson: Default {
     /// `value` is not `null`.

@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 
 use self::error::{ApiError, Result};
 use self::json::{Word, model, words};
-use crate::base::types::ObjectId;
-use crate::base::types::object::{self as stored, Protocol, PublishMode};
+use skep_base::types::ObjectId;
+use skep_base::types::object::{self as stored, Protocol, PublishMode};
 
 pub type Labels = BTreeMap<String, String>;
 
@@ -83,8 +83,8 @@ pub struct Meta {
     #[serde(rename = "ID")]
     id: ObjectId,
     version: Version,
-    created_at: crate::base::types::Timestamp,
-    updated_at: crate::base::types::Timestamp,
+    created_at: skep_base::types::Timestamp,
+    updated_at: skep_base::types::Timestamp,
 }
 
 impl Meta {

@@ -3,7 +3,7 @@
 use super::error::{Result, refuse_if};
 use super::json::{Word, is_default, model, non_default, words};
 use super::{Driver, Labels};
-use crate::base::types::object::{self as stored, MountConsistency, MountKind, MountPropagation};
+use skep_base::types::object::{self as stored, MountConsistency, MountKind, MountPropagation};
 
 model! {
     struct Mount {

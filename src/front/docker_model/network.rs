@@ -5,9 +5,9 @@ use serde::Serialize;
 use super::error::{Result, refuse_if};
 use super::json::{Empty, is_default, model, non_default};
 use super::{Driver, Labels, Meta, annotations};
-use crate::base::types::object as stored;
-use crate::base::types::workload::network::OVERLAY_DRIVER;
-use crate::base::types::{ObjectId, Timestamp};
+use skep_base::types::object as stored;
+use skep_base::types::workload::network::OVERLAY_DRIVER;
+use skep_base::types::{ObjectId, Timestamp};
 
 pub const SWARM_SCOPE: &str = "swarm";
 const DEFAULT_IPAM_DRIVER: &str = "default";

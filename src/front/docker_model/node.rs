@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::json::{Word, model, words};
 use super::swarm::{TlsInfo, TrustRoots};
 use super::{Labels, Meta, Platform, Resources, convert_all};
-use crate::base::types::Role;
-use crate::base::types::api::MemberReport;
-use crate::base::types::object::{self as stored, Availability, MembershipState, NodeState};
-use crate::manager::constraint;
+use skep_base::types::Role;
+use skep_base::types::api::MemberReport;
+use skep_base::types::object::{self as stored, Availability, MembershipState, NodeState};
+use skep_manager::constraint;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_read_only_connection_sees_no_error_of_a_node() {
-        let mut node = stored::Node::new(crate::base::types::NodeId(1), Role::Worker);
+        let mut node = stored::Node::new(skep_base::types::NodeId(1), Role::Worker);
         node.status.message = "hunter2".to_owned();
         node.description.plugins.push(("ExecutorUnavailable".to_owned(), "hunter2".to_owned()));
         let node = Node::new(node, &[], &TrustRoots::new(&stored::RootCa::default()));

@@ -6,13 +6,11 @@ use super::error::{ApiError, Result, refuse_if};
 use super::json::{Empty, Millis, Word, Words as _, is_default, model, non_default, words};
 use super::task::{NetworkConfig, ResolveNetwork, TaskSpec};
 use super::{Labels, Meta, Port, Version, annotations, convert_all};
-use crate::base::types::Timestamp;
-use crate::base::types::object::{
-    self as stored, FailureAction, ResolutionMode, ServiceMode, UpdateOrder, UpdateState,
-};
-use crate::base::types::workload::ServiceSummary;
-use crate::manager::orchestrator::update::was_left_unchanged;
-use crate::manager::settings;
+use skep_base::types::Timestamp;
+use skep_base::types::object::{self as stored, FailureAction, ResolutionMode, ServiceMode, UpdateOrder, UpdateState};
+use skep_base::types::workload::ServiceSummary;
+use skep_manager::orchestrator::update::was_left_unchanged;
+use skep_manager::settings;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

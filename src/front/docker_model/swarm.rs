@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::error::{Result, refuse_if};
 use super::json::{Base64, Millis, model, non_default};
 use super::{Driver, Labels, Meta};
-use crate::base::pki;
-use crate::base::types::object as stored;
+use skep_base::pki;
+use skep_base::types::object as stored;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

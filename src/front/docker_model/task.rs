@@ -8,8 +8,8 @@ use super::error::{ApiError, Result};
 use super::json::{Millis, Word, is_default, model, words};
 use super::network::TaskNetwork;
 use super::{Driver, GenericResource, Labels, Meta, Platform, Port, Resources, Version, convert_all};
-use crate::base::types::object::{self as stored, RestartCondition, Runtime, TaskState};
-use crate::base::types::{NodeId, ObjectId, Timestamp};
+use skep_base::types::object::{self as stored, RestartCondition, Runtime, TaskState};
+use skep_base::types::{NodeId, ObjectId, Timestamp};
 
 /// The runtime of processes and containers.
 pub const CONTAINER_RUNTIME: &str = "container";

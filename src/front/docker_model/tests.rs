@@ -6,9 +6,9 @@ use super::error::Result;
 use super::json;
 use super::service::ServiceSpec;
 use super::swarm::SwarmSpec;
-use crate::base::types::object::{self as stored, Cluster, Profile, RootCa};
-use crate::base::types::{ClusterId, ObjectId};
-use crate::manager::settings::TaskTemplate;
+use skep_base::types::object::{self as stored, Cluster, Profile, RootCa};
+use skep_base::types::{ClusterId, ObjectId};
+use skep_manager::settings::TaskTemplate;
 
 const ID: &str = "0000000000000000000000007";
 

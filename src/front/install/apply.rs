@@ -15,24 +15,24 @@ use super::record::Record;
 use super::systemd::{self, Cursor, UnitState, systemctl};
 use super::units::{self, DAEMON, SHIM, SHUTDOWN};
 use super::{CONFIG_DIR, TOKEN_FILE, exceptions, joining, packages, plan, requirements, sudo};
-use crate::base::sys::time::monotonic;
-use crate::base::types::Code;
-use crate::base::types::api::{Answer, QueryKind, RaftState, ReportedState, StatusReport};
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::Standby;
-use crate::front::command::args::Common;
-use crate::front::command::context::{DOCKER_SOCKET_FILE, OPTIONS_FILE, SOCKET_FILE, SYSTEM_DATA_DIR};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Exit, Failure, refusal};
-use crate::front::command::output::{Output, progress, warn};
-use crate::front::daemon::{run, socket_links};
-use crate::front::setup::install_args::InstallArgs;
-use crate::front::setup::options::{self, Flags};
-use crate::front::setup::registries::RegistrySettings;
-use crate::front::setup::{OWN_BINARY, VERSION, is_newer, paths};
-use crate::manager::backup::standby::notice_of;
-use crate::node::{self, Phase};
-use crate::transport::client::Client;
+use crate::command::args::Common;
+use crate::command::context::{DOCKER_SOCKET_FILE, OPTIONS_FILE, SOCKET_FILE, SYSTEM_DATA_DIR};
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Exit, Failure, refusal};
+use crate::command::output::{Output, progress, warn};
+use crate::daemon::{run, socket_links};
+use crate::setup::install_args::InstallArgs;
+use crate::setup::options::{self, Flags};
+use crate::setup::registries::RegistrySettings;
+use crate::setup::{OWN_BINARY, VERSION, is_newer, paths};
+use skep_base::sys::time::monotonic;
+use skep_base::types::Code;
+use skep_base::types::api::{Answer, QueryKind, RaftState, ReportedState, StatusReport};
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::Standby;
+use skep_manager::backup::standby::notice_of;
+use skep_node::Phase;
+use skep_transport::client::Client;
 
 /// `skep install`.
 pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
@@ -118,7 +118,7 @@ impl Installation {
         let typed = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
         let given = Flags::of_command_line(typed).map_err(Failure::usage)?;
         let token = match run::token(&args.run, std::env::var("SKEP_TOKEN").ok()) {
-            Ok(Some(token)) if node::is_member(dir) && run::is_foreign(&token, dir) => return Err(other_swarm()),
+            Ok(Some(token)) if skep_node::is_member(dir) && run::is_foreign(&token, dir) => return Err(other_swarm()),
             // The command that joined a node can be repeated after its token file is gone.
             Ok(None) | Err(_) if plan::is_member(before.phase) && given.has("join") => {
                 warn(common.json, "--join has no effect: this machine is a node already, and stays in its swarm");
@@ -316,7 +316,7 @@ impl Installation {
 
     /// Once the node belongs to a swarm: replaces the token in its options by `--existing`. That ends the time for a rollback.
     fn record_membership(&mut self) -> Result<(), Failure> {
-        if self.flags.has("existing") || !plan::is_member(node::phase(Path::new(SYSTEM_DATA_DIR))) {
+        if self.flags.has("existing") || !plan::is_member(skep_node::phase(Path::new(SYSTEM_DATA_DIR))) {
             return Ok(());
         }
         self.changes = Changes::default();
@@ -351,7 +351,7 @@ impl Installation {
             }
             socket_links::remove_stale(dir);
             if self.before.phase.is_none() {
-                node::forget_failed_start(dir)?;
+                skep_node::forget_failed_start(dir)?;
             }
         }
         if !self.before.daemon.is_enabled && DAEMON.path().exists() {
@@ -363,7 +363,7 @@ impl Installation {
         self.changes.undo()?;
         systemctl(&["daemon-reload"])?;
         // The node keeps its certificate, so that the next attempt goes on as the same node.
-        if !plan::is_member(self.before.phase) && node::is_member(dir) {
+        if !plan::is_member(self.before.phase) && skep_node::is_member(dir) {
             return Ok(String::from(
                 "all changes were undone, but the swarm lists this machine as a node that has never connected: repeat \
                  the command, or run `skep node rm --force NODE` on a manager and `skep uninstall --purge` here",
@@ -434,7 +434,7 @@ impl Before {
             let why = format!("{SYSTEM_DATA_DIR} is a symbolic link, which systemd does not take as a state directory");
             return Err(refusal(why, "make it a directory, and mount the disk there or use `mount --bind`"));
         }
-        if daemon.command.is_empty() && dir.join("LOCK").exists() && node::lock_data_dir(dir).is_err() {
+        if daemon.command.is_empty() && dir.join("LOCK").exists() && skep_node::lock_data_dir(dir).is_err() {
             let hint = "stop that daemon, and its tasks with `skep shim --stop`; the node's data is then taken over";
             return Err(refusal(format!("a daemon that is not skep.service uses {SYSTEM_DATA_DIR}"), hint));
         }
@@ -449,8 +449,8 @@ impl Before {
             text => text.unwrap_or_default(),
         };
         // A `node.json` that cannot be read is no empty directory. The daemon says what is wrong with it.
-        let phase = node::phase(dir).or(dir.join("node.json").exists().then_some(Phase::Member));
-        let is_new = !plan::is_member(phase) || node::is_just_restored(dir);
+        let phase = skep_node::phase(dir).or(dir.join("node.json").exists().then_some(Phase::Member));
+        let is_new = !plan::is_member(phase) || skep_node::is_just_restored(dir);
         Ok(Self { options, phase, is_new, version, daemon, shim })
     }
 

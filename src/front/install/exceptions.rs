@@ -6,9 +6,9 @@ use std::fs;
 use std::path::Path;
 
 use super::systemd::{self, systemctl};
-use crate::base::sys::child::find_program;
-use crate::front::command::exit::Failure;
-use crate::worker::network::overlay::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, PATCH_PREFIX, TUNNEL_PREFIX};
+use crate::command::exit::Failure;
+use skep_base::sys::child::find_program;
+use skep_worker::network::overlay::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, PATCH_PREFIX, TUNNEL_PREFIX};
 
 pub struct Exception {
     pub path: &'static str,

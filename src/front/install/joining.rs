@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use super::firewall::members::saved_list;
 use super::firewall::{self, members};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::lookup;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{Answer, QueryKind, RaftState, StatusReport};
-use crate::base::types::workload::addresses::is_public;
-use crate::base::types::workload::path_test::PathTest;
-use crate::front::command::address;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{progress, warn};
-use crate::front::command::sudo::as_root;
-use crate::front::daemon::advertise;
-use crate::front::setup::options::Flags;
-use crate::front::setup::paths::verdict::Verdict;
-use crate::front::setup::paths::{self, Round};
-use crate::transport::client::Client;
+use crate::command::address;
+use crate::command::exit::Failure;
+use crate::command::output::{progress, warn};
+use crate::command::sudo::as_root;
+use crate::daemon::advertise;
+use crate::setup::options::Flags;
+use crate::setup::paths::verdict::Verdict;
+use crate::setup::paths::{self, Round};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::lookup;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{Answer, QueryKind, RaftState, StatusReport};
+use skep_base::types::workload::addresses::is_public;
+use skep_base::types::workload::path_test::PathTest;
+use skep_transport::client::Client;
 
 /// Makes a new node listen on IPv6 if it needs that. The daemon's default is IPv4 alone.
 pub fn choose_listen(flags: &mut Flags, json: bool) {
@@ -116,7 +116,7 @@ fn test_own_paths(patience: Duration, json: bool) -> Result<(), Failure> {
         let mut whole = saved.list.clone();
         whole.nodes.order_by_key(|node| node.id != own);
         let test = PathTest { tag: OsEntropy.next_u64(), senders: BTreeSet::new(), list: paths::participants(&whole) };
-        let reports = BTreeMap::from([(own, test.run(own))]);
+        let reports = BTreeMap::from([(own, skep_worker::network::paths::exchange::run(&test, own))]);
         Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), whole, is_incomplete: false })
     };
     let last = paths::repeat(round, patience, json)?;

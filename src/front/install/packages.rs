@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use super::systemd;
-use crate::base::sys::child::find_program;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{progress, tell, warn};
-use crate::front::command::sudo::as_root;
-use crate::worker::restic;
+use crate::command::exit::Failure;
+use crate::command::output::{progress, tell, warn};
+use crate::command::sudo::as_root;
+use skep_base::sys::child::find_program;
+use skep_worker::restic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Package {

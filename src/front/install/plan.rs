@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::TOKEN_FILE;
-use crate::front::command::context::{OPTIONS_FILE, SHARED_DOCKER_SOCKET, SHARED_SOCKET, SYSTEM_DATA_DIR};
-use crate::front::command::exit::{Failure, refusal};
-use crate::front::setup::options::Flags;
-use crate::node::Phase;
+use crate::command::context::{OPTIONS_FILE, SHARED_DOCKER_SOCKET, SHARED_SOCKET, SYSTEM_DATA_DIR};
+use crate::command::exit::{Failure, refusal};
+use crate::setup::options::Flags;
+use skep_node::Phase;
 
 /// The flags for the next start. `phase` is `None` for an empty directory. With `has_token`, [`TOKEN_FILE`] will exist.
 pub fn flags(stored: Flags, given: Flags, phase: Option<Phase>, has_token: bool) -> Result<Flags, Failure> {

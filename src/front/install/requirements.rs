@@ -4,11 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::packages::Package;
-use crate::front::command::context::SYSTEM_DATA_DIR;
-use crate::front::setup::options::Flags;
-use crate::node;
-use crate::worker::executor::choice::ContainerKind;
-use crate::worker::network::sandbox::passage;
+use crate::command::context::SYSTEM_DATA_DIR;
+use crate::setup::options::Flags;
+use skep_worker::executor::choice::ContainerKind;
+use skep_worker::network::sandbox::passage;
 
 #[derive(Debug, Default)]
 pub struct Missing {
@@ -25,7 +24,6 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
         missing.warnings.push(NO_MEMORY_CONTROLLER.to_owned());
     }
     match machine.container_kind(flags) {
-        None => return missing,
         Some(ContainerKind::Engine) => {
             let remedy = machine.engine_remedy(flags);
             missing.warnings.extend(remedy.map(|remedy| format!("this node cannot run containers yet: {remedy}")));
@@ -38,6 +36,7 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
                 missing.warnings.push(format!("{chain} will cut containers off: {}", chain.remedy()));
             }
         }
+        _ => return missing,
     }
     let tools = [("ip", Package::Iproute), ("nft", Package::Nftables)].into_iter();
     missing.packages.extend(tools.filter(|(program, _)| !machine.has(program)).map(|(_, package)| package));
@@ -69,7 +68,7 @@ impl Machine<'_> {
             kind if kind == "none" || socket == Some("none") => None,
             "engine" => Some(ContainerKind::Engine),
             _ => ContainerKind::load(&data_dir).or_else(|| {
-                let is_builtin = socket.is_none() && !has_engine() && node::has_current_defaults(&data_dir);
+                let is_builtin = socket.is_none() && !has_engine() && skep_node::has_current_defaults(&data_dir);
                 Some(if is_builtin { ContainerKind::Builtin } else { ContainerKind::Engine })
             }),
         }

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use rustix::fs::{FlockOperation, flock};
 
 use super::units::{DAEMON, UNIT_DIR, Unit};
-use crate::base::types::Code;
-use crate::front::command::args::Common;
-use crate::front::command::context::SYSTEM_DATA_DIR;
-use crate::front::command::exit::{Failure, refusal};
-use crate::worker::shim::layout::Layout;
+use crate::command::args::Common;
+use crate::command::context::SYSTEM_DATA_DIR;
+use crate::command::exit::{Failure, refusal};
+use skep_base::types::Code;
+use skep_worker::shim::layout::Layout;
 
 /// Checks that this process can manage the units. Until the result is dropped, no other `install` or `uninstall` runs.
 pub fn lock(common: &Common) -> Result<Lock, Failure> {

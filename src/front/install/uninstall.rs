@@ -12,24 +12,23 @@ use super::record::Record;
 use super::systemd::{self, UnitState, systemctl};
 use super::units::{self, DAEMON};
 use super::{CONFIG_DIR, TOKEN_FILE, exceptions, sudo};
-use crate::base::sys::time::monotonic;
-use crate::base::sys::tree;
-use crate::base::types::api::{Admin, Answer, Filter, QueryKind, RaftState, ReportedState};
-use crate::base::types::workload::volumes::VolumeSummary;
-use crate::base::types::workload::volumes::paths::MANAGED_ROOT;
-use crate::base::types::{Code, Kind, Object, Role};
-use crate::front::command::args::{Common, WriteArgs};
-use crate::front::command::context::{CommandContext, DOCKER_SOCKET_FILE, OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure, refusal};
-use crate::front::command::output::{Output, progress, warn};
-use crate::front::command::{live_data, nodes, question};
-use crate::front::setup::install_args::UninstallArgs;
-use crate::front::setup::options::{self, Flags};
-use crate::front::setup::{BACKUP_DIR, OWN_BINARY, PACKAGED_BINARY};
-use crate::node;
-use crate::worker::docker::{Discovery, Leftovers};
-use crate::worker::oci::volumes::Volumes;
+use crate::command::args::{Common, WriteArgs};
+use crate::command::context::{CommandContext, DOCKER_SOCKET_FILE, OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure, refusal};
+use crate::command::output::{Output, progress, warn};
+use crate::command::{live_data, nodes, question};
+use crate::setup::install_args::UninstallArgs;
+use crate::setup::options::{self, Flags};
+use crate::setup::{BACKUP_DIR, OWN_BINARY, PACKAGED_BINARY};
+use skep_base::sys::time::monotonic;
+use skep_base::sys::tree;
+use skep_base::types::api::{Admin, Answer, Filter, QueryKind, RaftState, ReportedState};
+use skep_base::types::workload::volumes::VolumeSummary;
+use skep_base::types::workload::volumes::paths::MANAGED_ROOT;
+use skep_base::types::{Code, Kind, Object, Role};
+use skep_worker::docker::{Discovery, Leftovers};
+use skep_worker::oci::volumes::Volumes;
 
 /// `skep uninstall`.
 pub fn uninstall(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended {
@@ -84,7 +83,7 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
     // The question may have outlasted the connection.
     let mut has_left = false;
     if let Some(daemon) = &mut connect_settled(common, &flags)? {
-        if standing == Standing::Manager && !node::is_worker(dir) {
+        if standing == Standing::Manager && !skep_node::is_worker(dir) {
             progress(json, "leaving the managers");
             demote(daemon).or_else(unless_forced)?;
         }
@@ -105,7 +104,7 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
     restore_machine(record, &binary, args.purge, json)?;
     remove_units(args.purge)?;
     if args.purge {
-        for warning in &node::purge(dir) {
+        for warning in &skep_node::purge(dir) {
             warn(json, warning);
         }
         remove_options()?;
@@ -158,11 +157,11 @@ fn connect_settled(common: &Common, flags: &Flags) -> Result<Option<CommandConte
 fn is_settled(daemon: &mut CommandContext) -> bool {
     let dir = Path::new(SYSTEM_DATA_DIR);
     let Ok(Answer::Status(status)) = daemon.client.query(QueryKind::Status, true, ASK_TIMEOUT) else { return false };
-    if status.is_in(ReportedState::Locked) || !node::is_member(dir) {
+    if status.is_in(ReportedState::Locked) || !skep_node::is_member(dir) {
         return true;
     }
     if status.role == RaftState::Worker {
-        return status.manager.is_some() && node::is_worker(dir);
+        return status.manager.is_some() && skep_node::is_worker(dir);
     }
     let own = daemon.client.query(
         QueryKind::Inspect(Kind::Node, status.node_id.to_string()),
@@ -193,10 +192,10 @@ fn leave(daemon: &mut CommandContext) -> Result<(), Failure> {
 /// Refuses if the other nodes would have no manager, or if that cannot be ruled out.
 fn standing(daemon: Option<&mut CommandContext>, is_installed: bool) -> Result<Standing, Failure> {
     let dir = Path::new(SYSTEM_DATA_DIR);
-    if node::is_worker(dir) {
+    if skep_node::is_worker(dir) {
         return Ok(Standing::Worker);
     }
-    if !is_installed || !node::is_member(dir) || !node::has_raft_log(dir) {
+    if !is_installed || !skep_node::is_member(dir) || !skep_node::has_raft_log(dir) {
         return Ok(Standing::Alone);
     }
     let unknown = |why: &str| {
@@ -238,7 +237,10 @@ fn demote(daemon: &mut CommandContext) -> Result<(), Failure> {
     let deadline = monotonic() + daemon.timeout;
     while monotonic() < deadline {
         let Answer::Status(status) = daemon.query(QueryKind::Status)? else { return Err(unexpected()) };
-        if status.role == RaftState::Worker && status.manager.is_some() && node::is_worker(Path::new(SYSTEM_DATA_DIR)) {
+        if status.role == RaftState::Worker
+            && status.manager.is_some()
+            && skep_node::is_worker(Path::new(SYSTEM_DATA_DIR))
+        {
             return Ok(());
         }
         std::thread::sleep(POLL);
@@ -345,7 +347,7 @@ const POLL: Duration = Duration::from_millis(200);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::volumes::Claim;
+    use skep_base::types::workload::volumes::Claim;
 
     #[test]
     fn a_purge_is_refused_while_a_service_has_data_on_the_node() {

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::front::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR};
-use crate::front::command::exit::{Failure, refusal};
-use crate::front::setup::PACKAGED_BINARY;
+use crate::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR};
+use crate::command::exit::{Failure, refusal};
+use crate::setup::PACKAGED_BINARY;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Unit {
@@ -13,11 +13,10 @@ pub struct Unit {
     template: &'static str,
 }
 
-pub const DAEMON: Unit = Unit { name: "skep.service", template: include_str!("../../../scripts/skep.service") };
-pub const SHIM: Unit = Unit { name: "skep-shim.service", template: include_str!("../../../scripts/skep-shim.service") };
-pub const SHUTDOWN: Unit =
-    Unit { name: "skep-shutdown.service", template: include_str!("../../../scripts/skep-shutdown.service") };
-const RETRY: Unit = Unit { name: "skep-retry.service", template: include_str!("../../../scripts/skep-retry.service") };
+pub const DAEMON: Unit = Unit { name: "skep.service", template: include_str!("skep.service") };
+pub const SHIM: Unit = Unit { name: "skep-shim.service", template: include_str!("skep-shim.service") };
+pub const SHUTDOWN: Unit = Unit { name: "skep-shutdown.service", template: include_str!("skep-shutdown.service") };
+const RETRY: Unit = Unit { name: "skep-retry.service", template: include_str!("skep-retry.service") };
 pub const ALL: [Unit; 4] = [RETRY, SHUTDOWN, DAEMON, SHIM];
 
 impl Unit {

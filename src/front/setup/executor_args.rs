@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use ipnet::IpNet;
 
-use crate::base::types::object::GenericResource;
-use crate::base::types::workload::addresses::TaskPortClients;
-use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
-use crate::front::command::exit::Failure;
+use crate::command::exit::Failure;
+use skep_base::types::object::GenericResource;
+use skep_base::types::workload::addresses::TaskPortClients;
+use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 
 #[derive(Clone, Debug, Args)]
 pub struct ExecutorArgs {

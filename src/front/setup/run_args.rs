@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 use super::executor_args::ExecutorArgs;
-use crate::base::types::object::{Profile, Sensitive};
-use crate::front::command::parse;
-use crate::front::command::unlock_key::UnlockArgs;
+use crate::command::parse;
+use crate::command::unlock_key::UnlockArgs;
+use skep_base::types::object::{Profile, Sensitive};
 
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {

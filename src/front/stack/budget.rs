@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use super::Source;
 use super::node::{Location, Node, Value};
-use crate::base::types::Status;
+use skep_base::types::Status;
 
 /// Counts the work of reading a stack's files.
 #[derive(Clone, Default)]

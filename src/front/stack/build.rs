@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::fields::{self, Fields};
 use super::node::{Node, Warnings};
 use super::{IMAGE_LABEL, Project, Stack};
-use crate::base::types::Status;
-use crate::base::types::object::{Runtime, Sensitive, ServiceSpec};
-use crate::base::types::workload::{image, pushed};
+use skep_base::types::Status;
+use skep_base::types::object::{Runtime, Sensitive, ServiceSpec};
+use skep_base::types::workload::{image, pushed};
 
 /// An image that the project builds.
 #[derive(Clone, Debug)]

@@ -16,8 +16,8 @@ use super::expand::pair;
 use super::node::{Map, Node, Value, Warnings};
 use super::variables::{Values, Variables};
 use super::{Dialect, Files, Source, fields};
-use crate::base::types::Status;
-use crate::front::syntax::values::choice;
+use crate::syntax::values::choice;
+use skep_base::types::Status;
 
 /// A cache of the files that services list in `env_file`. Each file is read only once, but the budget is charged each
 /// time that a service uses the file.

@@ -14,20 +14,20 @@ use ipnet::Ipv4Net;
 use super::convert::{ComposeOptions, FixedAddress};
 use super::node::Warnings;
 use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, exposure, up_defaults};
-use crate::base::types::api::Filter;
-use crate::base::types::labels::{
+use skep_base::types::api::Filter;
+use skep_base::types::labels::{
     CONCURRENT_VOLUMES, DEPENDS_ON, DNS_SELF, FIREWALL, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS,
 };
-use crate::base::types::object::{
+use skep_base::types::object::{
     IpamConfig, Network, NodeState, PortConfig, Protocol, PublishMode, ResolutionMode, Service, ServiceMode,
     ServiceSpec,
 };
-use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::network::{HOST_NETWORK_ID, parse_address};
-use crate::base::types::workload::{Convergence, ServiceSummary};
-use crate::base::types::{Kind, Object, Status};
-use crate::manager::settings;
-use crate::transport::client::{Client, ClientError};
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::network::{HOST_NETWORK_ID, parse_address};
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_base::types::{Kind, Object, Status};
+use skep_manager::settings;
+use skep_transport::client::{Client, ClientError};
 
 /// The facts about the swarm that decide which defaults a new service gets.
 #[derive(Default)]
@@ -171,7 +171,7 @@ pub(super) fn runs_again(summary: &ServiceSummary) -> bool {
     match summary.tasks {
         Convergence::Failed { .. } => true,
         Convergence::Converged => has_ended && is_as_compose(spec),
-        Convergence::Converging { .. } => false,
+        _ => false,
     }
 }
 

@@ -15,8 +15,8 @@ use super::short_forms::{port_list, refuse_split_short_form, short_volume, split
 use super::variables::Variables;
 use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
 use super::{Dialect, check_service_count};
-use crate::base::sys::order::Order as _;
-use crate::base::types::Status;
+use skep_base::sys::order::Order as _;
+use skep_base::types::Status;
 
 /// Rewrites one file in long form.
 pub struct Expander<'a, 'f> {

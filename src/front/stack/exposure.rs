@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 
 use super::convert::ComposeOptions;
 use super::{NetworkDefinition, ServiceDefinition};
-use crate::base::sys::order::Order as _;
-use crate::base::types::labels::FIREWALL;
-use crate::base::types::object::{Network, NetworkAttachmentConfig, ServiceSpec};
-use crate::base::types::workload::host_ports::{self, Port, Reach};
+use skep_base::sys::order::Order as _;
+use skep_base::types::labels::FIREWALL;
+use skep_base::types::object::{Network, NetworkAttachmentConfig, ServiceSpec};
+use skep_base::types::workload::host_ports::{self, Port, Reach};
 
 /// Sets the label `skep.firewall`, which lists the ports that the node's firewall applies to. The label covers only
 /// ports that have no mode in the file, and that skep has switched to host mode.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::node::{Integer, Node, Value, Warnings};
-use crate::base::types::Status;
-use crate::front::syntax::values;
+use crate::syntax::values;
+use skep_base::types::Status;
 
 /// A mapping that is being read.
 pub struct Fields<'a> {

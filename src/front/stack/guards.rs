@@ -5,10 +5,10 @@
 
 use super::ServiceDefinition;
 use super::step::{Operation, Step};
-use crate::base::types::object::{Service, ServiceSpec};
-use crate::base::types::workload::https::route::protection::{self, Loss, fallback};
-use crate::base::types::workload::https::route::{self, HttpRoute};
-use crate::base::types::{Kind, Status};
+use skep_base::types::object::{Service, ServiceSpec};
+use skep_base::types::workload::https::route::protection::{self, Loss, fallback};
+use skep_base::types::workload::https::route::{self, HttpRoute};
+use skep_base::types::{Kind, Status};
 
 /// Refuses to move a protected route to another service if an unprotected route would get its requests meanwhile.
 ///

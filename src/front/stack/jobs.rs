@@ -8,10 +8,10 @@ use serde::Serialize;
 use super::Condition;
 use super::plan::DeployPlan;
 use super::step::Operation;
-use crate::base::types::object::Service;
-use crate::base::types::{Kind, Timestamp};
-use crate::manager::orchestrator::schedule::write_starts_run;
-use crate::manager::settings::Settings;
+use skep_base::types::object::Service;
+use skep_base::types::{Kind, Timestamp};
+use skep_manager::orchestrator::schedule::write_starts_run;
+use skep_manager::settings::Settings;
 
 /// When a job will run as a result of its step in a plan, and whether the deploy waits for it.
 #[derive(Clone, Debug, Serialize)]
@@ -99,10 +99,10 @@ const SCHEDULE_ONLY_LEVEL: u32 = 6;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::ObjectId;
-    use crate::front::stack::plan::Existing;
-    use crate::front::stack::tests::compose_stack;
-    use crate::front::stack::{Step, Warnings};
+    use crate::stack::plan::Existing;
+    use crate::stack::tests::compose_stack;
+    use crate::stack::{Step, Warnings};
+    use skep_base::types::ObjectId;
 
     const SCHEDULED: &str = "deploy: {mode: replicated-job, labels: {skep.schedule: '0 6 1 * *'}}";
 

@@ -13,7 +13,7 @@ use super::node::{Map, Node, Value, Warnings};
 use super::tags::Discards;
 use super::variables::Variables;
 use super::{Dialect, Files, Source, fields, yaml};
-use crate::base::types::Status;
+use skep_base::types::Status;
 
 /// The state that is shared while all files of a project are read.
 pub struct Loader<'a> {

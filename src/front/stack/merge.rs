@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use super::Dialect;
 use super::budget::Budget;
 use super::node::{Map, Node, Value, Warnings};
-use crate::base::sys::order::Order as _;
-use crate::base::types::Status;
+use skep_base::sys::order::Order as _;
+use skep_base::types::Status;
 
 pub struct Merger<'a> {
     pub dialect: Dialect,

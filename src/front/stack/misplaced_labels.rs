@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use super::node::Warnings;
 use super::{ServiceDefinition, Stack};
-use crate::base::types::Status;
-use crate::base::types::labels::SCHEDULE;
-use crate::base::types::object::{Service, ServiceSpec};
-use crate::base::types::workload::https::route::{self, HttpRoute};
+use skep_base::types::Status;
+use skep_base::types::labels::SCHEDULE;
+use skep_base::types::object::{Service, ServiceSpec};
+use skep_base::types::workload::https::route::{self, HttpRoute};
 
 /// Checks for new `skep.*` keys among the container labels, where such keys have no effect.
 ///
@@ -74,7 +74,7 @@ fn ineffective_keys(spec: &ServiceSpec) -> BTreeSet<&str> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::front::stack::tests::load;
+    use crate::stack::tests::load;
 
     fn is_refused(before: &str, after: &str) -> bool {
         let read = |keys: &str| load(&[&format!("services: {{a: {{image: i, {keys}}}}}")]).unwrap().0;

@@ -76,9 +76,9 @@ pub use storage::{MountRow, MountState, NODE_CONSTRAINT, StoragePlan};
 pub use swarm::{DeployOptions, Swarm, stack_labels};
 pub use variables::read_credentials;
 
-use crate::base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};
-pub use crate::base::types::workload::image::IMAGE_LABEL;
-use crate::base::types::{Kind, Status};
+use skep_base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};
+pub use skep_base::types::workload::image::IMAGE_LABEL;
+use skep_base::types::{Kind, Status};
 
 /// The label that names an object's stack.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::rc::Rc;
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::{Code, Status};
+use skep_base::sys::order::Order as _;
+use skep_base::types::{Code, Status};
 
 /// A YAML value and where it was written.
 #[derive(Clone, Debug)]

@@ -13,16 +13,16 @@ use super::versions::{self, FOLLOWED_LABEL, VERSION_OF_LABEL, original};
 use super::{
     DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack, ports,
 };
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec};
-use crate::base::types::workload::https::route::protection::Loss;
-use crate::base::types::workload::image;
-use crate::base::types::{Code, Kind, ObjectId, Status};
-use crate::manager::allocator::networks::check_isolation;
-use crate::manager::control::workload::login;
-use crate::manager::settings::TaskTemplate;
-use crate::manager::settings::changed_fields;
-use crate::manager::settings::gaps::Gaps;
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec};
+use skep_base::types::workload::https::route::protection::Loss;
+use skep_base::types::workload::image;
+use skep_base::types::{Code, Kind, ObjectId, Status};
+use skep_manager::allocator::networks::check_isolation;
+use skep_manager::control::workload::login;
+use skep_manager::settings::TaskTemplate;
+use skep_manager::settings::changed_fields;
+use skep_manager::settings::gaps::Gaps;
 
 /// The objects that the swarm has, whether or not they belong to a stack.
 #[derive(Default)]

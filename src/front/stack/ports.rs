@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ServiceDefinition;
-use crate::base::types::Status;
-use crate::base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
-use crate::manager::allocator::{choose_ports, rival_modes};
-use crate::manager::https::claims::{Clash, Holders};
-use crate::manager::settings;
+use skep_base::types::Status;
+use skep_base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
+use skep_manager::allocator::{choose_ports, rival_modes};
+use skep_manager::https::claims::{Clash, Holders};
+use skep_manager::settings;
 
 /// Returns the indices of `services` in the order in which to write the services. `existing` lists the deployed
 /// services that the deploy does not remove.

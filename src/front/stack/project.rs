@@ -9,7 +9,7 @@ use super::load::Loader;
 use super::node::{Node, Value, Warnings};
 use super::variables::Variables;
 use super::{Dialect, Files, Input, Stack, convert, ranges, tags, travel, yaml};
-use crate::base::types::{Code, Status};
+use skep_base::types::{Code, Status};
 
 /// The files of a stack as one tree in long form, without the services of inactive profiles.
 pub struct Project {

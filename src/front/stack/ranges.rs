@@ -8,7 +8,7 @@ use super::budget::Budget;
 use super::expand::{child, entries};
 use super::merge::text;
 use super::node::{Node, Value, Warnings};
-use crate::base::types::Status;
+use skep_base::types::Status;
 
 /// Replaces each range by one port: the lowest in the range that the stack does not publish elsewhere. Every deploy
 /// therefore chooses the same port.

@@ -12,11 +12,11 @@ use super::plan::{DeployPlan, Existing};
 use super::step::{Operation, Step};
 use super::storage::DIRECTORY_LABEL;
 use super::{NAMESPACE_LABEL, Stack};
-use crate::base::types::object::{Mount, MountKind, Runtime, Service, ServiceSpec};
-use crate::base::types::user::User;
-use crate::base::types::{Code, Kind, ObjectId, Status};
-use crate::manager::users::fields::{self, Denial, Inventory, Labels};
-use crate::transport::client::{Client, ClientError};
+use skep_base::types::object::{Mount, MountKind, Runtime, Service, ServiceSpec};
+use skep_base::types::user::User;
+use skep_base::types::{Code, Kind, ObjectId, Status};
+use skep_manager::users::fields::{self, Denial, Inventory, Labels};
+use skep_transport::client::{Client, ClientError};
 
 /// Removes the registry logins from the specs that a deployer is about to write, and adds a warning.
 ///
@@ -258,8 +258,8 @@ impl Inventory for VisibleSwarm<'_> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::user::UserRole;
-    use crate::front::stack::tests::load;
+    use crate::stack::tests::load;
+    use skep_base::types::user::UserRole;
 
     /// Plans `after` as a deployer, from another directory than that in which an admin has deployed `before`.
     fn plan(before: &str, after: &str) -> Result<DeployPlan, Status> {

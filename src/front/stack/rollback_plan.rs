@@ -12,17 +12,17 @@ use super::step::{Change, Operation, Step};
 use super::travel::SOURCE_LABEL;
 use super::versions::original;
 use super::{Condition, NAMESPACE_LABEL, ServiceDefinition, guards, ports};
-use crate::base::types::labels::{ASKS_FOR_ROLLBACK, DEPENDS_ON, SCHEDULE, STOPPED};
-use crate::base::types::object::{Annotations, MountKind, Network, Secret, Service, ServiceSpec};
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::revision::{RevisionSpec, StackHistory, comparable, route_secrets};
-use crate::base::types::workload::volumes::system;
-use crate::base::types::workload::{Convergence, ServiceSummary, image, pushed};
-use crate::base::types::{Code, Kind, ObjectId, Status};
-use crate::manager::settings::changed_fields;
-use crate::manager::settings::gaps::Gaps;
-use crate::manager::settings::{self, TaskTemplate};
-use crate::manager::volumes::stacks::written_mounts;
+use skep_base::types::labels::{ASKS_FOR_ROLLBACK, DEPENDS_ON, SCHEDULE, STOPPED};
+use skep_base::types::object::{Annotations, MountKind, Network, Secret, Service, ServiceSpec};
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::revision::{RevisionSpec, StackHistory, comparable, route_secrets};
+use skep_base::types::workload::volumes::system;
+use skep_base::types::workload::{Convergence, ServiceSummary, image, pushed};
+use skep_base::types::{Code, Kind, ObjectId, Status};
+use skep_manager::settings::changed_fields;
+use skep_manager::settings::gaps::Gaps;
+use skep_manager::settings::{self, TaskTemplate};
+use skep_manager::volumes::stacks::written_mounts;
 
 /// The plan of a rollback.
 pub struct Rollback {

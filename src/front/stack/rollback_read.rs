@@ -6,12 +6,12 @@ use super::plan::Existing;
 use super::rollback_plan::{Rollback, SwarmSnapshot, data_of, name, unusable};
 use super::versions::StoredData;
 use super::{Swarm, role, stack_labels};
-use crate::base::types::api::Filter;
-use crate::base::types::object::{ServiceSpec, TaskState};
-use crate::base::types::workload::TaskFilter;
-use crate::base::types::workload::revision::{RevisionSpec, StackHistory};
-use crate::base::types::{Kind, Object};
-use crate::transport::client::ClientError;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{ServiceSpec, TaskState};
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::workload::revision::{RevisionSpec, StackHistory};
+use skep_base::types::{Kind, Object};
+use skep_transport::client::ClientError;
 
 impl Swarm<'_> {
     /// Plans the rollback of a stack to its revision `to`. It changes no object of the swarm.
@@ -108,7 +108,7 @@ impl Swarm<'_> {
     fn read_started_tasks(&mut self, stack: &str, present: &mut SwarmSnapshot) -> Result<(), ClientError> {
         let is_started = |state: &TaskState| *state >= TaskState::Starting && *state != TaskState::Rejected;
         let states = TaskState::ALL.into_iter().filter(is_started).collect();
-        let filter = TaskFilter { labels: stack_labels(Some(stack)), states, ..TaskFilter::default() };
+        let filter = TaskFilter::default().with_labels(stack_labels(Some(stack))).with_states(states);
         let started_tasks = self.client.tasks_as(&filter, false, self.timeout, |summary| {
             let task = &summary.task;
             let image = task.spec.container().map(|container| container.image.clone()).unwrap_or_default();

@@ -8,11 +8,11 @@ use super::Dialect;
 use super::expand::child;
 use super::node::{Node, Value, Warnings};
 use super::yaml::MAX_VALUES;
-use crate::base::types::Status;
-use crate::base::types::object::PortConfig;
-use crate::front::syntax::mounts::PROPAGATIONS;
-use crate::front::syntax::ports;
-use crate::manager::settings::limits::MAX_PORTS;
+use crate::syntax::mounts::PROPAGATIONS;
+use crate::syntax::ports;
+use skep_base::types::Status;
+use skep_base::types::object::PortConfig;
+use skep_manager::settings::limits::MAX_PORTS;
 
 /// Splits a command into words. If it stops early at a shell operator such as `|`, it returns that operator too.
 ///

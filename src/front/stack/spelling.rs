@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::Stack;
 use super::node::Warnings;
-use crate::base::sys::file_names::other_spelling;
+use skep_base::sys::file_names::other_spelling;
 
 /// Warns of each source that the disk, or another source, spells in another case.
 pub(super) fn check(stack: &Stack, warnings: &mut Warnings) {
@@ -44,7 +44,7 @@ fn spelling_on_disk(directory: &Path, relative: &Path) -> PathBuf {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::front::stack::tests::compose_stack;
+    use crate::stack::tests::compose_stack;
 
     /// Returns the warnings for a project that has the directory `config`, and mounts `sources`.
     fn warnings_for(sources: &[&str]) -> String {

@@ -7,9 +7,9 @@ use serde::{Serialize, Serializer};
 
 use super::jobs::JobPlan;
 use super::{Condition, DataSpec, ServiceDefinition};
-use crate::base::types::object::{NetworkSpec, Service, ServiceSpec, UpdateState};
-use crate::base::types::{Kind, ObjectId};
-use crate::manager::settings::gaps::GapCause;
+use skep_base::types::object::{NetworkSpec, Service, ServiceSpec, UpdateState};
+use skep_base::types::{Kind, ObjectId};
+use skep_manager::settings::gaps::GapCause;
 
 /// What a plan does with one service, network, secret or config.
 pub struct Step {

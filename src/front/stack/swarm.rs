@@ -10,18 +10,18 @@ use super::plan::{DeployPlan, Existing, StoredData};
 use super::step::{Operation, Step};
 use super::storage::{self, Facts, ImageFindings, KeptData, NewClaim, Origin, StoragePlan};
 use super::{DataSpec, NAMESPACE_LABEL, Stack, jobs, misplaced_labels, role, travel, up_defaults};
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Filter, Write};
-use crate::base::types::labels::CONCURRENT_VOLUMES;
-use crate::base::types::object::{ConfigSpec, SecretSpec, Service};
-use crate::base::types::user::User;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::stream::VolumeAction;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Kind, Object, ObjectId, Status};
-use crate::manager::https::{claims, is_entry};
-use crate::transport::client::{Client, ClientError, Written};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Filter, Write};
+use skep_base::types::labels::CONCURRENT_VOLUMES;
+use skep_base::types::object::{ConfigSpec, SecretSpec, Service};
+use skep_base::types::user::User;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::stream::VolumeAction;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Kind, Object, ObjectId, Status};
+use skep_manager::https::{claims, is_entry};
+use skep_transport::client::{Client, ClientError, Written};
 
 /// A connection to the swarm. Reads are linearizable.
 pub struct Swarm<'a> {

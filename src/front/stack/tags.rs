@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::node::{Node, Tag, Value, Warnings};
 use super::short_forms::WITH_COMPOSE;
-use crate::base::types::Status;
+use skep_base::types::Status;
 
 /// The keys that a file marks with `!reset` or `!override`, as a tree. Their values from earlier files are discarded.
 #[derive(Default)]

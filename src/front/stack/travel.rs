@@ -14,17 +14,17 @@ use super::plan::{DeployPlan, Existing};
 use super::step::Step;
 use super::travel_read::{Obstacle, Owner, read};
 use super::{DataDefinition, DataSpec, NAMESPACE_LABEL, ServiceDefinition, Stack};
-use crate::base::types::Kind;
-use crate::base::types::labels::{FILES_OWNER, SECRET_ARCHIVES};
-use crate::base::types::limits::MAX_SECRET_BYTES;
-use crate::base::types::object::{
+use skep_base::types::Kind;
+use skep_base::types::labels::{FILES_OWNER, SECRET_ARCHIVES};
+use skep_base::types::limits::MAX_SECRET_BYTES;
+use skep_base::types::object::{
     Annotations, FileTarget, Mount, MountKind, MountPropagation, Runtime, SecretReference, Sensitive, Service,
     ServiceSpec,
 };
-use crate::base::types::workload::archive::{self, Archive, Contents, Entry};
-use crate::base::types::workload::docker_socket::clean;
-use crate::base::types::workload::volumes::is_shared;
-use crate::base::types::workload::volumes::system::is_bind;
+use skep_base::types::workload::archive::{self, Archive, Contents, Entry};
+use skep_base::types::workload::docker_socket::clean;
+use skep_base::types::workload::volumes::is_shared;
+use skep_base::types::workload::volumes::system::is_bind;
 
 /// Returns the sources of the writable bind mounts in `root`. Call it before the services of inactive profiles are
 /// removed, because those services write to their mounts when they run later.
@@ -403,11 +403,11 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::base::types::ObjectId;
-    use crate::base::types::workload::archive::MAX_BYTES;
-    use crate::front::stack::plan::StoredData;
-    use crate::front::stack::tests::Directory;
-    use crate::front::stack::{Dialect, Input, Project, Source};
+    use crate::stack::plan::StoredData;
+    use crate::stack::tests::Directory;
+    use crate::stack::{Dialect, Input, Project, Source};
+    use skep_base::types::ObjectId;
+    use skep_base::types::workload::archive::MAX_BYTES;
 
     /// Creates the project `app`, and beside it the file `outside`.
     fn files() -> TempDir {

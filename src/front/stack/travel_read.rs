@@ -7,9 +7,9 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::base::sys::error::describe;
-use crate::base::sys::file_names::is_finder_file;
-use crate::base::types::workload::archive::{Archive, Contents, Entry, MAX_BYTES, MAX_ENTRIES};
+use skep_base::sys::error::describe;
+use skep_base::sys::file_names::is_finder_file;
+use skep_base::types::workload::archive::{Archive, Contents, Entry, MAX_BYTES, MAX_ENTRIES};
 
 /// The user and the group that the label [`FILES_OWNER`] names.
 pub(super) type Owner = (u32, u32);

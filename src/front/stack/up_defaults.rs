@@ -8,14 +8,14 @@ use super::existing::SwarmProperties;
 use super::plan::DeployPlan;
 use super::step::Action;
 use super::{ServiceDefinition, Stack};
-use crate::base::types::labels::{CONCURRENT_VOLUMES, DISCONNECT_WAIT, SCHEDULE, UP};
-use crate::base::types::object::{PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder};
-use crate::base::types::workload::devices::HostAccess;
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::{Convergence, ServiceSummary};
-use crate::base::types::{Kind, ObjectId};
-use crate::manager::settings;
-use crate::manager::settings::gaps::exclusive_mounts;
+use skep_base::types::labels::{CONCURRENT_VOLUMES, DISCONNECT_WAIT, SCHEDULE, UP};
+use skep_base::types::object::{PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder};
+use skep_base::types::workload::devices::HostAccess;
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_base::types::{Kind, ObjectId};
+use skep_manager::settings;
+use skep_manager::settings::gaps::exclusive_mounts;
 
 /// Adds the defaults of `skep up` to a service. It does so if the command is `skep up`, or if the deployed service
 /// already has the defaults.

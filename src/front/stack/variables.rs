@@ -9,7 +9,7 @@ use std::rc::Rc;
 use super::budget::Budget;
 use super::node::{Location, Node, Value, Warnings};
 use super::{Dialect, Files, Source};
-use crate::base::types::Status;
+use skep_base::types::Status;
 
 /// Maps the names of variables to their values.
 pub type Values = BTreeMap<String, String>;

@@ -14,10 +14,10 @@
 use std::collections::BTreeSet;
 
 use super::NAMESPACE_LABEL;
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Annotations, Runtime, Service, ServiceSpec};
-use crate::base::types::workload::https::route;
-use crate::base::types::{Kind, ObjectId};
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Annotations, Runtime, Service, ServiceSpec};
+use skep_base::types::workload::https::route;
+use skep_base::types::{Kind, ObjectId};
 
 /// A secret or config that exists in the swarm.
 pub struct StoredData {

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Source;
 use super::budget::Budget;
 use super::node::{self, Location, Map, Node, Number, Value, Warnings};
-use crate::base::types::Status;
+use skep_base::types::Status;
 
 /// A parsed file.
 pub struct Parsed {

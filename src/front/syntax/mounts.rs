@@ -1,7 +1,7 @@
 //! `--mount`.
 
 use super::values::{bytes, choice, fields, label};
-use crate::base::types::object::{
+use skep_base::types::object::{
     BindOptions, Mount, MountConsistency, MountKind, MountPropagation, TmpfsOptions, VolumeOptions,
 };
 

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::values::{choice, fields};
-use crate::base::types::object::{PortConfig, Protocol, PublishMode};
+use skep_base::types::object::{PortConfig, Protocol, PublishMode};
 
 /// The ports of one flag. A range stays a range, so that it can be counted before it takes memory.
 #[derive(Clone, Debug, PartialEq, Eq)]

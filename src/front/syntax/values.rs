@@ -5,15 +5,15 @@ use std::net::IpAddr;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::{
     CredentialSpec, FailureAction, FileTarget, GenericResource, Isolation, ResolutionMode, RestartCondition,
     ServiceMode, Ulimit, UpdateOrder,
 };
-use crate::base::types::size::{self, SizeError};
-use crate::base::types::workload::MAX_DESIRED_TASKS;
+use skep_base::types::size::{self, SizeError};
+use skep_base::types::workload::MAX_DESIRED_TASKS;
 
-pub use crate::base::types::duration::any_duration;
+pub use skep_base::types::duration::any_duration;
 
 /// A duration as Go writes it (`0`, `1.5s`, `1m30s`) or in days, in milliseconds, rounded up.
 pub fn duration_ms(text: &str) -> Result<u64, String> {

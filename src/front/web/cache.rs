@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Document {

@@ -11,19 +11,19 @@ use serde_json::{Value, json};
 
 use super::judgement::{self, Impacts};
 use super::public;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::alert::Alert;
-use crate::base::types::api::Filter;
-use crate::base::types::event::{Event, Item, Query};
-use crate::base::types::finding::Finding;
-use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
-use crate::base::types::workload::https::status::RouteStatus;
-use crate::base::types::workload::revision::{DeployOutcome, StackHistory};
-use crate::base::types::workload::volumes::{STACK_LABEL, path_of};
-use crate::base::types::workload::{Convergence, ServiceSummary};
-use crate::manager::notify::open_alerts;
-use crate::transport::client::{Client, ClientError};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::alert::Alert;
+use skep_base::types::api::Filter;
+use skep_base::types::event::{Event, Item, Query};
+use skep_base::types::finding::Finding;
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
+use skep_base::types::workload::https::status::RouteStatus;
+use skep_base::types::workload::revision::{DeployOutcome, StackHistory};
+use skep_base::types::workload::volumes::{STACK_LABEL, path_of};
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_manager::notify::open_alerts;
+use skep_transport::client::{Client, ClientError};
 
 pub(super) fn read_alerts(client: &mut Client, timeout: Duration) -> Result<Value, ClientError> {
     let status = judgement::read_status(client, timeout)?;

@@ -7,11 +7,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::public;
-use crate::base::types::api::{Answer, QueryKind, StatusReport};
-use crate::base::types::finding::{Cause, Finding, Impact, Judgement, Site, SiteState};
-use crate::manager::notify;
-use crate::transport::client::{Client, ClientError};
-use crate::transport::stream::unexpected;
+use skep_base::types::api::{Answer, QueryKind, StatusReport};
+use skep_base::types::finding::{Cause, Finding, Impact, Judgement, Site, SiteState};
+use skep_manager::notify;
+use skep_transport::client::{Client, ClientError};
+use skep_transport::stream::unexpected;
 
 /// Holds the gravest impact on each stack, service and node that has any, by name.
 #[derive(Default, Serialize)]

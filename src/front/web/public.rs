@@ -3,9 +3,9 @@
 //!
 //! A path may hold any character, so its end cannot be found in a sentence. A text is cut where a path begins.
 
-use crate::base::types::event::{Event, Kind};
-use crate::base::types::finding::{Cause, Finding, OPEN_LOGIN_WORDS};
-use crate::base::types::workload::volumes::path_of;
+use skep_base::types::event::{Event, Kind};
+use skep_base::types::finding::{Cause, Finding, OPEN_LOGIN_WORDS};
+use skep_base::types::workload::volumes::path_of;
 
 /// The other kinds name authors, secrets, programs or directories.
 pub(super) const EVENT_KINDS: [Kind; 7] =

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::{Answer, MemberReport, QueryKind, RaftState};
-use crate::base::types::workload::overview::{MessageCounts, RaftSample};
-use crate::base::types::{Index, MemberRole, NodeId, Term};
-use crate::transport::client::{Client, ClientError};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::{Answer, MemberReport, QueryKind, RaftState};
+use skep_base::types::workload::overview::{MessageCounts, RaftSample};
+use skep_base::types::{Index, MemberRole, NodeId, Term};
+use skep_transport::client::{Client, ClientError};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Ring {

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::NodeId;
-use crate::base::types::api::Filter;
-use crate::base::types::workload::https::entry::{LATENCY_BOUNDS_MS, RouteTraffic, Traffic};
-use crate::base::types::workload::https::status::{RouteStatus, Severity, state};
-use crate::transport::client::{Client, ClientError};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::NodeId;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::entry::{LATENCY_BOUNDS_MS, RouteTraffic, Traffic};
+use skep_base::types::workload::https::status::{RouteStatus, Severity, state};
+use skep_transport::client::{Client, ClientError};
 
 #[derive(Default)]
 pub(super) struct RouteSampler {

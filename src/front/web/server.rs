@@ -14,15 +14,15 @@ use super::judgement;
 use super::ring::Sampler;
 use super::routes::RouteSampler;
 use super::visitors::{REFUSAL, Visitors};
-use crate::base::http::Response;
-use crate::base::sys::limits::is_kept_back;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::bounded;
-use crate::base::sys::thread;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::workload::addresses::TaskPortClients;
-use crate::transport::client::{Client, ClientError, UsageSampler};
-use crate::transport::net::{PageRequest, Pages};
+use skep_base::http::Response;
+use skep_base::sys::limits::is_kept_back;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::bounded;
+use skep_base::sys::thread;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::workload::addresses::TaskPortClients;
+use skep_transport::client::{Client, ClientError, UsageSampler};
+use skep_transport::net::{PageRequest, Pages};
 
 /// Starts the `web` thread for the node with this control socket. It ends when the result and its clones are dropped.
 /// `allowed` is the value of `--task-ports-allow`.

@@ -8,15 +8,15 @@ use super::ring::with_names;
 use super::routes::{Rates, rates};
 use super::server::FILES;
 use super::{glance, judgement, public};
-use crate::base::types::alert::{Alert, Subject};
-use crate::base::types::api::MemberReport;
-use crate::base::types::event::{Event, Kind};
-use crate::base::types::finding::{Cause, Finding, Judgement, Site, SiteState};
-use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
-use crate::base::types::workload::https::entry::{RouteTraffic, Traffic};
-use crate::base::types::workload::https::status::RouteStatus;
-use crate::base::types::workload::revision::{DeployOutcome, StackHistory, StackRevision};
-use crate::base::types::{MemberRole, NodeId, RaftId, Timestamp};
+use skep_base::types::alert::{Alert, Subject};
+use skep_base::types::api::MemberReport;
+use skep_base::types::event::{Event, Kind};
+use skep_base::types::finding::{Cause, Finding, Judgement, Site, SiteState};
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
+use skep_base::types::workload::https::entry::{RouteTraffic, Traffic};
+use skep_base::types::workload::https::status::RouteStatus;
+use skep_base::types::workload::revision::{DeployOutcome, StackHistory, StackRevision};
+use skep_base::types::{MemberRole, NodeId, RaftId, Timestamp};
 
 fn document(number: u8) -> Document {
     Document { status: 200, body: vec![number].into() }

@@ -9,16 +9,15 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::Filter;
-use crate::base::types::workload::addresses::TaskPortClients;
-use crate::base::types::{Kind, Object};
-use crate::manager::constraint::host;
-use crate::node;
-use crate::transport::client::{Client, ClientError};
-use crate::worker::network::firewall::is_container_link;
-use crate::worker::network::routes::{routes, routing_table};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::Filter;
+use skep_base::types::workload::addresses::TaskPortClients;
+use skep_base::types::{Kind, Object};
+use skep_manager::constraint::host;
+use skep_transport::client::{Client, ClientError};
+use skep_worker::network::firewall::is_container_link;
+use skep_worker::network::routes::{routes, routing_table};
 
 pub(super) struct Visitors {
     /// The node's control socket.
@@ -44,7 +43,7 @@ impl Visitors {
         if is_allowed || client.is_loopback() {
             return true;
         }
-        if node::addresses().is_ok_and(|own| own.iter().any(|address| address.addr() == client)) {
+        if skep_node::addresses().is_ok_and(|own| own.iter().any(|address| address.addr() == client)) {
             return true;
         }
         !is_container(client, &routing_table()) && !self.is_other_node(client)

@@ -2,17 +2,17 @@
 
 use std::cmp::{Ordering, Reverse};
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::Timestamp;
-use crate::base::types::alert::{Alert, AlertKind, MAX_ENDED, MAX_OPEN, Subject};
-use crate::base::types::finding::{self, Cause, Finding, FindingKey, NAMED_SITES};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::outdated::ImageReport;
-use crate::consensus::store::State;
-use crate::manager::control::findings::is_of_preview;
-use crate::manager::control::findings::round::{LastingFailure, Round, Timer, Verdict, Wait, in_key_order, tick_ms};
-use crate::manager::controller::Batch;
-use crate::manager::records;
+use crate::control::findings::is_of_preview;
+use crate::control::findings::round::{LastingFailure, Round, Timer, Verdict, Wait, in_key_order, tick_ms};
+use crate::controller::Batch;
+use crate::records;
+use skep_base::sys::order::Order as _;
+use skep_base::types::Timestamp;
+use skep_base::types::alert::{Alert, AlertKind, MAX_ENDED, MAX_OPEN, Subject};
+use skep_base::types::finding::{self, Cause, Finding, FindingKey, NAMED_SITES};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::outdated::ImageReport;
+use skep_consensus::store::State;
 
 /// Adds writes to `batch` that open, update or end alerts, so that the stored alerts match the round's verdicts.
 pub(super) fn write(round: &mut Round<'_>, batch: &mut Batch) {

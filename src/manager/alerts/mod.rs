@@ -19,16 +19,16 @@
 mod ledger;
 mod rules;
 
-use crate::base::types::alert::{self, Alert, AlertSettings, LEVEL};
-use crate::consensus::store::State;
-use crate::manager::backup::is_on_standby;
-use crate::manager::control::findings;
-use crate::manager::control::findings::round::{Round, Timers, tick_ms};
-use crate::manager::control::findings::tracker::ServiceTracker;
-#[cfg(test)]
-pub use crate::manager::control::findings::tracker::take_reads;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::records;
+use crate::backup::is_on_standby;
+use crate::control::findings;
+use crate::control::findings::round::{Round, Timers, tick_ms};
+use crate::control::findings::tracker::ServiceTracker;
+#[cfg(any(test, feature = "testing"))]
+pub use crate::control::findings::tracker::take_reads;
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::records;
+use skep_base::types::alert::{self, Alert, AlertSettings, LEVEL};
+use skep_consensus::store::State;
 
 /// The controller that writes the `Alert` records.
 #[derive(Debug, Default)]
@@ -90,7 +90,7 @@ impl Controller for Alerts {
 
         let mut round = Round::new(clock, state, self.after_ms, self.timers.clone());
         // A large swarm is read over several calls. The round is judged in the last of them.
-        let has_read_all = self.tracker.read_slice(&mut round);
+        let has_read_all = self.tracker.read_slice(&mut round, batch.slice_tasks());
         if !has_read_all {
             return;
         }

@@ -1,10 +1,10 @@
 //! The rules for the records of alerts and their settings: who may read and write them, and which values are valid.
 
-use crate::base::types::access::Permission;
-use crate::base::types::alert::{Alert, AlertSettings, LEVEL, MAX_ENDED, MAX_OPEN};
-use crate::base::types::{Code, Status, receiver};
-use crate::consensus::store::State;
-use crate::manager::records::{Limit, Rules};
+use crate::records::{Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::alert::{Alert, AlertSettings, LEVEL, MAX_ENDED, MAX_OPEN};
+use skep_base::types::{Code, Status, receiver};
+use skep_consensus::store::State;
 
 impl Rules for Alert {
     const NOUN: &'static str = "alert";

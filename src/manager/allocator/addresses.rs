@@ -6,12 +6,12 @@ use std::net::Ipv4Addr;
 use super::fixed_address;
 use super::networks::{self, INGRESS_ID, NODE_ADDRESS_OPTION, balanced_networks, lacks_addresses, virtual_ips_of};
 use super::pool::Pool;
-use crate::base::types::object::{Network, NetworkAttachment, Service, Task, TaskState, TaskStatus, VirtualIp};
-use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::workload::network::{overlays_of, parse_address};
-use crate::base::types::{Kind, NodeId, ObjectId, Operation, Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
+use skep_base::types::object::{Network, NetworkAttachment, Service, Task, TaskState, TaskStatus, VirtualIp};
+use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::workload::network::{overlays_of, parse_address};
+use skep_base::types::{Kind, NodeId, ObjectId, Operation, Selector, Timestamp};
+use skep_consensus::store::State;
 
 #[derive(Debug, Default)]
 pub struct Allocator {

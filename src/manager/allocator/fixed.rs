@@ -6,11 +6,11 @@
 use std::net::Ipv4Addr;
 
 use super::networks::{self, balanced_networks, virtual_ips_of};
-use crate::base::types::labels::VIRTUAL_IPS;
-use crate::base::types::object::{Network, Service, ServiceSpec};
-use crate::base::types::workload::network::{overlays_of, parse_address};
-use crate::base::types::{Code, Selector, Status};
-use crate::consensus::store::State;
+use skep_base::types::labels::VIRTUAL_IPS;
+use skep_base::types::object::{Network, Service, ServiceSpec};
+use skep_base::types::workload::network::{overlays_of, parse_address};
+use skep_base::types::{Code, Selector, Status};
+use skep_consensus::store::State;
 
 /// The virtual address that a spec asks for on a network. The subnets of a swarm do not overlap.
 pub fn fixed_address(spec: &ServiceSpec, network: &Network) -> Option<Ipv4Addr> {

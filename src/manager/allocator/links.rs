@@ -8,8 +8,8 @@ use std::net::Ipv4Addr;
 use ipnet::{IpNet, Ipv4Net};
 
 use super::networks::subnet;
-use crate::base::types::object::{Network, Node};
-use crate::manager::constraint::host;
+use crate::constraint::host;
+use skep_base::types::object::{Network, Node};
 
 /// The IPv4 addresses of a node, with their prefixes where it states them. The bridges of its engine are among them.
 pub fn of_node(node: &Node) -> impl Iterator<Item = Ipv4Net> {

@@ -8,16 +8,16 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-use crate::base::types::object::{
+use skep_base::types::object::{
     Annotations, Driver, Meta, Network, NetworkAttachment, NetworkSpec, ResolutionMode, Service, Task, TaskSpec,
     VirtualIp,
 };
-use crate::base::types::workload::PROCESS_EXECUTOR;
-use crate::base::types::workload::network::{
+use skep_base::types::workload::PROCESS_EXECUTOR;
+use skep_base::types::workload::network::{
     HOST_NETWORK, HOST_NETWORK_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION, overlays_of, parse_address,
 };
-use crate::base::types::{Code, Expect, Kind, ObjectId, Operation, Status};
-use crate::consensus::store::State;
+use skep_base::types::{Code, Expect, Kind, ObjectId, Operation, Status};
+use skep_consensus::store::State;
 
 pub const INGRESS_ID: ObjectId = ObjectId(0x3f1c_52a7_9be0_4d68_a1d3_7c05_e894_26bb);
 /// The entry of a task's attachment that holds the address of its node on that network.

@@ -6,9 +6,9 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use super::networks::subnet;
-use crate::base::types::NodeId;
-use crate::base::types::object::Network;
-use crate::base::types::workload::network::parse_address;
+use skep_base::types::NodeId;
+use skep_base::types::object::Network;
+use skep_base::types::workload::network::parse_address;
 
 /// What is held, counted: all tasks of a node hold that node's address.
 #[derive(Debug, Default)]

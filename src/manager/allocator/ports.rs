@@ -10,10 +10,10 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use crate::base::types::object::{Endpoint, NodeState, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
-use crate::base::types::{Code, Kind, Operation, Selector, Status};
-use crate::consensus::store::State;
-use crate::manager::settings;
+use crate::settings;
+use skep_base::types::object::{Endpoint, NodeState, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
+use skep_base::types::{Code, Kind, Operation, Selector, Status};
+use skep_consensus::store::State;
 
 /// Ingress ports that a spec leaves open come from here.
 const DYNAMIC_PORTS: RangeInclusive<u32> = 30_000..=32_767;

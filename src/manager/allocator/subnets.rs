@@ -10,11 +10,11 @@ use ipnet::Ipv4Net;
 
 use super::links;
 use super::networks::{self, INGRESS_ID, subnet, vxlan_id};
-use crate::base::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
-use crate::base::types::workload::addresses::is_relative;
-use crate::base::types::workload::network::{LEAST_VXLAN_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION};
-use crate::base::types::{Code, Expect, Kind, Operation, Selector, Status};
-use crate::consensus::store::State;
+use skep_base::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
+use skep_base::types::workload::addresses::is_relative;
+use skep_base::types::workload::network::{LEAST_VXLAN_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION};
+use skep_base::types::{Code, Expect, Kind, Operation, Selector, Status};
+use skep_consensus::store::State;
 
 /// Fills in `ipam` and `driver_state` of a network with a valid spec. Returns the demands that must precede its creation.
 pub fn allocate_subnet(state: &State, network: &mut Network) -> Result<Vec<Operation>, Status> {

@@ -3,10 +3,10 @@
 use std::cell::OnceCell;
 use std::ops::RangeInclusive;
 
-use crate::base::types::object::{Node, PortConfig, PublishMode, Task};
-use crate::base::types::workload::addresses::{AddressCheck, DEFAULT_TASK_PORTS};
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::consensus::store::State;
+use skep_base::types::object::{Node, PortConfig, PublishMode, Task};
+use skep_base::types::workload::addresses::{AddressCheck, DEFAULT_TASK_PORTS};
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_consensus::store::State;
 
 /// The task ports that do not rest on a worker's word: the default range, and those of the managers.
 #[derive(Debug)]

@@ -6,21 +6,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::labels::{BACKUP_KEEP, BACKUP_MAX_PAUSE, BACKUP_SCHEDULE};
-use crate::base::types::object::{Mount, MountKind, Service};
-use crate::base::types::workload::backup::coverage::{Commands, Cost, Covered, DAILY_SCHEDULE, Gap, Plan, Reason};
-use crate::base::types::workload::backup::labels::Choice;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{
+use crate::previews;
+use crate::records::{self, Rules as _};
+use crate::settings::backup as labels;
+use crate::volumes::tied::overlap;
+use crate::volumes::{mounts, sample, slots, stacks};
+use skep_base::types::labels::{BACKUP_KEEP, BACKUP_MAX_PAUSE, BACKUP_SCHEDULE};
+use skep_base::types::object::{Mount, MountKind, Service};
+use skep_base::types::workload::backup::coverage::{Commands, Cost, Covered, DAILY_SCHEDULE, Gap, Plan, Reason};
+use skep_base::types::workload::backup::labels::Choice;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{
     BackupSettings, BackupState, DEFAULT_PAUSE_MS, DEFAULT_STOP_MS, LEVEL, Method, Retention,
 };
-use crate::base::types::workload::volumes::{self, Claim, STACK_LABEL, path_of, system};
-use crate::consensus::store::State;
-use crate::manager::previews;
-use crate::manager::records::{self, Rules as _};
-use crate::manager::settings::backup as labels;
-use crate::manager::volumes::tied::overlap;
-use crate::manager::volumes::{mounts, sample, slots, stacks};
+use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, path_of, system};
+use skep_consensus::store::State;
 
 /// Returns every volume and path that holds data, in order of name. Each entry has the plan for its backups, or the
 /// reason why it has no backups. The swarm's own state is not listed. The result is the same while backups are off.

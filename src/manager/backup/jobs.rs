@@ -4,12 +4,12 @@ use super::machine::{Creation, Effect, NodeDelay};
 use super::pass::Pass;
 use super::schedule::SECOND_MS;
 use super::writers::Copying;
-use crate::base::types::object::NodeState;
-use crate::base::types::workload::backup::coverage::SlowBackups;
-use crate::base::types::workload::backup::order::{Event, Outcome, Progress};
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Running, Work};
-use crate::base::types::{NodeId, Revision, Timestamp};
+use skep_base::types::object::NodeState;
+use skep_base::types::workload::backup::coverage::SlowBackups;
+use skep_base::types::workload::backup::order::{Event, Outcome, Progress};
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Running, Work};
+use skep_base::types::{NodeId, Revision, Timestamp};
 
 /// A job that the leader has started, and that has not ended yet.
 #[derive(Clone, Debug)]

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::coverage;
 use super::jobs::Active;
 use super::pass::Pass;
-use crate::base::types::object::{Node, Task, TaskState};
-use crate::base::types::workload::backup::coverage::Covered;
-use crate::base::types::workload::backup::order::{Event, Order, Reply};
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Cause, Fault};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{NodeId, Revision};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
+use crate::controller::{Batch, Changed, Clock, Controller};
+use skep_base::types::object::{Node, Task, TaskState};
+use skep_base::types::workload::backup::coverage::Covered;
+use skep_base::types::workload::backup::order::{Event, Order, Reply};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Cause, Fault};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::{NodeId, Revision};
+use skep_consensus::store::State;
 
 /// Runs the controller's jobs on the nodes. No method blocks.
 pub trait JobRunner: Send {

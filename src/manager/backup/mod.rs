@@ -48,12 +48,12 @@ mod writers;
 pub use self::coverage::{coverage, dump_commands};
 pub use self::machine::Backups;
 pub use self::run::{BackupRunner, Conversation, Link};
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::order::{Access, Job, Order};
-use crate::base::types::workload::backup::{BackupSettings, Standby};
-use crate::base::types::{Code, Status};
-use crate::consensus::store::State;
-use crate::manager::records;
+use crate::records;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::order::{Access, Job, Order};
+use skep_base::types::workload::backup::{BackupSettings, Standby};
+use skep_base::types::{Code, Status};
+use skep_consensus::store::State;
 
 /// Returns the backup settings, or `None` while backups are off.
 pub fn settings(state: &State) -> Option<BackupSettings> {

@@ -4,18 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::machine::{Effect, Memory};
-use crate::base::codec::digest128;
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::backup::coverage::{Covered, Reason};
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{
+use crate::controller::{Batch, Clock};
+use crate::records;
+use skep_base::codec::digest128;
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::backup::coverage::{Covered, Reason};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{
     BackupRequest, BackupSettings, BackupState, Fault, Retention, Standby, Work, loss,
 };
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{NodeId, Revision, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Clock};
-use crate::manager::records;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::{NodeId, Revision, Timestamp};
+use skep_consensus::store::State;
 
 /// The working data of one pass. `queue`, `jobs` and `writers` add the steps of a pass as further methods.
 pub(super) struct Pass<'a> {

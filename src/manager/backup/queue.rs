@@ -7,21 +7,21 @@ use super::machine::Effect;
 use super::pass::{Pass, repository};
 use super::schedule::{Calendar, HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::writers::{self, Copying};
-use crate::base::codec::digest128;
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Node, NodeState, Task, TaskState};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::backup::coverage::{Cost, Covered, Plan};
-use crate::base::types::workload::backup::loss::Continuity;
-use crate::base::types::workload::backup::order::{Dump, Job, Order, Progress, Run, Save, Volume};
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, LEVEL, Method, Work};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::pushed::PushedImage;
-use crate::base::types::workload::volumes::transfer::Subject;
-use crate::base::types::{Kind, NodeId, Role};
-use crate::manager::records;
+use crate::records;
+use skep_base::codec::digest128;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Node, NodeState, Task, TaskState};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::backup::coverage::{Cost, Covered, Plan};
+use skep_base::types::workload::backup::loss::Continuity;
+use skep_base::types::workload::backup::order::{Dump, Job, Order, Progress, Run, Save, Volume};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, LEVEL, Method, Work};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::pushed::PushedImage;
+use skep_base::types::workload::volumes::transfer::Subject;
+use skep_base::types::{Kind, NodeId, Role};
 
 /// A job that is due. It starts only if no running job uses its node or one of its parts.
 struct Candidate<'a> {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::validate;
-use crate::base::types::access::Permission;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, LEVEL, Standby};
-use crate::base::types::{Code, Status};
-use crate::consensus::store::State;
-use crate::manager::records::{Limit, Rules};
+use crate::records::{Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::repository::{Location, RecoveryKey};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, LEVEL, Standby};
+use skep_base::types::{Code, Status};
+use skep_consensus::store::State;
 
 impl Rules for BackupSettings {
     const NOUN: &'static str = "backup setting";

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::machine::JobRunner;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{Receiver, Sender, bounded};
-use crate::base::types::NodeId;
-use crate::base::types::workload::backup::order::{Event, Order, Outcome, Reply};
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::manager::controller::JobThreads;
-use crate::transport::stream::Stream;
+use crate::controller::JobThreads;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{Receiver, Sender, bounded};
+use skep_base::types::NodeId;
+use skep_base::types::workload::backup::order::{Event, Order, Outcome, Reply};
+use skep_base::types::workload::backup::{Cause, Fault};
+use skep_transport::stream::Stream;
 
 /// A shared slot for the function that runs an order on a node. The slot is empty when the controllers start. The
 /// manager's stream service starts later, and fills the slot with [`Link::serve_with`].

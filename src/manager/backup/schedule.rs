@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use jiff::tz::TimeZone;
 
-use crate::base::sys::backoff::Backoff;
-use crate::base::types::labels::schedule::{Schedule, time_zone};
-use crate::base::types::workload::backup::coverage::{Covered, DEFAULT_CHECK_SCHEDULE};
-use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause};
+use skep_base::sys::backoff::Backoff;
+use skep_base::types::labels::schedule::{Schedule, time_zone};
+use skep_base::types::workload::backup::coverage::{Covered, DEFAULT_CHECK_SCHEDULE};
+use skep_base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause};
 
 pub(super) const SECOND_MS: u64 = 1000;
 pub(super) const MINUTE_MS: u64 = 60 * SECOND_MS;

@@ -7,12 +7,12 @@
 //! - The restored managers refuse every node that has not joined since the restore. A refused worker treats the error
 //!   as an outage, and does not conclude that it was removed.
 
-use crate::base::types::object::{NodeState, Service, Task};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::{Code, NodeId, Operation, Status};
-use crate::consensus::store::State;
-use crate::manager::constraint::host;
-use crate::manager::records;
+use crate::constraint::host;
+use crate::records;
+use skep_base::types::object::{NodeState, Service, Task};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::{Code, NodeId, Operation, Status};
+use skep_consensus::store::State;
 
 pub const NOTICE: &str = "the swarm is on standby after a restore, and starts no task; `skep backup resume` restores the \
      volumes and ends that";

@@ -2,12 +2,12 @@
 //! credential.
 
 use super::{coverage, is_on_standby, not_enabled, settings};
-use crate::base::types::labels::schedule::{Schedule, time_zone};
-use crate::base::types::workload::backup::repository::{Location, Part};
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Limits, Work};
-use crate::base::types::{Code, Status};
-use crate::consensus::store::State;
-use crate::manager::records;
+use crate::records;
+use skep_base::types::labels::schedule::{Schedule, time_zone};
+use skep_base::types::workload::backup::repository::{Location, Part};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Limits, Work};
+use skep_base::types::{Code, Status};
+use skep_consensus::store::State;
 
 pub(super) fn check_settings(settings: &BackupSettings) -> Result<(), Status> {
     let BackupSettings { location, key, schedule, is_hourly: _, time_zone: zone, check_schedule, keep, limits } =

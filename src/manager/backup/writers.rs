@@ -9,20 +9,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::jobs::{Purpose, unexpected};
 use super::machine::Effect;
 use super::pass::Pass;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::{Task, TaskState, UpdateState};
-use crate::base::types::workload::backup::coverage::{Covered, Plan};
-use crate::base::types::workload::backup::order::{Event, Reply, Save};
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{Cause, Fault, Method};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::volumes::transfer::{Hold, LEASE_MS};
-use crate::base::types::{NodeId, ObjectId, Selector};
-use crate::consensus::store::State;
-use crate::manager::controller::Batch;
-use crate::manager::records;
-use crate::manager::volumes::tied::overlap;
-use crate::manager::volumes::{self, mounts};
+use crate::controller::Batch;
+use crate::records;
+use crate::volumes::tied::overlap;
+use crate::volumes::{self, mounts};
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::{Task, TaskState, UpdateState};
+use skep_base::types::workload::backup::coverage::{Covered, Plan};
+use skep_base::types::workload::backup::order::{Event, Reply, Save};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{Cause, Fault, Method};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::transfer::{Hold, LEASE_MS};
+use skep_base::types::{NodeId, ObjectId, Selector};
+use skep_consensus::store::State;
 
 /// The leader's view of a running backup of volumes.
 #[derive(Clone, Debug)]

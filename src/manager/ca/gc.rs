@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use super::rate_limiter::{MAX_UNFINISHED_MANAGERS, MAX_UNFINISHED_WORKERS, unfinished_joins};
 use super::{is_complete, renewed, sign, signer};
-use crate::base::codec::digest128;
-use crate::base::pki;
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Token};
-use crate::base::types::{Change, ChangeId, Kind, Object, ObjectId, Operation, Role, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
+use crate::term::{Effect, Ended, Event, LeaderLoop};
+use skep_base::codec::digest128;
+use skep_base::pki;
+use skep_base::sys::entropy::Entropy;
+use skep_base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Token};
+use skep_base::types::{Change, ChangeId, Kind, Object, ObjectId, Operation, Role, Timestamp};
+use skep_consensus::store::State;
 
 /// The leader's background loop for the CA. Each pass does the following:
 ///

@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 use super::{
     awaits_approval, check_description, new_node, node_of, node_of_change, not_issued, renewed, sign, signer, starting,
 };
-use crate::base::pki::{self, JoinToken, same_secret};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::api::IssueRequest;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Sensitive, TokenEnd};
-use crate::base::types::{
+use skep_base::pki::{self, JoinToken, same_secret};
+use skep_base::sys::entropy::Entropy;
+use skep_base::types::api::IssueRequest;
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Sensitive, TokenEnd};
+use skep_base::types::{
     Caller, Change, Code, Kind, NodeId, Object, ObjectId, Operation, Refusal, Role, Standing, Status, Timestamp,
 };
-use crate::consensus::store::State;
+use skep_consensus::store::State;
 
 /// What [`issue`] decided.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decision {
     /// Propose this change, which creates the node or renews its certificate under the request's change id. The caller
-    /// sets `term`. After the commit, [`crate::manager::ca::status`] returns the certificate of [`subject`], or the
+    /// sets `term`. After the commit, [`crate::ca::status`] returns the certificate of [`subject`], or the
     /// reason for its delay.
     Propose(Change),
-    /// The request was already handled. [`crate::manager::ca::status`] returns this node's certificate.
+    /// The request was already handled. [`crate::ca::status`] returns this node's certificate.
     Have(NodeId),
 }
 
@@ -62,7 +62,7 @@ impl From<u64> for Clock {
     }
 }
 
-/// Decides a certificate request, in the order described in [`crate::manager::ca`]. A renewal requires the node's
+/// Decides a certificate request, in the order described in [`crate::ca`]. A renewal requires the node's
 /// current version. If its change is refused as out of sequence, call this function again.
 ///
 /// # Errors

@@ -19,7 +19,7 @@
 //!
 //! # Guarantees
 //!
-//! - The three calls write nothing. [`issue`] returns the [`Change`](crate::base::types::Change) that creates the node or
+//! - The three calls write nothing. [`issue`] returns the [`Change`](skep_base::types::Change) that creates the node or
 //!   renews its certificate. [`status`] reads the certificate from the store, so it is never handed out before that
 //!   change is committed.
 //! - A new node's id derives from the change id. A request repeated under the same change id gets the same node. It is
@@ -55,16 +55,16 @@
 
 use std::time::Duration;
 
-use crate::base::pki::{self, JoinToken, NodeIdentity, PkiError, PrivateKey, RootCa};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::api::Answer;
-use crate::base::types::object::{
+use skep_base::pki::{self, JoinToken, NodeIdentity, PkiError, PrivateKey, RootCa};
+use skep_base::sys::entropy::Entropy;
+use skep_base::types::api::Answer;
+use skep_base::types::object::{
     self, Availability, CaSettings, Certificate, Cluster, IssuanceState, JoinTokens, MembershipState, Node,
     NodeDescription, Sensitive,
 };
-pub use crate::base::types::session::{FORGOTTEN, is_forgotten};
-use crate::base::types::{ChangeId, ClusterId, Code, Kind, NodeId, Object, Role, Status, Timestamp};
-use crate::consensus::store::State;
+pub use skep_base::types::session::{FORGOTTEN, is_forgotten};
+use skep_base::types::{ChangeId, ClusterId, Code, Kind, NodeId, Object, Role, Status, Timestamp};
+use skep_consensus::store::State;
 
 mod gc;
 mod issue;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::is_complete;
-use crate::base::types::{Code, Kind, NodeId, Object, Role, Status};
-use crate::consensus::store::State;
+use skep_base::types::{Code, Kind, NodeId, Object, Role, Status};
+use skep_consensus::store::State;
 
 /// The leader's limits on joining nodes. A token bucket limits the rate of joins. A count from the store limits
 /// unfinished joins: nodes that requested a certificate and never connected. Without both limits, anyone with a join

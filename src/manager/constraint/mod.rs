@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 pub use self::platforms::has_platform;
-use crate::base::types::object::{Node, TaskSpec};
+use skep_base::types::object::{Node, TaskSpec};
 
 /// One condition on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,7 +164,7 @@ fn network(text: &str) -> Option<IpNet> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::{NodeId, Role};
+    use skep_base::types::{NodeId, Role};
 
     fn check(text: &str) -> Result<bool, String> {
         let mut node = Node::new(NodeId(1), Role::Worker);

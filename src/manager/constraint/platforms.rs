@@ -5,8 +5,8 @@
 //! admits only that very processor, so an upgrade gives such a service no further node and takes none away.
 
 use super::architecture;
-use crate::base::image::platform::Platform;
-use crate::base::types::object::{self, Node, TaskSpec};
+use skep_base::image::platform::Platform;
+use skep_base::types::object::{self, Node, TaskSpec};
 
 /// An older leader would not know that arm64 runs `arm/v7`, so no entry is written below this feature level.
 pub const LEVEL: u32 = 6;
@@ -70,7 +70,7 @@ impl Abilities {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::{NodeId, Role};
+    use skep_base::types::{NodeId, Role};
 
     /// `node` is the output of `uname -m`, and then what the node states: its own platform, and those that it emulates.
     fn check(node: &str, entry: object::Platform) -> bool {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Context;
-use crate::base::codec::envelope;
-use crate::base::sys::heavy::Heavy;
-use crate::base::types::api::{BackupInfo, FEATURE_LEVEL};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::{ClusterId, NodeId, Timestamp};
-use crate::consensus::store::{SnapshotEncoder, State};
-use crate::transport::net::requests::Pull;
+use skep_base::codec::envelope;
+use skep_base::sys::heavy::Heavy;
+use skep_base::types::api::{BackupInfo, FEATURE_LEVEL};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::{ClusterId, NodeId, Timestamp};
+use skep_consensus::store::{SnapshotEncoder, State};
+use skep_transport::net::requests::Pull;
 
 /// The maximum size of a part. It is well below the flow-control window, so that a slow reader still sees progress.
 const PART_BYTES: usize = 64 << 10;

@@ -2,10 +2,10 @@
 
 use super::validate;
 use super::write::{Reject, cluster_id, update};
-use crate::base::types::api::{Autolock, WriteRequest};
-use crate::base::types::object::{AcceptancePolicy, Cluster, Sensitive};
-use crate::base::types::{Code, Kind, Object, Operation, Role, Status};
-use crate::consensus::store::State;
+use skep_base::types::api::{Autolock, WriteRequest};
+use skep_base::types::object::{AcceptancePolicy, Cluster, Sensitive};
+use skep_base::types::{Code, Kind, Object, Operation, Role, Status};
+use skep_consensus::store::State;
 
 /// The settings that `Write::UpdateCluster` changes. `None` leaves a setting as it is.
 pub(super) struct NewSettings<'a> {

@@ -1,8 +1,8 @@
 //! Filters for lists and watches.
 
-use crate::base::types::api::Filter;
-use crate::base::types::error::{Code, Status};
-use crate::base::types::{Kind, Object, Selector};
+use skep_base::types::api::Filter;
+use skep_base::types::error::{Code, Status};
+use skep_base::types::{Kind, Object, Selector};
 
 /// The maximum number of values in a filter. Each scanned object is compared with every value.
 const MAX_VALUES: usize = 1000;
@@ -90,8 +90,8 @@ fn kinds(filter: &Filter, object: &Object) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::ObjectId;
-    use crate::base::types::object::{Annotations, Config, ConfigSpec, Network, Resource};
+    use skep_base::types::ObjectId;
+    use skep_base::types::object::{Annotations, Config, ConfigSpec, Network, Resource};
 
     fn annotations(name: &str, label: &str) -> Annotations {
         let labels = [(label.to_owned(), "1".to_owned())].into();

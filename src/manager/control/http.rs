@@ -1,10 +1,10 @@
 //! The `--http` listener's three pages: for load balancers and for Prometheus.
 
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::metrics_text::{CONTENT_TYPE, write_gauges};
-use crate::base::types::Kind;
-use crate::base::types::api::{LinkReport, RaftState};
-use crate::consensus::store::Store;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::metrics_text::{CONTENT_TYPE, write_gauges};
+use skep_base::types::Kind;
+use skep_base::types::api::{LinkReport, RaftState};
+use skep_consensus::store::Store;
 
 use super::{Context, report};
 

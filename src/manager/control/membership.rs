@@ -3,12 +3,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::base::types::api::{Admin, Answer, JoinRequest, LeaveRequest, ResolveAddress, SetAddressRequest};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::{Caller, Kind, MemberRole, NodeId, Role};
-use crate::consensus::store::State;
-use crate::transport::net::handler::Incoming;
-use crate::transport::net::requests::{Order, Step};
+use skep_base::types::api::{Admin, Answer, JoinRequest, LeaveRequest, ResolveAddress, SetAddressRequest};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::{Caller, Kind, MemberRole, NodeId, Role};
+use skep_consensus::store::State;
+use skep_transport::net::handler::Incoming;
+use skep_transport::net::requests::{Order, Step};
 
 use super::Feed;
 use super::{Context, encode, refusal};
@@ -75,7 +75,7 @@ pub(super) fn join(state: &State, request: &Incoming, join: JoinRequest) -> Step
     Step::Raft(Order::Join {
         node_id,
         addr,
-        feature_level: join.feature_level.max(crate::base::types::api::FEATURE_LEVEL),
+        feature_level: join.feature_level.max(skep_base::types::api::FEATURE_LEVEL),
     })
 }
 

@@ -6,7 +6,7 @@
 //!
 //! # Guarantees
 //!
-//! - A write becomes one [`Change`](crate::base::types::Change), whose ids derive only from the caller's change id. A
+//! - A write becomes one [`Change`](skep_base::types::Change), whose ids derive only from the caller's change id. A
 //!   repeated request, here or at another leader, therefore makes the same attempts and gets the same answer. After a
 //!   conflict on a version that the caller did not name, the change is rebuilt under the next derived id. A conflict on
 //!   a version that the caller named is returned to the caller.
@@ -14,7 +14,7 @@
 //!   of the change. They are checked here too only so that the error can name the obstacle.
 //! - A refusal based on the store is marked, so that the request machine first confirms it with the leader.
 //! - All output passes through [`redact`]. No list, inspection or watch contains a secret, private key, unlock key,
-//!   bootstrap key or join token. Only dedicated queries ([`QueryKind`](crate::base::types::api::QueryKind)) return the
+//!   bootstrap key or join token. Only dedicated queries ([`QueryKind`](skep_base::types::api::QueryKind)) return the
 //!   swarm's two join tokens and the unlock key; managers can request the unlock key too. The swarm stores only a
 //!   digest of a token with conditions. A backup contains everything.
 //! - A node that is not in the store is not served, whatever its certificate says. It is told that it was removed only
@@ -32,23 +32,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::scope::Scope;
-use crate::base::codec::envelope;
-use crate::base::sys::time::Instant;
-use crate::base::types::access::Principal;
-use crate::base::types::api::{
+use skep_base::codec::envelope;
+use skep_base::sys::time::Instant;
+use skep_base::types::access::Principal;
+use skep_base::types::api::{
     Answer, BackupRequest, Call, CertificateReport, LinkReport, RaftReport, RaftState, WriteRequest,
 };
-use crate::base::types::error::{Code, Status};
-use crate::base::types::limits::MAX_CHANGE_BYTES;
-use crate::base::types::{ClusterId, NodeId, ObjectId, Outcome, Revision, Standing};
-use crate::consensus::store::{RecentChanges, Store};
-use crate::transport::net::handler::Incoming;
-use crate::transport::net::requests::{Pull, Step};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::limits::MAX_CHANGE_BYTES;
+use skep_base::types::{ClusterId, NodeId, ObjectId, Outcome, Revision, Standing};
+use skep_consensus::store::{RecentChanges, Store};
+use skep_transport::net::handler::Incoming;
+use skep_transport::net::requests::{Pull, Step};
 
 mod backup;
 mod cluster;
 mod filter;
-pub(crate) mod findings;
+pub mod findings;
 mod http;
 mod membership;
 mod nodes;
@@ -58,11 +58,11 @@ mod refusal;
 mod repeat;
 mod report;
 mod rotate;
-pub(crate) mod scope;
+pub mod scope;
 mod tokens;
 mod validate;
 mod watch;
-pub(crate) mod workload;
+pub mod workload;
 mod write;
 
 #[cfg(test)]
@@ -76,7 +76,7 @@ pub use report::{
     OUTLIVED, certificate_warning, certificate_warnings, clock_skew_ms, clock_words, even_managers, joining_status,
     locked_status, no_majority, root_warning,
 };
-pub(crate) use report::{WarningKind, is_outlived_notice};
+pub use report::{WarningKind, is_outlived_notice};
 pub use watch::Watch;
 pub use write::{Decision, decide_write, nodes_attempt_id, object_id};
 
@@ -189,14 +189,15 @@ impl Control {
     }
 
     /// Decides what to do with a request, for
-    /// [`Responder::decide`](crate::transport::net::requests::Responder::decide). `now_ms` is the wall clock, used for
+    /// [`Responder::decide`](skep_transport::net::requests::Responder::decide). `now_ms` is the wall clock, used for
     /// the timestamps of objects. Calls to the CA are refused as unimplemented.
     pub fn decide(&self, request: &Incoming, attempt: u32, confirmed: bool, now_ms: u64) -> Step<Feed> {
         self.decide_for(request, Principal::from(&request.caller), attempt, confirmed, now_ms)
     }
 
     /// As [`Self::decide`], with the request's principal.
-    pub(crate) fn decide_for(
+    #[doc(hidden)]
+    pub fn decide_for(
         &self,
         request: &Incoming,
         by: Principal,
@@ -310,7 +311,7 @@ impl Control {
     }
 
     /// Turns the outcome of a proposed change into the caller's answer, for
-    /// [`Responder::ended`](crate::transport::net::requests::Responder::ended).
+    /// [`Responder::ended`](skep_transport::net::requests::Responder::ended).
     pub fn ended(&self, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<Feed> {
         if let (Outcome::Committed(revision), Some(id)) = (outcome, object) {
             // Every successful write gets this answer, so allocate exactly its size.
@@ -338,7 +339,7 @@ impl Control {
         Some(news)
     }
 
-    /// Returns the next part of a stream, for [`Responder::pull`](crate::transport::net::requests::Responder::pull).
+    /// Returns the next part of a stream, for [`Responder::pull`](skep_transport::net::requests::Responder::pull).
     pub fn pull(&self, now: Instant, feed: &mut Feed, room: usize) -> Pull {
         match feed {
             Feed::Watch(watch) => watch.pull(&self.store, now, room),
@@ -351,7 +352,8 @@ impl Control {
     /// The store records removed managers, so they are refused at once. Any other missing node may be too new for a
     /// lagging manager to know, so its refusal needs a read barrier first. Some calls between managers are exempt,
     /// because managers communicate before they have each other in their stores.
-    pub(crate) fn stranger<W>(&self, request: &Incoming, confirmed: bool) -> Option<Step<W>> {
+    #[doc(hidden)]
+    pub fn stranger<W>(&self, request: &Incoming, confirmed: bool) -> Option<Step<W>> {
         let node_id = request.caller.node_id()?;
         let removed = || {
             Status::removed(node_id).with_hint("to join again, start it on an empty data directory with a join token")

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::error::{Code, Status};
-use crate::base::types::object::{Availability, MembershipState, Node, NodeState};
-use crate::base::types::{Expect, Kind, Member, MemberRole, NodeId, Object, Operation, Role};
-use crate::consensus::store::{State, Stored};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::object::{Availability, MembershipState, Node, NodeState};
+use skep_base::types::{Expect, Kind, Member, MemberRole, NodeId, Object, Operation, Role};
+use skep_consensus::store::{State, Stored};
 
 use super::write::Reject;
 use super::{refusal, validate};

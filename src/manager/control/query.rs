@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::codec::envelope;
-use crate::base::types::api::{Answer, ChangeReport, Filter, ObjectAnswer, PAGE_BYTES, PAGE_OBJECTS, Query, QueryKind};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::{ChangeId, Kind, ObjectId, Outcome, Refusal, Revision, Role};
-use crate::consensus::store::{State, Store, Stored};
-use crate::manager::control::scope::Scope;
-use crate::transport::net::requests::Step;
+use crate::control::scope::Scope;
+use skep_base::codec::envelope;
+use skep_base::types::api::{Answer, ChangeReport, Filter, ObjectAnswer, PAGE_BYTES, PAGE_OBJECTS, Query, QueryKind};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::{ChangeId, Kind, ObjectId, Outcome, Refusal, Revision, Role};
+use skep_consensus::store::{State, Store, Stored};
+use skep_transport::net::requests::Step;
 
 use super::Feed;
 use super::write::attempt_id;
@@ -152,7 +152,7 @@ fn token(state: &State, role: Role) -> Result<Answer, Status> {
         Role::Worker => &tokens.worker,
         Role::Manager => &tokens.manager,
     };
-    Ok(Answer::Token(crate::base::types::object::Sensitive(token.clone().into_bytes())))
+    Ok(Answer::Token(skep_base::types::object::Sensitive(token.clone().into_bytes())))
 }
 
 /// Returns the key that seals the managers' keys, and the version of the cluster object that holds it.
@@ -166,8 +166,7 @@ pub(super) fn unlock_key(state: &State) -> Result<Answer, Status> {
 
 /// Reports the outcome of a write, which is the outcome of its last recorded attempt.
 fn change(state: &State, id: ChangeId, after: Revision) -> ChangeReport {
-    let attempts =
-        (0..=crate::transport::net::requests::MAX_REBUILDS).map_while(|n| state.remembered(attempt_id(id, n)));
+    let attempts = (0..=skep_transport::net::requests::MAX_REBUILDS).map_while(|n| state.remembered(attempt_id(id, n)));
     match attempts.last() {
         Some(Outcome::Committed(revision)) => ChangeReport::Committed(revision),
         Some(Outcome::Refused(Refusal::OutOfSequence { .. })) => {
@@ -182,9 +181,9 @@ fn change(state: &State, id: ChangeId, after: Revision) -> ChangeReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::codec::envelope::encode;
-    use crate::base::types::Object;
-    use crate::base::types::object::Config;
+    use skep_base::codec::envelope::encode;
+    use skep_base::types::Object;
+    use skep_base::types::object::Config;
 
     #[test]
     fn the_first_bytes_of_a_query_tell_reports_and_lists_from_the_rest() {

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use crate::base::types::api::FORGOTTEN;
-use crate::base::types::change::Refusal;
-use crate::base::types::error::{Code, Status};
-use crate::base::types::{Kind, ObjectId, Revision};
-use crate::consensus::store::{MAX_CANDIDATES, ResolveError, State};
+use skep_base::types::api::FORGOTTEN;
+use skep_base::types::change::Refusal;
+use skep_base::types::error::{Code, Status};
+use skep_base::types::{Kind, ObjectId, Revision};
+use skep_consensus::store::{MAX_CANDIDATES, ResolveError, State};
 
 /// How many objects a message names before it says "and more".
 const MAX_NAMED: usize = 10;

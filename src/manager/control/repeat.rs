@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::base::pki::JoinToken;
-use crate::base::types::api::{Action, Write, WriteRequest};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::object::MembershipState;
-use crate::base::types::record::is_record;
-use crate::base::types::{Kind, Object, ObjectId, Revision, Role};
-use crate::consensus::store::watch::{Event, EventBatch};
-use crate::consensus::store::{State, Store};
+use skep_base::pki::JoinToken;
+use skep_base::types::api::{Action, Write, WriteRequest};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::object::MembershipState;
+use skep_base::types::record::is_record;
+use skep_base::types::{Kind, Object, ObjectId, Revision, Role};
+use skep_consensus::store::watch::{Event, EventBatch};
+use skep_consensus::store::{State, Store};
 
 use super::write::object_id;
 

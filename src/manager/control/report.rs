@@ -1,17 +1,17 @@
 //! A manager's status reports and warnings, about itself and the Raft group.
 
 use super::{Context, refusal, rotate};
-use crate::base::pki;
-use crate::base::types::api::{
+use skep_base::pki;
+use skep_base::types::api::{
     CertificateReport, DiskLevel, DiskSpace, LinkReport, MemberReport, RaftState, ReportedState, StatusReport,
 };
-use crate::base::types::duration::short_duration;
-use crate::base::types::error::{Code, Status};
-use crate::base::types::object::{IssuanceState, MembershipState, NodeState};
-use crate::base::types::{
+use skep_base::types::duration::short_duration;
+use skep_base::types::error::{Code, Status};
+use skep_base::types::object::{IssuanceState, MembershipState, NodeState};
+use skep_base::types::{
     ClusterId, Index, Kind, Member, MemberRole, NodeId, Object, Revision, Selector, Term, Timestamp,
 };
-use crate::consensus::store::State;
+use skep_consensus::store::State;
 
 /// The clock offset that causes a warning. Larger offsets make the times in logs and certificates confusing.
 const CLOCK_WARNING_MS: u64 = 2000;
@@ -23,13 +23,13 @@ const SYNC_WARNING_US: u64 = 100_000;
 pub const OUTLIVED: &str = "a swarm that was recovered or restored turns this manager away";
 
 /// Whether a manager's notice or warning says that a recovered or restored swarm rejects the manager.
-pub(crate) fn is_outlived_notice(notice: &str) -> bool {
+pub fn is_outlived_notice(notice: &str) -> bool {
     notice.starts_with(OUTLIVED)
 }
 
 /// The subjects of a manager's warnings that `skep doctor` also checks by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WarningKind {
+pub enum WarningKind {
     Clock,
     Disk,
     MissingLog,
@@ -39,7 +39,7 @@ pub(crate) enum WarningKind {
 impl WarningKind {
     /// Recognises one of the warnings of `status`. Managers, released ones included, send their warnings only as
     /// sentences, so the beginnings that are matched here never change.
-    pub(crate) fn of(warning: &str, status: &StatusReport) -> Option<Self> {
+    pub fn of(warning: &str, status: &StatusReport) -> Option<Self> {
         let text = warning.strip_prefix("only ").unwrap_or(warning);
         let reachable = format!("{} of {} managers can be reached", status.reachable, status.voters);
         let beginnings = [
@@ -229,7 +229,7 @@ fn list_voters(state: &State, context: &Context, which: impl Fn(&Member) -> bool
 
 fn warnings(state: &State, context: &Context) -> Vec<String> {
     let mut warnings = context.raft.alarms.clone();
-    warnings.extend(crate::manager::backup::standby::notice(state).map(str::to_owned));
+    warnings.extend(crate::backup::standby::notice(state).map(str::to_owned));
     warnings.extend_from_slice(&context.notices);
     if context.joining() {
         warnings.push("a member without a log yet: waiting for the leader to send it".to_owned());
@@ -287,7 +287,7 @@ fn waiting_warnings(state: &State) -> Vec<String> {
         let id = first.object.id();
         warnings.push(format!("{count} node(s) wait for approval, such as {id}: `skep node approve {id}`"));
     }
-    let waits = |stored: &&std::sync::Arc<crate::consensus::store::Stored>| match &stored.object {
+    let waits = |stored: &&std::sync::Arc<skep_consensus::store::Stored>| match &stored.object {
         Object::Node(node) => {
             matches!(node.certificate.state, IssuanceState::Pending | IssuanceState::Renew)
                 && !node.certificate.error.is_empty()
@@ -313,7 +313,7 @@ fn waiting_warnings(state: &State) -> Vec<String> {
 }
 
 fn clock_warning(name: &str, link: &LinkReport) -> Option<String> {
-    clock_words(name, link.clock_offset_ms.saturating_add_unsigned(crate::base::sys::time::correction_ms()))
+    clock_words(name, link.clock_offset_ms.saturating_add_unsigned(skep_base::sys::time::correction_ms()))
 }
 
 /// Warns if another machine's clock differs too much from ours. `offset` is how far ahead it is, in milliseconds.

@@ -14,19 +14,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::codec::digest128;
-use crate::base::pki::{self, JoinToken, PkiError, RootCa, RootFacts};
-use crate::base::sys::entropy::Entropy;
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::{
-    MAX_ROTATION_NODES, NewRoot, RootCaReport, RootCertificate, RotationNode, RotationReport,
-};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::object::{
+use skep_base::codec::digest128;
+use skep_base::pki::{self, JoinToken, PkiError, RootCa, RootFacts};
+use skep_base::sys::entropy::Entropy;
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::{MAX_ROTATION_NODES, NewRoot, RootCaReport, RootCertificate, RotationNode, RotationReport};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::object::{
     Cluster, JoinTokens, Node, NodeState, RootRotation, RotationProgress, Sensitive, Standing, leaves_majority,
 };
-use crate::base::types::{ChangeId, Kind, MemberRole, NodeId, Object, Role, Timestamp};
-use crate::consensus::store::State;
+use skep_base::types::{ChangeId, Kind, MemberRole, NodeId, Object, Role, Timestamp};
+use skep_consensus::store::State;
 
 use super::write::{Reject, resolve};
 use super::{Context, refusal, report};

@@ -2,11 +2,11 @@
 
 use super::refusal;
 use super::write::Reject;
-use crate::base::pki::JoinToken;
-use crate::base::types::error::{Code, Status};
-use crate::base::types::object::{MembershipState, Node, Sensitive, Token};
-use crate::base::types::{Kind, Object, Operation, Timestamp};
-use crate::consensus::store::State;
+use skep_base::pki::JoinToken;
+use skep_base::types::error::{Code, Status};
+use skep_base::types::object::{MembershipState, Node, Sensitive, Token};
+use skep_base::types::{Kind, Object, Operation, Timestamp};
+use skep_consensus::store::State;
 
 /// How long an approval allows a node to renew its expired certificate.
 pub(super) const APPROVAL_VALIDITY_MS: u64 = 24 * 3_600_000;
@@ -16,7 +16,7 @@ const MAX_TTL_MS: u64 = 100 * 365 * 24 * 3_600_000;
 /// Parses a token that the client generated. Refuses a token for another root, because no node could join with it.
 pub(super) fn parse(state: &State, given: &Sensitive) -> Result<JoinToken, Reject> {
     let text = std::str::from_utf8(&given.0).unwrap_or_default();
-    let token: JoinToken = text.parse().map_err(|error: crate::base::pki::TokenError| {
+    let token: JoinToken = text.parse().map_err(|error: skep_base::pki::TokenError| {
         Status::new(Code::InvalidArgument, error.to_string()).with_hint(error.hint())
     })?;
     let Some(cluster) = state.cluster() else {

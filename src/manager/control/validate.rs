@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::pki::UnlockKey;
-use crate::base::types::error::{Code, Status};
-use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_LABEL_BYTES, MAX_SECRET_BYTES};
-use crate::base::types::object::Kind;
+use skep_base::pki::UnlockKey;
+use skep_base::types::error::{Code, Status};
+use skep_base::types::limits::{MAX_CONFIG_BYTES, MAX_LABEL_BYTES, MAX_SECRET_BYTES};
+use skep_base::types::object::Kind;
 
 /// The maximum length of a secret's or config's name, as in Docker Swarm.
 const MAX_DATA_NAME: usize = 64;

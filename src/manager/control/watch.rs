@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::base::codec::envelope;
-use crate::base::sys::heavy::Heavy;
-use crate::base::sys::time::Instant;
-use crate::base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::{Kind, Object, ObjectId, Revision, Selector};
-use crate::consensus::store::{Cursor, Event, EventBatch, RecentChanges, Search, State, Store, WatchError};
-use crate::manager::control::scope::Scope;
-use crate::transport::net::requests::Pull;
+use crate::control::scope::Scope;
+use skep_base::codec::envelope;
+use skep_base::sys::heavy::Heavy;
+use skep_base::sys::time::Instant;
+use skep_base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::{Kind, Object, ObjectId, Revision, Selector};
+use skep_consensus::store::{Cursor, Event, EventBatch, RecentChanges, Search, State, Store, WatchError};
+use skep_transport::net::requests::Pull;
 
 use super::{filter, query, redact};
 

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::codec::digest128;
-use crate::base::types::api::{Answer, Write, WriteRequest};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::object::{
+use skep_base::codec::digest128;
+use skep_base::types::api::{Answer, Write, WriteRequest};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::object::{
     Annotations, Config, ConfigSpec, Extension, Kind, Meta, PackedResource, Secret, SecretSpec, Sensitive, Token,
 };
-use crate::base::types::{
+use skep_base::types::{
     Change, ChangeId, Expect, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Role, Selector,
     Timestamp,
 };
-use crate::consensus::store::{ResolveError, State, Store, Stored};
-use crate::transport::net::requests::Step;
+use skep_consensus::store::{ResolveError, State, Store, Stored};
+use skep_transport::net::requests::Step;
 
 use super::Feed;
 use super::cluster::{self, NewSettings};
@@ -379,7 +379,7 @@ fn remove(state: &State, kind: Kind, reference: &str, if_version: Option<Revisio
 fn users(object: &Object) -> Option<(Kind, Vec<Selector>)> {
     match object {
         Object::Secret(secret) => {
-            let of_routes = crate::manager::https::claims::users_of_secret(&secret.spec.annotations.name);
+            let of_routes = crate::https::claims::users_of_secret(&secret.spec.annotations.name);
             Some((Kind::Service, vec![Selector::ReferencedSecret(secret.id), of_routes]))
         }
         Object::Config(config) => Some((Kind::Service, vec![Selector::ReferencedConfig(config.id)])),

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::base::types::object::NodeState;
-use crate::base::types::{NodeId, Role};
-use crate::consensus::store::State;
+use skep_base::types::object::NodeState;
+use skep_base::types::{NodeId, Role};
+use skep_consensus::store::State;
 
 /// Follows the rounds of one term.
 #[derive(Debug, Default)]

@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 
 use super::Changed;
-use crate::base::types::object::{Meta, Node, Service, Task};
-use crate::base::types::{Kind, ObjectId, Timestamp};
-use crate::consensus::store::State;
+use skep_base::types::object::{Meta, Node, Service, Task};
+use skep_base::types::{Kind, ObjectId, Timestamp};
+use skep_consensus::store::State;
 
 /// Both clocks at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -234,7 +234,7 @@ const UPDATED: usize = 2;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::{Change, ChangeId, Lineage, NodeId, Operation, Outcome, Term};
+    use skep_base::types::{Change, ChangeId, Lineage, NodeId, Operation, Outcome, Term};
 
     fn write(state: &mut State, operation: Operation, time_ms: u64) {
         let id = ChangeId(time_ms.into());

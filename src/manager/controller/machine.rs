@@ -3,14 +3,14 @@
 use bytes::Bytes;
 
 use super::{Batch, Changed, Clock, Controller, Now};
-use crate::base::codec::{digest128, envelope};
-use crate::base::sys::backoff::Backoff;
-use crate::base::types::workload::WORKLOAD_LEVEL;
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::change::TaskChange;
-use crate::base::types::{Change, ChangeId, Revision, Term, Timestamp};
-use crate::consensus::store::{Cursor, State, Store};
-use crate::manager::term::Ended;
+use crate::term::Ended;
+use skep_base::codec::{digest128, envelope};
+use skep_base::sys::backoff::Backoff;
+use skep_base::types::workload::WORKLOAD_LEVEL;
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::change::TaskChange;
+use skep_base::types::{Change, ChangeId, Revision, Term, Timestamp};
+use skep_consensus::store::{Cursor, State, Store};
 
 /// Shows store events to the controllers and turns their batches into log entries.
 pub struct Machine {
@@ -22,6 +22,7 @@ pub struct Machine {
     cursor: Option<Cursor>,
     next_token: u64,
     clock: Clock,
+    slice_tasks: u64,
 }
 
 /// A log entry to propose. Its outcome goes to [`Machine::ended`].
@@ -60,7 +61,14 @@ impl Machine {
             cursor: None,
             next_token: first_token,
             clock: Clock::default(),
+            slice_tasks: super::SLICE_TASKS,
         }
+    }
+
+    /// Sets [`Batch::slice_tasks`]. The simulator's swarms are small, and must get slices too.
+    pub const fn with_slice_tasks(mut self, slice_tasks: u64) -> Self {
+        self.slice_tasks = slice_tasks;
+        self
     }
 
     pub const fn next_token(&self) -> u64 {
@@ -186,7 +194,7 @@ impl Machine {
             Phase::Idle(revision) if *revision <= state.revision() => {
                 it.controller.next_deadline().filter(|at_ms| *at_ms <= now_ms)?;
                 let seed = digest128(&[&self.salt.to_le_bytes(), &token.to_le_bytes()]);
-                let mut batch = Batch { seed, ..Batch::default() };
+                let mut batch = Batch { seed, slice_tasks: self.slice_tasks, ..Batch::default() };
                 it.controller.reconcile(&self.clock, state, &mut batch);
                 // An older manager would stop at the entry. Below that level no service can have been created.
                 if batch.is_empty() || state.feature_level() < WORKLOAD_LEVEL {

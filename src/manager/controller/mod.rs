@@ -16,13 +16,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::codec::envelope;
-use crate::base::types::api::Action;
-use crate::base::types::object::{Network, Node, Service, Task};
-use crate::base::types::record::{StoredRecord, is_record};
-use crate::base::types::workload::change::{TaskEdit, TaskOperation};
-use crate::base::types::{Object, ObjectId, Operation};
-use crate::consensus::store::{Event, State};
+use skep_base::codec::envelope;
+use skep_base::types::api::Action;
+use skep_base::types::object::{Network, Node, Service, Task};
+use skep_base::types::record::{StoredRecord, is_record};
+use skep_base::types::workload::change::{TaskEdit, TaskOperation};
+use skep_base::types::{Object, ObjectId, Operation};
+use skep_consensus::store::{Event, State};
 
 pub mod absences;
 mod clock;
@@ -107,8 +107,7 @@ impl<'a> Changed<'a> {
 }
 
 /// The operations of one change.
-#[derive(Debug, Default)]
-#[cfg_attr(test, derive(Clone, PartialEq))]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
     objects: Vec<Operation>,
     tasks: Vec<TaskOperation>,
@@ -116,9 +115,21 @@ pub struct Batch {
     bytes: usize,
     /// Ids of new objects derive from this.
     seed: u128,
+    slice_tasks: u64,
+}
+
+impl Default for Batch {
+    fn default() -> Self {
+        Self { objects: Vec::new(), tasks: Vec::new(), bytes: 0, seed: 0, slice_tasks: SLICE_TASKS }
+    }
 }
 
 impl Batch {
+    /// Returns about how many tasks the controller may check for this batch when nothing says that they need it.
+    pub const fn slice_tasks(&self) -> u64 {
+        self.slice_tasks
+    }
+
     /// Whether nothing more should be added. What belongs together may still be completed.
     pub const fn is_full(&self) -> bool {
         self.bytes >= BATCH_BYTES
@@ -130,7 +141,7 @@ impl Batch {
 
     /// The id for the next object that it creates.
     pub fn new_id(&self) -> ObjectId {
-        ObjectId(crate::base::codec::digest128(&[&self.seed.to_le_bytes(), &(self.objects.len() as u64).to_le_bytes()]))
+        ObjectId(skep_base::codec::digest128(&[&self.seed.to_le_bytes(), &(self.objects.len() as u64).to_le_bytes()]))
     }
 
     /// Adds an operation on an object. These are applied before all edits of tasks.
@@ -159,8 +170,7 @@ impl Batch {
 const BATCH_BYTES: usize = 128 << 10;
 
 /// About how many tasks a controller checks in one step when nothing says that they need it. That takes milliseconds.
-/// The simulator's swarms are small, and must get slices too.
-pub const SLICE_TASKS: u64 = if cfg!(test) { 100 } else { 2000 };
+const SLICE_TASKS: u64 = 2000;
 
 /// Keys that need a look: now, at a time, or beside the others.
 #[derive(Debug)]
@@ -219,7 +229,7 @@ impl<K: Copy + Ord> Dirty<K> {
             self.mark(key);
         }
         let mut slice_tasks = 0;
-        while slice_tasks < SLICE_TASKS
+        while slice_tasks < batch.slice_tasks
             && let Some((key, tasks)) = self.later.pop_first()
         {
             slice_tasks += tasks;

@@ -12,8 +12,8 @@ use std::io;
 use std::mem::{discriminant, take};
 use std::sync::{Arc, Mutex};
 
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
 
 /// The job threads of one controller, and the queue of their events. Clones share the queue.
 ///

@@ -6,10 +6,10 @@
 
 use std::net::IpAddr;
 
-use crate::base::types::Role;
-use crate::base::types::object::Node;
-use crate::base::types::workload::addresses::{AddressCheck, is_relative};
-use crate::manager::constraint::host_of;
+use crate::constraint::host_of;
+use skep_base::types::Role;
+use skep_base::types::object::Node;
+use skep_base::types::workload::addresses::{AddressCheck, is_relative};
 
 /// Judges the address that a node states. `source` is where it connects from, as `host:port`.
 pub fn check(role: Role, stated: &str, source: &str) -> AddressCheck {

@@ -23,16 +23,16 @@ use super::sites::Sites;
 use super::stops::Stops;
 use super::stream::Stream;
 use super::tunnels::Tunnels;
-use crate::base::sys::time::Instant;
-use crate::base::types::labels::DEVICES;
-use crate::base::types::object::{PublishMode, Service, TaskState};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::workload::{IngressPort, devices};
-use crate::base::types::{NodeId, ObjectId, Selector};
-use crate::consensus::store::{Cursor, State, Store};
-use crate::manager::controller::Changed;
-use crate::manager::{records, settings};
+use crate::controller::Changed;
+use crate::{records, settings};
+use skep_base::sys::time::Instant;
+use skep_base::types::labels::DEVICES;
+use skep_base::types::object::{PublishMode, Service, TaskState};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::workload::{IngressPort, devices};
+use skep_base::types::{NodeId, ObjectId, Selector};
+use skep_consensus::store::{Cursor, State, Store};
 
 /// All assignment streams of one manager. `K` names a stream; a later stream has no particular key.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! What a manager knows first-hand of who is there, and what the leader has been told. [`crate::manager::dispatcher::presence`] draws the conclusions.
+//! What a manager knows first-hand of who is there, and what the leader has been told. [`crate::dispatcher::presence`] draws the conclusions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::silence::Silence;
-use crate::base::sys::time::Instant;
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::{Code, NodeId, Status};
-use crate::consensus::store::Store;
-use crate::manager::controller::absences::AbsenceInbox;
+use crate::controller::absences::AbsenceInbox;
+use skep_base::sys::time::Instant;
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::{Code, NodeId, Status};
+use skep_consensus::store::Store;
 
 /// After so long without a leader a manager keeps no sessions.
 const CUT_OFF: Duration = Duration::from_secs(5);
@@ -61,7 +61,8 @@ impl SessionTable {
     }
 
     /// Returns the inbox in which the leader finds the nodes that have been away.
-    pub(crate) fn absences(&self) -> AbsenceInbox {
+    #[doc(hidden)]
+    pub fn absences(&self) -> AbsenceInbox {
         self.lists().absences.clone()
     }
 
@@ -81,7 +82,8 @@ impl SessionTable {
     }
 
     /// A node's task manager has spoken.
-    pub(crate) fn heard(&self, node_id: NodeId, now: Instant) {
+    #[doc(hidden)]
+    pub fn heard(&self, node_id: NodeId, now: Instant) {
         let mut lists = self.lists();
         if lists.here.contains_key(&node_id) {
             lists.heard.insert(node_id, now);
@@ -89,7 +91,8 @@ impl SessionTable {
     }
 
     /// [`Self::here`] without the nodes whose task manager has been silent for a heartbeat period.
-    pub(crate) fn responsive(&self, now: Instant, period: Duration) -> Vec<NodeId> {
+    #[doc(hidden)]
+    pub fn responsive(&self, now: Instant, period: Duration) -> Vec<NodeId> {
         let mut nodes = self.here();
         let lists = self.lists();
         nodes.retain(|node| lists.heard.get(node).is_none_or(|at| now.since(*at) <= period));
@@ -97,19 +100,22 @@ impl SessionTable {
     }
 
     /// A worker has completed a handshake. After a recovery it does so for a while without opening a session.
-    pub(crate) fn connected(&self, store: &Store, node_id: NodeId) {
+    #[doc(hidden)]
+    pub fn connected(&self, store: &Store, node_id: NodeId) {
         if store.view(|state| state.node(node_id).is_some_and(Node::is_awaited)) {
             self.lists().returning.insert(node_id);
         }
     }
 
     /// On the leader: a refused copy of the node has called from `source`.
-    pub(crate) fn note_copy(&self, node_id: NodeId, source: &str) {
+    #[doc(hidden)]
+    pub fn note_copy(&self, node_id: NodeId, source: &str) {
         self.lists().copied.insert(node_id, super::takeover::notice(source));
     }
 
-    /// On the leader, after a linearizable read: promises not to declare the node down for [`crate::base::types::session::LEASE`].
-    pub(crate) fn grant_lease(&self, store: &Store, node_id: NodeId) -> Result<(), Status> {
+    /// On the leader, after a linearizable read: promises not to declare the node down for [`skep_base::types::session::LEASE`].
+    #[doc(hidden)]
+    pub fn grant_lease(&self, store: &Store, node_id: NodeId) -> Result<(), Status> {
         let is_open = {
             let mut lists = self.lists();
             lists.vouched.insert(node_id);
@@ -146,7 +152,8 @@ impl SessionTable {
     }
 
     /// Stores what this manager's probes have found, or `None` when they end.
-    pub(crate) fn set_silences(&self, silences: Option<BTreeMap<IpAddr, Silence>>) {
+    #[doc(hidden)]
+    pub fn set_silences(&self, silences: Option<BTreeMap<IpAddr, Silence>>) {
         self.lists().silences = silences;
     }
 }
@@ -174,7 +181,7 @@ impl Drop for Place {
 /// Decides when a manager vouches: once in a heartbeat period, and as soon as a node has come or gone. The leader thus counts
 /// a node's silence from its real start, and hears of its return in time.
 #[derive(Debug, Default)]
-pub(crate) struct VouchSchedule {
+pub struct VouchSchedule {
     sent_at: Option<Instant>,
     /// The last check, and who was here then.
     checked: (Instant, Vec<NodeId>),

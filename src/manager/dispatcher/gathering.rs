@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
+use skep_base::sys::time::Instant;
 
 /// The streams that have something to send, all due at the same time.
 #[derive(Debug)]

@@ -1,13 +1,13 @@
 //! Decides which tasks their node may restart in place while it has no leader, and on which terms.
 
-use crate::base::codec::{digest128, envelope};
-use crate::base::types::object::{RestartCondition, Task};
-use crate::base::types::workload::restart::Terms;
-use crate::consensus::store::State;
-use crate::manager::orchestrator::isolation;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::scheduler::awaited::is_awaited;
-use crate::manager::{settings, volumes};
+use crate::orchestrator::isolation;
+use crate::orchestrator::record::Record;
+use crate::scheduler::awaited::is_awaited;
+use crate::{settings, volumes};
+use skep_base::codec::{digest128, envelope};
+use skep_base::types::object::{RestartCondition, Task};
+use skep_base::types::workload::restart::Terms;
+use skep_consensus::store::State;
 
 /// Returns the terms of a task's grant, or `None` if it gets none.
 ///

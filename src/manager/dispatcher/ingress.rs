@@ -1,14 +1,13 @@
 //! Where the connections of a published port go.
 
-use crate::base::types::Selector;
-use crate::base::types::object::{Node, PortConfig, PublishMode, Service, Task};
-use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::workload::{Backend, IngressPort};
-use crate::consensus::store::State;
-use crate::manager::allocator::TaskPorts;
-use crate::manager::constraint::host;
-use crate::manager::orchestrator::isolation;
-use crate::manager::settings::proxy_protocol;
+use crate::allocator::TaskPorts;
+use crate::constraint::host;
+use crate::orchestrator::isolation;
+use crate::settings::proxy_protocol;
+use skep_base::types::Selector;
+use skep_base::types::object::{Node, PortConfig, PublishMode, Service, Task};
+use skep_base::types::workload::{Backend, IngressPort};
+use skep_consensus::store::State;
 
 /// Returns the ingress ports of a service. Their backends are the tasks that run, are healthy, and are meant to go on.
 ///
@@ -31,17 +30,18 @@ pub fn ingress_ports_of(state: &State, service: &Service) -> Vec<IngressPort> {
     let proxy_protocol = [None, Some(1), Some(2)].into_iter().max_by_key(rank).flatten();
     reachable.retain(|(task, _)| expects(task, proxy_protocol));
     let task_ports = TaskPorts::of(state);
-    let with_backends = |port: &PortConfig| IngressPort {
-        service: service.id,
-        protocol: port.protocol,
-        published_port: port.published_port as u16,
-        proxy_protocol,
-        encryption: Encryption::Off,
-        backends: reachable
-            .iter()
-            .filter_map(|(task, node)| backend(port, task, node, &task_ports))
-            .take(MAX_BACKENDS)
-            .collect(),
+    let with_backends = |port: &PortConfig| {
+        IngressPort::new(
+            service.id,
+            port.protocol,
+            port.published_port as u16,
+            reachable
+                .iter()
+                .filter_map(|(task, node)| backend(port, task, node, &task_ports))
+                .take(MAX_BACKENDS)
+                .collect(),
+        )
+        .with_proxy_protocol(proxy_protocol)
     };
     ports.into_iter().map(with_backends).collect()
 }
@@ -57,7 +57,7 @@ fn backend(port: &PortConfig, task: &Task, node: &Node, task_ports: &TaskPorts<'
     let own = || task.endpoint.as_ref()?.spec.ports.iter().find(|it| published(it) == published(port));
     let reported = mapping(port).or_else(|| mapping(own()?)).filter(|it| task_ports.admits(node, task, it))?;
     let mapped = u16::try_from(reported.published_port).ok()?;
-    Some(Backend { task: task.id, node: node.id, host: host(node).to_owned(), port: mapped })
+    Some(Backend::new(task.id, node.id, host(node).to_owned(), mapped))
 }
 
 /// Every node holds every ingress port with all its backends, and gets them all when it connects.

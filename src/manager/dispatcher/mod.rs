@@ -30,36 +30,36 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::base::codec::envelope;
-use crate::base::sys::time::Instant;
-use crate::base::types::api::{Answer, ReportRequest, SessionItem, SessionRequest};
-use crate::base::types::object::{IssuanceState, MembershipState, Node, NodeState};
-use crate::base::types::workload::addresses::AddressCheck;
-use crate::base::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp};
-use crate::consensus::store::{State, Store};
-use crate::manager::control::nodes_attempt_id;
-use crate::transport::net::handler::Incoming;
-use crate::transport::net::requests::{Pull, Step};
+use crate::control::nodes_attempt_id;
+use skep_base::codec::envelope;
+use skep_base::sys::time::Instant;
+use skep_base::types::api::{Answer, ReportRequest, SessionItem, SessionRequest};
+use skep_base::types::object::{IssuanceState, MembershipState, Node, NodeState};
+use skep_base::types::workload::addresses::AddressCheck;
+use skep_base::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp};
+use skep_consensus::store::{State, Store};
+use skep_transport::net::handler::Incoming;
+use skep_transport::net::requests::{Pull, Step};
 
 mod address;
-pub(crate) mod assignments;
-pub(crate) mod attendance;
+pub mod assignments;
+pub mod attendance;
 mod gathering;
 mod grants;
 mod ingress;
-pub(crate) mod node_list;
+pub mod node_list;
 mod overlays;
 mod pacer;
 mod peers;
 pub mod presence;
 mod route_ports;
 mod routing;
-pub(crate) mod silence;
+pub mod silence;
 mod sites;
-pub(crate) mod status;
+pub mod status;
 pub(crate) mod stops;
 mod stream;
-pub(crate) mod takeover;
+pub mod takeover;
 mod tunnels;
 
 use presence::{Place, SessionTable};
@@ -239,7 +239,7 @@ pub fn report<W>(store: &Store, request: &Incoming, confirmed: bool, now_ms: u64
         let is_stated = !report.addr.is_empty() && !matches!(check, AddressCheck::Refused(_));
         next.description.update_facts(|facts| facts.address_check = check);
         next.status.addr = if is_stated { report.addr.clone() } else { host(&request.addr) };
-        crate::manager::encryption::refuse_copied_key(state, node, &mut next);
+        crate::encryption::refuse_copied_key(state, node, &mut next);
         Ok(Ok((next != *node).then_some(next)))
     });
     match decided {

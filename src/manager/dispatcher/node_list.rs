@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use crate::base::types::NodeId;
-use crate::base::types::object::{MembershipState, Node, NodeState};
-use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::addresses::DEFAULT_TASK_PORTS;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::node_list::{ListedNode, MAX_NODES, NodeList};
-use crate::base::types::workload::tunnel::{self, Encryption};
-use crate::base::types::workload::wire::Assignment;
-use crate::consensus::store::State;
-use crate::manager::constraint::host;
-use crate::manager::controller::Changed;
-use crate::manager::encryption;
+use crate::constraint::host;
+use crate::controller::Changed;
+use crate::encryption;
+use skep_base::types::NodeId;
+use skep_base::types::object::{MembershipState, Node, NodeState};
+use skep_base::types::workload::DOCKER_EXECUTOR;
+use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::node_list::{ListedNode, MAX_NODES, NodeList};
+use skep_base::types::workload::tunnel::{self, Encryption};
+use skep_base::types::workload::wire::Assignment;
+use skep_consensus::store::State;
 
 /// Lists these nodes.
 pub fn of<'a>(nodes: impl Iterator<Item = &'a Node>, encryption: Encryption) -> NodeList {
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn a_node_is_listed_by_its_host_whatever_the_form_of_its_address() {
         let check = |address: &str, membership| {
-            let mut node = Node::new(NodeId(1), crate::base::types::Role::Worker);
+            let mut node = Node::new(NodeId(1), skep_base::types::Role::Worker);
             node.status.addr = address.to_owned();
             node.spec.membership = membership;
             listed(&node).map(|listed| listed.host)

@@ -5,22 +5,22 @@ use std::slice;
 use std::sync::Arc;
 
 use super::gathering::Urgency;
-use crate::base::template::{Context, NodeFields};
-use crate::base::types::labels::DNS_UNREADY;
-use crate::base::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
-use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::difference::EndpointChange;
-use crate::base::types::workload::network::{
+use crate::allocator::networks;
+use crate::constraint::host;
+use crate::controller::Changed;
+use crate::orchestrator::isolation;
+use crate::volumes::hostnames;
+use skep_base::template::{Context, NodeFields};
+use skep_base::types::labels::DNS_UNREADY;
+use skep_base::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
+use skep_base::types::workload::DOCKER_EXECUTOR;
+use skep_base::types::workload::difference::EndpointChange;
+use skep_base::types::workload::network::{
     EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService, overlays_of, parse_address,
 };
-use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::{Kind, Object, ObjectId, Selector};
-use crate::consensus::store::State;
-use crate::manager::allocator::networks;
-use crate::manager::constraint::host;
-use crate::manager::controller::Changed;
-use crate::manager::orchestrator::isolation;
-use crate::manager::volumes::hostnames;
+use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::{Kind, Object, ObjectId, Selector};
+use skep_consensus::store::State;
 
 /// The overlays that streams have sent. One is computed again only when a stream is about to send it.
 #[derive(Debug, Default)]
@@ -142,38 +142,29 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
         }
         let Some(attachment) = overlays_of(task).find(|it| it.network_id == id) else { continue };
         let Some((address, of_node)) = networks::addresses(attachment) else { continue };
-        nodes.entry(node.id).or_insert_with(|| OverlayNode {
-            id: node.id,
-            host: host(node).to_owned(),
-            address: of_node,
-        });
+        nodes.entry(node.id).or_insert_with(|| OverlayNode::new(node.id, host(node).to_owned(), of_node));
         let names = match service {
             Some(_) => with_short_id([task_names(task, node), slot_names(task, &attachment.aliases)].concat(), task),
             // A stopped standalone container keeps its address, and has no names.
             None if task.status.state == TaskState::Running && !task.is_serving() => Vec::new(),
             None => with_short_id(attachment.aliases.clone(), task),
         };
-        endpoints.push(OverlayEndpoint { task: task.id, service, node: node.id, address, names, state });
+        endpoints.push(OverlayEndpoint::new(task.id, service, node.id, address, names, state));
     }
     let services = state.find(Kind::Service, &[Selector::ReferencedNetwork(id)]).into_iter();
     let services = services.filter_map(|stored| match &stored.object {
         Object::Service(service) => Some(describe(service, id, process_hosts.remove(&service.id).unwrap_or_default())),
         _ => None,
     });
-    Some(Overlay {
-        id,
-        name: if network.pending_delete { String::new() } else { network.name().to_owned() },
-        subnet: subnet.network(),
-        prefix_len: subnet.prefix_len(),
-        vxlan_id: networks::vxlan_id(network)?,
-        mtu: options.get(MTU_OPTION).and_then(|text| text.parse().ok()),
-        internal: network.spec.internal,
-        nodes: nodes.into_values().collect(),
-        services: services.collect(),
-        endpoints,
-        encryption: if network.spec.is_encrypted() { Encryption::On } else { Encryption::Off },
-        tunnel_mtu: None,
-    })
+    let name = if network.pending_delete { String::new() } else { network.name().to_owned() };
+    let mut overlay = Overlay::new(id, name, subnet.network(), subnet.prefix_len(), networks::vxlan_id(network)?);
+    overlay.mtu = options.get(MTU_OPTION).and_then(|text| text.parse().ok());
+    overlay.internal = network.spec.internal;
+    overlay.nodes = nodes.into_values().collect();
+    overlay.services = services.collect();
+    overlay.endpoints = endpoints;
+    overlay.encryption = if network.spec.is_encrypted() { Encryption::On } else { Encryption::Off };
+    Some(overlay)
 }
 
 fn describe(service: &Service, network: ObjectId, process_hosts: BTreeSet<String>) -> OverlayService {
@@ -181,13 +172,13 @@ fn describe(service: &Service, network: ObjectId, process_hosts: BTreeSet<String
     let virtual_ip = service.endpoint.iter().flat_map(|it| &it.virtual_ips).find(|it| it.network_id == network);
     // A virtual address cannot lead to a process, which is not on the network.
     let has_containers = service.spec.task.executor() == DOCKER_EXECUTOR;
-    OverlayService {
-        id: service.id,
-        names: std::iter::once(&service.spec.annotations.name).chain(aliases).cloned().collect(),
-        virtual_ip: if has_containers { virtual_ip.and_then(|it| parse_address(&it.addr)) } else { None },
-        lists_unready: DNS_UNREADY.of(&service.spec.annotations.labels),
-        process_hosts: process_hosts.into_iter().collect(),
-    }
+    OverlayService::new(
+        service.id,
+        std::iter::once(&service.spec.annotations.name).chain(aliases).cloned().collect(),
+        if has_containers { virtual_ip.and_then(|it| parse_address(&it.addr)) } else { None },
+    )
+    .with_lists_unready(DNS_UNREADY.of(&service.spec.annotations.labels))
+    .with_process_hosts(process_hosts.into_iter().collect())
 }
 
 /// Its full name, and the host name of its spec or its slot. Clustered programs know their peers by that.
@@ -245,13 +236,13 @@ const MAX_HOSTNAME_BYTES: usize = 64;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::ContainerStatus;
-    use crate::base::types::workload::difference::tests::endpoints;
+    use skep_base::types::object::ContainerStatus;
+    use skep_base::types::workload::difference::testing::endpoints;
 
     proptest::proptest! {
         #[test]
         fn each_stream_gets_the_changes_since_its_own_version(lists in [endpoints(), endpoints(), endpoints()]) {
-            let versions = lists.map(|endpoints| Arc::new(Overlay { endpoints, ..Overlay::sample() }));
+            let versions = lists.map(|endpoints| Arc::new(Overlay::sample().with_endpoints(endpoints)));
             let mut overlays = Overlays::default();
             for (old, new) in [(0, 1), (0, 1), (0, 2), (1, 2), (1, 2), (0, 2)] {
                 let expected = EndpointChange::between(slice::from_ref(&*versions[old]), slice::from_ref(&*versions[new]));

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
+use skep_base::sys::time::Instant;
 
 /// A queue without duplicates, behind a token bucket.
 #[derive(Debug)]

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::NodeId;
-use crate::base::types::object::{MembershipState, Node};
-use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::wire::Assignment;
-use crate::consensus::store::State;
-use crate::manager::constraint::host;
+use crate::constraint::host;
+use skep_base::types::NodeId;
+use skep_base::types::object::{MembershipState, Node};
+use skep_base::types::workload::DOCKER_EXECUTOR;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::wire::Assignment;
+use skep_consensus::store::State;
 
 /// What one stream has yet to say of the swarm's nodes.
 #[derive(Debug, Default)]

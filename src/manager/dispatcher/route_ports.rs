@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::object::{Node, Task};
-use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{NodeId, Selector};
-use crate::consensus::store::State;
+use skep_base::types::object::{Node, Task};
+use skep_base::types::workload::DOCKER_EXECUTOR;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::{NodeId, Selector};
+use skep_consensus::store::State;
 
 /// The route ports of each node, which all streams share. A node's ports are computed when a stream first needs them.
 #[derive(Debug, Default)]

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::object::{NodeState, TaskState};
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{NodeId, Selector};
-use crate::consensus::store::State;
+use skep_base::types::object::{NodeState, TaskState};
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::{NodeId, Selector};
+use skep_consensus::store::State;
 
 /// What a shim's stream has said of the tasks that no daemon attends.
 #[derive(Debug, Default)]

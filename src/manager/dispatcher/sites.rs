@@ -4,25 +4,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::changes_backends;
-use crate::base::codec::digest128;
-use crate::base::types::labels::PROBE;
-use crate::base::types::object::{Availability, Node, Sensitive, Service, Task, TaskState};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::https::certificate::{AcmeAccount, Order, is_private};
-use crate::base::types::workload::https::entry::EntryConfig;
-use crate::base::types::workload::https::route::{self, BasicUser, HttpRoute, Outlook, ServiceRoutes};
-use crate::base::types::workload::https::{HttpsSettings, LEVEL};
-use crate::base::types::workload::revision::StackLease;
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{NodeId, ObjectId, Revision};
-use crate::consensus::store::State;
-use crate::manager::backup::is_on_standby;
-use crate::manager::constraint::host;
-use crate::manager::controller::Changed;
-use crate::manager::https::{self, backends, users};
-use crate::manager::orchestrator::{isolation, outlook};
-use crate::manager::records;
+use crate::backup::is_on_standby;
+use crate::constraint::host;
+use crate::controller::Changed;
+use crate::https::{self, backends, users};
+use crate::orchestrator::{isolation, outlook};
+use crate::records;
+use skep_base::codec::digest128;
+use skep_base::types::labels::PROBE;
+use skep_base::types::object::{Availability, Node, Sensitive, Service, Task, TaskState};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::https::certificate::{AcmeAccount, Order, is_private};
+use skep_base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::route::{self, BasicUser, HttpRoute, Outlook, ServiceRoutes};
+use skep_base::types::workload::https::{HttpsSettings, LEVEL};
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::{NodeId, ObjectId, Revision};
+use skep_consensus::store::State;
 
 /// The routes and entry nodes of the swarm, which all streams share. It is empty while HTTPS is off.
 #[derive(Debug, Default)]

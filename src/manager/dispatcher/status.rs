@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::base::sys::metrics::Gauge;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::workload::wire::StatusBatch;
-use crate::base::types::{Code, NodeId, ObjectId, Status};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
+use crate::controller::{Batch, Changed, Clock, Controller};
+use skep_base::sys::metrics::Gauge;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::wire::StatusBatch;
+use skep_base::types::{Code, NodeId, ObjectId, Status};
+use skep_consensus::store::State;
 
 /// Statuses that wait to be written: one for each task at most, so the store bounds it. Clones share it.
 #[derive(Clone, Debug, Default)]

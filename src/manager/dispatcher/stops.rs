@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::sites::Sites;
-use crate::base::sys::time::Instant;
-use crate::base::types::labels::DRAIN;
-use crate::base::types::object::{NodeState, Task};
-use crate::base::types::workload::https::LONGEST_HOLD_MS;
-use crate::base::types::workload::https::entry::{EntryCause, EntryReport};
-use crate::base::types::{NodeId, ObjectId, Revision};
-use crate::consensus::store::State;
-use crate::manager::controller::Changed;
-use crate::manager::records;
-use crate::manager::scheduler::awaited::is_awaited;
+use crate::controller::Changed;
+use crate::records;
+use crate::scheduler::awaited::is_awaited;
+use skep_base::sys::time::Instant;
+use skep_base::types::labels::DRAIN;
+use skep_base::types::object::{NodeState, Task};
+use skep_base::types::workload::https::LONGEST_HOLD_MS;
+use skep_base::types::workload::https::entry::{EntryCause, EntryReport};
+use skep_base::types::{NodeId, ObjectId, Revision};
+use skep_consensus::store::State;
 
 /// The longest hold if the service has no other backend. Its routes fail until a new task runs, and a hold delays that.
 const LAST_BACKEND_LIMIT_MS: u64 = 2000;

@@ -15,22 +15,22 @@ use super::silence;
 use super::sites::{SiteFeed, Sites};
 use super::stops::Stops;
 use super::tunnels::{TunnelFeed, Tunnels};
-use crate::base::codec::envelope;
-use crate::base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
-use crate::base::types::workload::difference::{self, BackendChange};
-use crate::base::types::workload::network::{Overlay, overlays_of};
-use crate::base::types::workload::restart::{self, Grant};
-use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
-use crate::base::types::workload::{IngressPort, devices, docker_socket, pull};
-use crate::base::types::{Kind, NodeId, Object, ObjectId, Revision, Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::allocator::networks::lacks_addresses;
-use crate::manager::https::mounted;
-use crate::manager::images::names;
-use crate::manager::orchestrator::isolation;
-use crate::manager::scheduler::awaited::is_awaited;
-use crate::manager::{records, volumes};
+use crate::allocator::networks::lacks_addresses;
+use crate::https::mounted;
+use crate::images::names;
+use crate::orchestrator::isolation;
+use crate::scheduler::awaited::is_awaited;
+use crate::{records, volumes};
+use skep_base::codec::envelope;
+use skep_base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
+use skep_base::types::workload::difference::{self, BackendChange};
+use skep_base::types::workload::network::{Overlay, overlays_of};
+use skep_base::types::workload::restart::{self, Grant};
+use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
+use skep_base::types::workload::{IngressPort, devices, docker_socket, pull};
+use skep_base::types::{Kind, NodeId, Object, ObjectId, Revision, Selector, Timestamp};
+use skep_consensus::store::State;
 
 #[derive(Debug)]
 pub struct Stream {

@@ -17,30 +17,30 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{decode, host};
-use crate::base::sys::time::Instant;
-use crate::base::types::api::{Call, IssueRequest, ReportRequest};
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::workload::instance::Instance;
-use crate::base::types::{Caller, Code, NodeId, Role, Status};
-use crate::consensus::store::State;
-use crate::transport::net::handler::Incoming;
+use skep_base::sys::time::Instant;
+use skep_base::types::api::{Call, IssueRequest, ReportRequest};
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::workload::instance::Instance;
+use skep_base::types::{Caller, Code, NodeId, Role, Status};
+use skep_consensus::store::State;
+use skep_transport::net::handler::Incoming;
 
 /// The takeovers that the leader is deciding, or has just allowed. `R` is a request that waits.
 #[derive(Debug)]
-pub(crate) struct Takeovers<R> {
+pub struct Takeovers<R> {
     nodes: BTreeMap<NodeId, Takeover<R>>,
 }
 
 /// An instance asks to act as a node that another instance holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub struct Claim {
     pub node: NodeId,
     pub instance: Option<Instance>,
     pub is_node_down: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Effect<R> {
+pub enum Effect<R> {
     /// Send [`Instance::probe`], and pass the result to [`Takeovers::probed`].
     Probe { claim: Claim, deadline: Instant },
     /// Decide the request again.
@@ -51,7 +51,7 @@ pub(crate) enum Effect<R> {
 
 /// The result of a probe that has not timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holder {
+pub enum Holder {
     Answers,
     /// The holder has left, or the stream is the claimant's own.
     Gone,
@@ -172,7 +172,7 @@ impl Claim {
 
 /// The instance that a worker's session or stream is for. The stream ends when another instance takes the node over.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Tenure {
+pub struct Tenure {
     node: NodeId,
     instance: Option<Instance>,
 }
@@ -193,13 +193,13 @@ impl Tenure {
 }
 
 /// The refusal of a copy.
-pub(crate) fn refusal(node: &Node) -> Status {
+pub fn refusal(node: &Node) -> Status {
     let message = format!("{} already runs as node {}", place(node), node.description.hostname);
     Status::new(Code::AlreadyExists, message)
 }
 
 /// What the swarm says of a node while a refused copy of it runs. `source` is where the copy connects from, as `host:port`.
-pub(crate) fn notice(source: &str) -> String {
+pub fn notice(source: &str) -> String {
     format!(
         "a second machine at {} uses its certificate, as when a disk was copied, and is refused: `skep status` on that \
          machine says how to make it a node of its own",
@@ -238,7 +238,7 @@ mod tests {
     fn claim(boot_id: &str) -> Claim {
         Claim {
             node: NodeId(7),
-            instance: Some(Instance::new(crate::base::codec::digest128(&[boot_id.as_bytes()]))),
+            instance: Some(Instance::new(skep_base::codec::digest128(&[boot_id.as_bytes()]))),
             is_node_down: false,
         }
     }

@@ -1,18 +1,18 @@
 //! Sessions and reports over a store to which the test applies changes.
 
 use super::*;
-use crate::base::types::api::Call;
-use crate::base::types::object::{NodeDescription, Task, TaskState};
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, ObjectId, RaftId, Revision, Role, Term};
-use crate::consensus::store::samples;
-use crate::consensus::store::tests::swarm;
-use crate::transport::net::handler::{ConnectionId, StreamId};
+use crate::testing;
+use skep_base::types::api::Call;
+use skep_base::types::object::{NodeDescription, Task, TaskState};
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, ObjectId, RaftId, Revision, Role, Term};
+use skep_consensus::store::samples;
+use skep_transport::net::handler::{ConnectionId, StreamId};
 
 const WORKER: NodeId = NodeId(7);
 const NOW_MS: u64 = 1_800_000_000_000;
 
-type Swarm = swarm::Swarm<Arc<Store>>;
+type Swarm = testing::Swarm<Arc<Store>>;
 
 impl Swarm {
     /// The manager 1 and the worker 7.
@@ -261,7 +261,7 @@ fn a_session_ends_when_another_instance_has_reported_and_is_not_given_again() {
     let mut swarm = Swarm::new();
     let mut session = begin(&swarm);
     read(session.pull(at(0), 1 << 20));
-    let other = crate::base::types::workload::instance::Instance::new(12);
+    let other = skep_base::types::workload::instance::Instance::new(12);
     swarm.set_node(WORKER, |node| node.description.update_facts(|facts| facts.instance = Some(other)));
     assert!(matches!(session.pull(at(500), 1 << 20), Pull::End(status) if status.code == Code::Aborted));
     assert!(matches!(open(&swarm, WORKER, false), Step::RefuseIfConfirmed(status) if status.code == Code::Aborted));

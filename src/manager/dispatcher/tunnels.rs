@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::types::NodeId;
-use crate::base::types::workload::tunnel::{self, Encryption, Peer, TunnelSettings};
-use crate::base::types::workload::wire::Assignment;
-use crate::consensus::store::State;
-use crate::manager::constraint::host;
-use crate::manager::controller::Changed;
-use crate::manager::encryption;
+use crate::constraint::host;
+use crate::controller::Changed;
+use crate::encryption;
+use skep_base::types::NodeId;
+use skep_base::types::workload::tunnel::{self, Encryption, Peer, TunnelSettings};
+use skep_base::types::workload::wire::Assignment;
+use skep_consensus::store::State;
 
 /// What all streams share.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::Selector;
-use crate::base::types::object::{Node, PortConfig, Service, Task};
-use crate::base::types::workload::Backend;
-use crate::base::types::workload::https::LEVEL;
-use crate::base::types::workload::https::route::{self, HttpRoute, Target};
-use crate::base::types::workload::tunnel::Encryption;
-use crate::consensus::store::State;
-use crate::manager::allocator::TaskPorts;
-use crate::manager::constraint::host;
-use crate::manager::encryption;
-use crate::manager::settings::proxy_protocol;
-use crate::manager::settings::routes::{is_for_route, leads_to};
+use crate::allocator::TaskPorts;
+use crate::constraint::host;
+use crate::encryption;
+use crate::settings::proxy_protocol;
+use crate::settings::routes::{is_for_route, leads_to};
+use skep_base::types::Selector;
+use skep_base::types::object::{Node, PortConfig, Service, Task};
+use skep_base::types::workload::Backend;
+use skep_base::types::workload::https::LEVEL;
+use skep_base::types::workload::https::route::{self, HttpRoute, Target};
+use skep_base::types::workload::tunnel::Encryption;
+use skep_consensus::store::State;
 
 /// Returns the backends for each port of the service's `routes`. A backend is a healthy task that is not being stopped.
 pub fn of(state: &State, service: &Service, routes: &[HttpRoute]) -> BTreeMap<u16, Vec<Backend>> {
@@ -46,7 +46,7 @@ pub fn of(state: &State, service: &Service, routes: &[HttpRoute]) -> BTreeMap<u1
             let is_usable = task_ports.admits(node, task, port_mapping)
                 && !expects_proxy_header(task, service, port_mapping.target_port);
             if is_usable && let Ok(node_port) = u16::try_from(port_mapping.published_port) {
-                backends.push(Backend { task: task.id, node: node.id, host: host(node).to_owned(), port: node_port });
+                backends.push(Backend::new(task.id, node.id, host(node).to_owned(), node_port));
             }
         }
         by_port.insert(route_port, backends);

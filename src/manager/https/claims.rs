@@ -10,17 +10,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::users::{self, MAX_USERS};
-use crate::base::types::limits::MAX_LABEL_BYTES;
-use crate::base::types::object::{Node, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
-use crate::base::types::workload::https::dns::wildcard_over;
-use crate::base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
-use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT, HttpsSettings};
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, Expect, Kind, Operation, Selector, Status};
-use crate::consensus::store::State;
-use crate::manager::constraint::Constraint;
-use crate::manager::settings;
+use crate::constraint::Constraint;
+use crate::settings;
+use skep_base::types::limits::MAX_LABEL_BYTES;
+use skep_base::types::object::{Node, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
+use skep_base::types::workload::https::dns::wildcard_over;
+use skep_base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
+use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT, HttpsSettings};
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, Expect, Kind, Operation, Selector, Status};
+use skep_consensus::store::State;
 
 /// Checks the routes of `service`, and adds their indices to it. Call it after the indices of the ports are set.
 /// Returns the preconditions that must precede the service's write.

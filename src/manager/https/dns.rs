@@ -1,12 +1,12 @@
 //! Says who may read and write the settings of DNS-01.
 
-use crate::base::types::access::Permission;
-use crate::base::types::object::Sensitive;
-use crate::base::types::record::{Record as _, StoredRecord};
-use crate::base::types::workload::https::dns::{DnsSettings, LEVEL};
-use crate::base::types::{Revision, Status};
-use crate::consensus::store::State;
-use crate::manager::records::{self, Limit, Rules};
+use crate::records::{self, Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::object::Sensitive;
+use skep_base::types::record::{Record as _, StoredRecord};
+use skep_base::types::workload::https::dns::{DnsSettings, LEVEL};
+use skep_base::types::{Revision, Status};
+use skep_consensus::store::State;
 
 /// Returns the settings of DNS-01 with their credentials, or `None` while DNS-01 or HTTPS is off.
 pub fn settings(state: &State) -> Option<DnsSettings> {

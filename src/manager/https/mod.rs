@@ -13,12 +13,12 @@ pub mod users;
 pub mod judge;
 mod settings;
 
-use crate::base::types::Role;
-use crate::base::types::object::{MembershipState, Node};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::consensus::store::State;
-use crate::manager::constraint::Constraint;
-use crate::manager::records;
+use crate::constraint::Constraint;
+use crate::records;
+use skep_base::types::Role;
+use skep_base::types::object::{MembershipState, Node};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_consensus::store::State;
 
 /// Returns the swarm's HTTPS settings, or `None` while HTTPS is off.
 pub fn settings(state: &State) -> Option<HttpsSettings> {

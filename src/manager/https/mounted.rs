@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::digest128;
-use crate::base::types::object::{FileTarget, Runtime, SecretReference, Sensitive, Service, Task};
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::mounted;
-use crate::base::types::workload::wire::AssignedFile;
-use crate::base::types::{ObjectId, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::records;
+use crate::records;
+use skep_base::codec::digest128;
+use skep_base::types::object::{FileTarget, Runtime, SecretReference, Sensitive, Service, Task};
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::https::mounted;
+use skep_base::types::workload::wire::AssignedFile;
+use skep_base::types::{ObjectId, Timestamp};
+use skep_consensus::store::State;
 
 /// The label of a task that lists its [`TaskCertificate`]s as JSON.
 pub const LABEL: &str = "skep.certificates";

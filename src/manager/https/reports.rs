@@ -1,13 +1,13 @@
 //! Checks the reports that entry nodes write, and removes those of nodes that are no longer entry nodes.
 
-use crate::base::types::access::Permission;
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::workload::https::{HttpsSettings, LEVEL};
-use crate::base::types::{Code, NodeId, Status};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::records::{self, Limit, Rules};
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::records::{self, Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::https::{HttpsSettings, LEVEL};
+use skep_base::types::{Code, NodeId, Status};
+use skep_consensus::store::State;
 
 impl Rules for EntryReport {
     const NOUN: &'static str = "entry report";

@@ -9,16 +9,16 @@ use rustls::pki_types::pem::PemObject as _;
 use ureq::http::Uri;
 
 use super::{claims, is_entry};
-use crate::base::types::access::Permission;
-use crate::base::types::object::Node;
-use crate::base::types::record::UPGRADE_HINT;
-use crate::base::types::workload::addresses::is_relative;
-use crate::base::types::workload::https::certificate::AUTHORITY_LEVEL;
-use crate::base::types::workload::https::{FRONT_LEVEL, FloatingIp, HttpsSettings, LEVEL, route};
-use crate::base::types::{Code, Status};
-use crate::consensus::store::State;
-use crate::manager::constraint::{Constraint, host};
-use crate::manager::records::{Limit, Rules};
+use crate::constraint::{Constraint, host};
+use crate::records::{Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::object::Node;
+use skep_base::types::record::UPGRADE_HINT;
+use skep_base::types::workload::addresses::is_relative;
+use skep_base::types::workload::https::certificate::AUTHORITY_LEVEL;
+use skep_base::types::workload::https::{FRONT_LEVEL, FloatingIp, HttpsSettings, LEVEL, route};
+use skep_base::types::{Code, Status};
+use skep_consensus::store::State;
 
 impl Rules for HttpsSettings {
     const NOUN: &'static str = "HTTPS setting";
@@ -233,7 +233,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::base::pki::testing;
+    use skep_base::pki::testing;
 
     /// Returns the message of the refusal, or nothing.
     fn check(old: Option<Value>, new: &Value) -> String {

@@ -1,9 +1,9 @@
 //! Reads the users of a route from a secret that holds an htpasswd file. No message quotes the secret's content.
 
-use crate::base::types::object::{Secret, Sensitive};
-use crate::base::types::workload::https::route::BasicUser;
-use crate::base::types::{Code, Kind, Object, Status};
-use crate::consensus::store::State;
+use skep_base::types::object::{Secret, Sensitive};
+use skep_base::types::workload::https::route::BasicUser;
+use skep_base::types::{Code, Kind, Object, Status};
+use skep_consensus::store::State;
 
 /// The most users that all routes of one service may have together.
 pub const MAX_USERS: usize = 1000;

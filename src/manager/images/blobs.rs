@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::base::image::digest::{Digest, Hasher};
-use crate::base::image::space::check_space;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::pushed::Blob;
+use skep_base::image::digest::{Digest, Hasher};
+use skep_base::image::space::check_space;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::pushed::Blob;
 
 /// In the data directory.
 pub const BLOBS_DIR: &str = "blobs";

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::image::digest::Digest;
-use crate::base::image::reference::Reference;
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Task, TaskSpec};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::pull;
-use crate::base::types::workload::pushed::{self, Blob, ImageSummary, PushedImage, Version};
-use crate::base::types::workload::revision::StackHistory;
-use crate::base::types::{Code, NodeId, ObjectId, Operation, Revision, Selector, Status};
-use crate::consensus::store::State;
-use crate::manager::records::{self, Rules as _};
+use crate::records::{self, Rules as _};
+use skep_base::image::digest::Digest;
+use skep_base::image::reference::Reference;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Task, TaskSpec};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::pull;
+use skep_base::types::workload::pushed::{self, Blob, ImageSummary, PushedImage, Version};
+use skep_base::types::workload::revision::StackHistory;
+use skep_base::types::{Code, NodeId, ObjectId, Operation, Revision, Selector, Status};
+use skep_consensus::store::State;
 
 /// The pushed image with the name and tag of `reference`, whatever digest follows.
 pub fn find(state: &State, reference: &str) -> Option<PushedImage> {

@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 use super::mail::header_words;
 use super::message::{Message, recovery_time};
 use super::text::{for_discord, for_slack};
-use crate::base::outbound::is_unsafe;
-use crate::base::types::Timestamp;
-use crate::base::types::alert::Alert;
-use crate::base::types::finding::Impact;
-use crate::base::types::receiver::{DeliveryEntry, Format};
+use skep_base::outbound::is_unsafe;
+use skep_base::types::Timestamp;
+use skep_base::types::alert::Alert;
+use skep_base::types::finding::Impact;
+use skep_base::types::receiver::{DeliveryEntry, Format};
 
 /// The headers and the text of an HTTP POST or of an e-mail.
 pub struct Body {

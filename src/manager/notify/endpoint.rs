@@ -3,9 +3,9 @@
 use percent_encoding::percent_decode_str;
 use ureq::http::Uri;
 
-use crate::base::types::object::Sensitive;
-use crate::base::types::receiver::Format;
-use crate::base::types::{Code, Status, base64};
+use skep_base::types::object::Sensitive;
+use skep_base::types::receiver::Format;
+use skep_base::types::{Code, Status, base64};
 
 pub const MAX_URL_BYTES: usize = 2048;
 pub(super) const MAIL_HINT: &str =

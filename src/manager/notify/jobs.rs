@@ -1,8 +1,8 @@
 //! The interface between the state machines, which decide what to send, and the runner, which sends it.
 
 use super::message::Message;
-use crate::base::types::ObjectId;
-use crate::base::types::receiver::Receiver;
+use skep_base::types::ObjectId;
+use skep_base::types::receiver::Receiver;
 
 /// Runs delivery attempts in the background. None of its methods blocks.
 pub trait Runner: Send {

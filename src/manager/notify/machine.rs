@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 
 use super::jobs::{Job, Runner};
 use super::outbox::{DeliveryContext, Next, Outbox};
-use crate::base::history::Recorder;
-use crate::base::types::alert::{Alert, AlertSettings};
-use crate::base::types::receiver::{Delivery, Format, Receiver, Silence};
-use crate::base::types::record::Record as _;
-use crate::base::types::{NodeId, ObjectId, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::backup::standby;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::{alerts, records};
+use crate::backup::standby;
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::{alerts, records};
+use skep_base::history::Recorder;
+use skep_base::types::alert::{Alert, AlertSettings};
+use skep_base::types::receiver::{Delivery, Format, Receiver, Silence};
+use skep_base::types::record::Record as _;
+use skep_base::types::{NodeId, ObjectId, Timestamp};
+use skep_consensus::store::State;
 
 /// Sends the stored alerts, the test messages and the heartbeats.
 ///

@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 use super::endpoint::{Endpoint, MAIL_HINT};
-use crate::base::types::{Code, Status, Timestamp, base64};
+use skep_base::types::{Code, Status, Timestamp, base64};
 
 /// The settings in an SMTP URL: how to reach the mail server, and whom to write to.
 ///

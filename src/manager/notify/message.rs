@@ -5,12 +5,12 @@
 use std::cmp::Reverse;
 
 use super::text::{inert, shortened, unmentioned};
-use crate::base::sys::order::Order as _;
-use crate::base::types::Timestamp;
-use crate::base::types::alert::{Alert, AlertKind};
-use crate::base::types::duration::short_duration;
-use crate::base::types::finding::{Cause, Impact};
-use crate::base::types::receiver::{DeliveryEntry, Resend};
+use skep_base::sys::order::Order as _;
+use skep_base::types::Timestamp;
+use skep_base::types::alert::{Alert, AlertKind};
+use skep_base::types::duration::short_duration;
+use skep_base::types::finding::{Cause, Impact};
+use skep_base::types::receiver::{DeliveryEntry, Resend};
 
 /// The content of one message to one receiver.
 #[derive(Clone, Debug, Default)]

@@ -9,17 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::jobs::{Job, Outcome, Runner};
 use super::outbox::{DeliveryContext, Next, Outbox};
-use crate::base::history::Recorder;
-use crate::base::types::alert::{Alert, AlertKind, Subject};
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::finding::Cause;
-use crate::base::types::receiver::{Delivery, Format, Receiver};
-use crate::base::types::workload::disk::{Content, DiskReport};
-use crate::base::types::{NodeId, ObjectId, Timestamp, record};
-use crate::consensus::store::State;
-use crate::manager::backup::standby;
-use crate::manager::controller::Now;
-use crate::manager::records;
+use crate::backup::standby;
+use crate::controller::Now;
+use crate::records;
+use skep_base::history::Recorder;
+use skep_base::types::alert::{Alert, AlertKind, Subject};
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::finding::Cause;
+use skep_base::types::receiver::{Delivery, Format, Receiver};
+use skep_base::types::workload::disk::{Content, DiskReport};
+use skep_base::types::{NodeId, ObjectId, Timestamp, record};
+use skep_consensus::store::State;
 
 /// The state machine that raises and sends the alerts that cannot be stored. Each manager runs one.
 pub struct Outage {

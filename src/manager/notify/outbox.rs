@@ -7,17 +7,17 @@
 use super::jobs::Outcome;
 use super::message::Message;
 use super::text::{shortened, shortened_hint};
-use crate::base::history::Recorder;
-use crate::base::sys::backoff::Backoff;
-use crate::base::types::alert::{Alert, AlertKind};
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::finding::Impact;
-use crate::base::types::receiver::{Delivery, DeliveryEntry, DeliveryFailure, Format, Receiver, Resend, Silence};
-use crate::base::types::record::Record as _;
-use crate::base::types::{NodeId, ObjectId, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::records::Rules as _;
-use crate::manager::{alerts, records};
+use crate::records::Rules as _;
+use crate::{alerts, records};
+use skep_base::history::Recorder;
+use skep_base::sys::backoff::Backoff;
+use skep_base::types::alert::{Alert, AlertKind};
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::finding::Impact;
+use skep_base::types::receiver::{Delivery, DeliveryEntry, DeliveryFailure, Format, Receiver, Resend, Silence};
+use skep_base::types::record::Record as _;
+use skep_base::types::{NodeId, ObjectId, Timestamp};
+use skep_consensus::store::State;
 
 /// The state of the deliveries to one receiver.
 pub struct Outbox {

@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::finding::{Judgement, SiteState};
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::disk::DiskReport;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::{Change, ChangeId, NodeId, ObjectId, Operation, Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::records;
+use crate::records;
+use skep_base::sys::order::Order as _;
+use skep_base::types::finding::{Judgement, SiteState};
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::disk::DiskReport;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::{Change, ChangeId, NodeId, ObjectId, Operation, Selector, Timestamp};
+use skep_consensus::store::State;
 
 /// The reports that a node would send to the leader now.
 #[derive(Debug, Default)]

@@ -6,14 +6,14 @@ use rustls::pki_types::pem::PemObject as _;
 
 use super::endpoint::{Endpoint, MAIL_HINT};
 use super::mail::{Account, Security};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::access::Permission;
-use crate::base::types::alert::{AlertKind, LEVEL};
-use crate::base::types::object::Sensitive;
-use crate::base::types::receiver::{Delivery, Format, Receiver, Silence, SilenceScope, check_level};
-use crate::base::types::{Code, Status};
-use crate::consensus::store::State;
-use crate::manager::records::{Limit, Rules};
+use crate::records::{Limit, Rules};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::access::Permission;
+use skep_base::types::alert::{AlertKind, LEVEL};
+use skep_base::types::object::Sensitive;
+use skep_base::types::receiver::{Delivery, Format, Receiver, Silence, SilenceScope, check_level};
+use skep_base::types::{Code, Status};
+use skep_consensus::store::State;
 
 pub const MAX_ROOTS_BYTES: usize = 32 << 10;
 

@@ -8,15 +8,15 @@ use std::time::Duration;
 use super::jobs::{Job, Outcome, Runner};
 use super::outage::{ManagerView, Outage};
 use super::send::send;
-use crate::base::history::Recorder;
-use crate::base::outbound::proxy::Proxies;
-use crate::base::sys::files::{self, RealDisk};
-use crate::base::sys::metrics::Counter;
-use crate::base::sys::mutex::lock;
-use crate::base::types::receiver::Delivery;
-use crate::base::types::{NodeId, ObjectId};
-use crate::consensus::store::State;
-use crate::manager::controller::{JobThreads, Now};
+use crate::controller::{JobThreads, Now};
+use skep_base::history::Recorder;
+use skep_base::outbound::proxy::Proxies;
+use skep_base::sys::files::{self, RealDisk};
+use skep_base::sys::metrics::Counter;
+use skep_base::sys::mutex::lock;
+use skep_base::types::receiver::Delivery;
+use skep_base::types::{NodeId, ObjectId};
+use skep_consensus::store::State;
 
 /// The file in the data directory that says which receivers were told of an outage. It contains no URL.
 ///

@@ -14,10 +14,10 @@ use super::endpoint::Endpoint;
 use super::jobs::{Job, Outcome};
 use super::mail::Account;
 use super::smtp::{self, SmtpError};
-use crate::base::outbound::proxy::Proxies;
-use crate::base::outbound::{self, tls};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::types::receiver::{Format, Receiver};
+use skep_base::outbound::proxy::Proxies;
+use skep_base::outbound::{self, tls};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::types::receiver::{Format, Receiver};
 
 /// Delivers the job's message. It returns within `timeout`, even if the receiver's answer is slow or never ends.
 pub fn send(job: &Job, proxies: &Proxies, timeout: Duration) -> Outcome {

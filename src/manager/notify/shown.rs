@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::outage;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::alert::{self, Alert, AlertKind, AlertSettings};
-use crate::base::types::api::StatusReport;
-use crate::base::types::finding::{Cause, Finding, Judgement};
-use crate::transport::client::{Client, ClientError};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::alert::{self, Alert, AlertKind, AlertSettings};
+use skep_base::types::api::StatusReport;
+use skep_base::types::finding::{Cause, Finding, Judgement};
+use skep_transport::client::{Client, ClientError};
 
 /// Returns the open alerts that the connected manager knows: the stored alerts, and those that cannot be stored.
 ///
@@ -71,7 +71,7 @@ fn refresh(alerts: &mut Vec<Alert>, judgement: Judgement) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::ObjectId;
+    use skep_base::types::ObjectId;
 
     fn alert(id: u128, cause: Cause, detail: &str) -> Alert {
         Alert { id: ObjectId(id), kind: cause.kind(), cause, detail: detail.to_owned(), ..Alert::default() }

@@ -18,9 +18,9 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::mail::{Account, Security};
-use crate::base::outbound::dial::alternate;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::sys::{lookup, thread};
+use skep_base::outbound::dial::alternate;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::{lookup, thread};
 
 /// The reason why a server did not take an e-mail. No message quotes the server.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! Shortens text, and escapes it for the programs that show it.
 
-use crate::base::outbound::is_unsafe;
+use skep_base::outbound::is_unsafe;
 
 /// Returns the text as one line without control characters. Whatever exceeds `limit_bytes` is replaced by an ellipsis.
 pub fn shortened(text: &str, limit_bytes: usize) -> String {

@@ -13,17 +13,17 @@ use super::jobs::{self, Phase};
 use super::record::BootWait;
 use super::view::{Entry, Slot, View};
 use super::{progress, restart};
-use crate::base::types::duration::short_duration;
-use crate::base::types::labels::{DEPENDS_ON, SCHEDULE};
-use crate::base::types::object::{RestartCondition, Service, Task, TaskState};
-use crate::base::types::session::MISSED;
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Kind, ObjectId};
-use crate::consensus::store::State;
-use crate::manager::scheduler::{Needs, NodeLoad, Obstacle};
-use crate::manager::settings;
+use crate::scheduler::{Needs, NodeLoad, Obstacle};
+use crate::settings;
+use skep_base::types::duration::short_duration;
+use skep_base::types::labels::{DEPENDS_ON, SCHEDULE};
+use skep_base::types::object::{RestartCondition, Service, Task, TaskState};
+use skep_base::types::session::MISSED;
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Kind, ObjectId};
+use skep_consensus::store::State;
 
 /// What keeps a task from starting.
 #[derive(Clone, Copy, Debug)]

@@ -18,9 +18,9 @@ use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, View};
 use super::{probes, restart, slot};
-use crate::base::types::labels::DISCONNECT_WAIT;
-use crate::base::types::object::{PublishMode, ServiceMode, ServiceSpec, Task, UpdateOrder};
-use crate::manager::{settings, volumes};
+use crate::{settings, volumes};
+use skep_base::types::labels::DISCONNECT_WAIT;
+use skep_base::types::object::{PublishMode, ServiceMode, ServiceSpec, Task, UpdateOrder};
 
 /// Returns whether the tasks of a service with this spec get early successors.
 pub fn qualifies(spec: &ServiceSpec) -> bool {

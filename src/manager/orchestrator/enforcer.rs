@@ -3,14 +3,14 @@
 //! Tasks that no longer fit are stopped, newest first. Tasks that nobody will ever report on are marked as orphaned, so that
 //! they can be reaped. Constraints are the orchestrator's: it sees them beside the service.
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Node, NodeState, Task, TaskState, TaskStatus};
-use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::{NodeId, Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::manager::scheduler::{NodeLoad, holds_resources};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::scheduler::{NodeLoad, holds_resources};
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Node, NodeState, Task, TaskState, TaskStatus};
+use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::{NodeId, Selector, Timestamp};
+use skep_consensus::store::State;
 
 #[derive(Debug, Default)]
 pub(super) struct Enforcer {

@@ -5,13 +5,13 @@
 
 use super::restart;
 use super::view::{Entry, View};
-use crate::base::types::labels::{DEPENDS_ON, KEEPS_UNHEALTHY, SCHEDULE};
-use crate::base::types::object::{Runtime, Service, Task, TaskState};
-use crate::base::types::workload::https::entry::ProbeResult;
-use crate::base::types::workload::revision::StackLease;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Selector, Timestamp};
-use crate::manager::{records, scheduler, volumes};
+use crate::{records, scheduler, volumes};
+use skep_base::types::labels::{DEPENDS_ON, KEEPS_UNHEALTHY, SCHEDULE};
+use skep_base::types::object::{Runtime, Service, Task, TaskState};
+use skep_base::types::workload::https::entry::ProbeResult;
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Selector, Timestamp};
 
 /// Whether the task's program runs, has never passed its health check, and is left running for that.
 pub(super) fn is_never_healthy(task: &Task) -> bool {

@@ -4,7 +4,7 @@ use super::index::SlotIndex;
 use super::plan::Plan;
 use super::update;
 use super::view::{Slot, SlotKey, View};
-use crate::base::types::object::{FailureAction, Task, TaskState};
+use skep_base::types::object::{FailureAction, Task, TaskState};
 
 pub(super) fn reconcile(plan: &mut Plan<'_, '_>, index: &mut SlotIndex) {
     update::survey(plan.view, index);

@@ -9,14 +9,14 @@ use super::jobs::{self, Phase};
 use super::progress::{self, CRASH_LOOP_MS, Holdup};
 use super::restart::ended_by_itself;
 use super::view::{Entry, Slot, SlotKey, View};
-use crate::base::types::labels::DRAIN;
-use crate::base::types::object::{Service, Task, TaskState};
-use crate::base::types::workload::Convergence;
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::{NodeId, ObjectId, Selector};
-use crate::consensus::store::State;
-use crate::manager::controller::Clock;
-use crate::manager::volumes;
+use crate::controller::Clock;
+use crate::volumes;
+use skep_base::types::labels::DRAIN;
+use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::workload::Convergence;
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::{NodeId, ObjectId, Selector};
+use skep_consensus::store::State;
 
 /// Names a slot within its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::view::{Slot, SlotKey, View};
-use crate::base::types::object::ServiceMode;
-use crate::base::types::{ObjectId, Selector};
+use skep_base::types::object::ServiceMode;
+use skep_base::types::{ObjectId, Selector};
 
 #[derive(Debug, Default)]
 pub(super) struct SlotIndex {

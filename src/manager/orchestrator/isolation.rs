@@ -8,14 +8,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::labels::BACKUP_LOAD;
-use crate::base::types::object::{Runtime, Service, Task, TaskState};
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::volumes::Claim;
-use crate::consensus::store::State;
-use crate::manager::controller::Changed;
-use crate::manager::{records, volumes};
+use crate::controller::Changed;
+use crate::{records, volumes};
+use skep_base::types::labels::BACKUP_LOAD;
+use skep_base::types::object::{Runtime, Service, Task, TaskState};
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::volumes::Claim;
+use skep_consensus::store::State;
 
 /// The label of an isolated task.
 pub(super) const LABEL: &str = "skep.isolated";

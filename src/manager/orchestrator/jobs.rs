@@ -9,8 +9,8 @@ use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, SlotKey, View};
 use super::{global, restart, schedule};
-use crate::base::types::object::{JobStatus, ServiceMode, Task, TaskState};
-use crate::base::types::{Expect, Kind, Operation, Timestamp};
+use skep_base::types::object::{JobStatus, ServiceMode, Task, TaskState};
+use skep_base::types::{Expect, Kind, Operation, Timestamp};
 
 /// How far a slot is in the present iteration.
 #[derive(Clone, Copy, Debug)]

@@ -38,18 +38,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::object::{Node, Service, ServiceMode, Task, TaskState};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::{NodeId, ObjectId, Selector};
-use crate::consensus::store::State;
-use crate::manager::allocator::Allocator;
-use crate::manager::backup::standby;
-use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::manager::scheduler::Scheduler;
-use crate::manager::volumes;
+use crate::allocator::Allocator;
+use crate::backup::standby;
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::scheduler::Scheduler;
+use crate::volumes;
+use skep_base::types::object::{Node, Service, ServiceMode, Task, TaskState};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::{NodeId, ObjectId, Selector};
+use skep_consensus::store::State;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod audit;
 mod boot_order;
 pub mod early;
@@ -99,7 +99,7 @@ pub fn controllers(surveys: volumes::Surveys) -> Vec<Box<dyn Controller>> {
         Box::new(volumes::ClaimKeeper::default()),
         Box::new(volumes::holds::HoldReaper::default()),
         Box::new(volumes::disks::ReportReaper::default()),
-        Box::new(crate::manager::https::reports::ReportReaper::default()),
+        Box::new(crate::https::reports::ReportReaper::default()),
     ]
 }
 
@@ -320,10 +320,10 @@ impl Orchestrator {
                 return None;
             }
             let view = View::at(clock, state, state.service(id)?);
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             let check = audit::expect(&view, batch);
             let (memo, again_at_ms) = pass(&view, batch, self.indexes.remove(&id));
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             check(batch);
             if view.has_read_probes() {
                 self.probed.insert(id);

@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::record::Record;
-use crate::base::types::object::{
+use crate::controller::leases::{LeaseTable, StoredLease};
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::https::mounted::{Candidates, TaskCertificate};
+use crate::volumes;
+use skep_base::types::object::{
     Annotations, ContainerSpec, Driver, HealthConfig, NetworkAttachment, NodeState, RestartCondition, RestartPolicy,
     Runtime, Service, Task, TaskSpec, TaskState, TaskStatus,
 };
-use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::workload::https::{mounted, route};
-use crate::base::types::workload::one_off::{LABEL, LEASE_MS, Overrides};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, NodeId, ObjectId, Operation, Selector, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::leases::{LeaseTable, StoredLease};
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::https::mounted::{Candidates, TaskCertificate};
-use crate::manager::volumes;
+use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::workload::https::{mounted, route};
+use skep_base::types::workload::one_off::{LABEL, LEASE_MS, Overrides};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, NodeId, ObjectId, Operation, Selector, Status, Timestamp};
+use skep_consensus::store::State;
 
 /// The task stands in the service's first slot, whose volumes it mounts. `node` is the one that the client has asked for.
 pub fn create(

@@ -3,13 +3,13 @@
 use super::record::Cause;
 use super::renewal;
 use super::view::{Entry, Slot, View};
-use crate::base::types::Selector;
-use crate::base::types::object::{Service, ServiceMode, TaskState};
-use crate::base::types::workload::https::route::Outlook;
-use crate::base::types::workload::revision::{Purpose, StackLease};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::consensus::store::State;
-use crate::manager::{records, volumes};
+use crate::{records, volumes};
+use skep_base::types::Selector;
+use skep_base::types::object::{Service, ServiceMode, TaskState};
+use skep_base::types::workload::https::route::Outlook;
+use skep_base::types::workload::revision::{Purpose, StackLease};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_consensus::store::State;
 
 /// Depends on the service, its tasks, the holds of its claims, and the lease of its stack.
 pub fn of(state: &State, service: &Service) -> Outlook {

@@ -8,16 +8,16 @@ use super::renewal;
 use super::restart;
 use super::returns;
 use super::view::{Entry, Slot, SlotKey, View};
-use crate::base::types::labels;
-use crate::base::types::object::{
+use crate::controller::Batch;
+use crate::settings::{proxy_protocol, routes};
+use crate::volumes;
+use skep_base::types::labels;
+use skep_base::types::object::{
     Annotations, ContainerSpec, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskSpec, TaskState,
     TaskStatus, UpdateOrder, UpdateState, UpdateStatus,
 };
-use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::{Expect, Kind, NodeId, Operation, Timestamp};
-use crate::manager::controller::Batch;
-use crate::manager::settings::{proxy_protocol, routes};
-use crate::manager::volumes;
+use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::{Expect, Kind, NodeId, Operation, Timestamp};
 
 /// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
 pub(super) struct Plan<'p, 'a> {

@@ -8,15 +8,15 @@ use std::collections::BTreeSet;
 use super::isolation;
 use super::record::Cause;
 use super::view::{Entry, View};
-use crate::base::types::NodeId;
-use crate::base::types::object::{Node, Service, Task};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::entry::{EntryReport, ProbeResult, Probes};
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::readiness::LEVEL;
-use crate::consensus::store::State;
-use crate::manager::controller::Changed;
-use crate::manager::{https, records};
+use crate::controller::Changed;
+use crate::{https, records};
+use skep_base::types::NodeId;
+use skep_base::types::object::{Node, Service, Task};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::entry::{EntryReport, ProbeResult, Probes};
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::readiness::LEVEL;
+use skep_consensus::store::State;
 
 /// What the entry nodes that count have found, for the routes of one service.
 #[derive(Default)]

@@ -7,16 +7,16 @@ use super::record::{BootWait, Record};
 use super::restart::{self, Exhausted};
 use super::view::{Entry, Slot, SlotKey, View};
 use super::{first_start, probes, stopped, update};
-use crate::base::types::Selector;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::https::entry::ProbeResult;
-use crate::base::types::workload::{Convergence, ReasonKind, ServiceSummary};
-use crate::consensus::store::State;
-use crate::manager::backup::standby;
-use crate::manager::scheduler::{Needs, NodeLoad};
-use crate::manager::{scheduler, volumes};
+use crate::backup::standby;
+use crate::scheduler::{Needs, NodeLoad};
+use crate::{scheduler, volumes};
+use skep_base::types::Selector;
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::https::entry::ProbeResult;
+use skep_base::types::workload::{Convergence, ReasonKind, ServiceSummary};
+use skep_consensus::store::State;
 
 /// Why a slot has no running task, or why its task is about to be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,7 +91,11 @@ pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary 
         let completed = if service.spec.mode.is_job() { slots.values().filter(is_done).count() as u64 } else { 0 };
         let service = service.clone();
         let update = Convergence::Converged;
-        return ServiceSummary { service, running, desired: completed, completed, up_to_date, tasks, update };
+        return ServiceSummary::new(service, tasks, update)
+            .with_running(running)
+            .with_desired(completed)
+            .with_completed(completed)
+            .with_up_to_date(up_to_date);
     }
     if standby::holds(state, service) {
         standby::NOTICE.clone_into(&mut obstacle);
@@ -106,7 +110,11 @@ pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary 
         _ => Convergence::Converging { obstacle: obstacle.clone() },
     };
     let update = update_convergence(&view, slots.values(), obstacle);
-    ServiceSummary { service: service.clone(), running, desired, completed, up_to_date, tasks, update }
+    ServiceSummary::new(service.clone(), tasks, update)
+        .with_running(running)
+        .with_desired(desired)
+        .with_completed(completed)
+        .with_up_to_date(up_to_date)
 }
 
 /// Each slot that is not as it should be: the task that it is about, and why.

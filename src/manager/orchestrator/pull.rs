@@ -2,8 +2,8 @@
 //! empty during a download, and an image that does not exist stops nothing.
 
 use super::view::{Entry, View};
-use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::pull::{self, PullState};
+use skep_base::types::workload::DOCKER_EXECUTOR;
+use skep_base::types::workload::pull::{self, PullState};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Pull {

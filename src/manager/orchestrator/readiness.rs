@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 
 use super::first_start;
 use super::view::View;
-use crate::base::types::Selector;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::{Service, Task, TaskState};
-use crate::base::types::workload::https::entry::ProbeResult;
-use crate::base::types::workload::https::mounted::is_mounted;
-use crate::base::types::workload::readiness::{Delay, Readiness};
-use crate::base::types::workload::revision::StackLease;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::consensus::store::State;
-use crate::manager::https::{judge, mounted};
-use crate::manager::scheduler::{Needs, NodeLoad, Obstacle};
-use crate::manager::{records, volumes};
+use crate::https::{judge, mounted};
+use crate::scheduler::{Needs, NodeLoad, Obstacle};
+use crate::{records, volumes};
+use skep_base::types::Selector;
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::workload::https::entry::ProbeResult;
+use skep_base::types::workload::https::mounted::is_mounted;
+use skep_base::types::workload::readiness::{Delay, Readiness};
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_consensus::store::State;
 
 pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
     let view = View::new(now_ms, state, service);

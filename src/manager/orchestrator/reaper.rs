@@ -4,12 +4,12 @@
 //! The task that has completed a job's slot counts as its newest. The task whose room an update holds stays meanwhile.
 
 use super::record::Record;
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::{ObjectId, Selector};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::manager::scheduler::{holds_resources, is_updating, room_holder, slot_tasks};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::scheduler::{holds_resources, is_updating, room_holder, slot_tasks};
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::{ObjectId, Selector};
+use skep_consensus::store::State;
 
 #[derive(Debug, Default)]
 pub(super) struct Reaper {

@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 
 use super::isolation;
-use crate::base::types::object::Task;
-use crate::base::types::workload::{GLOBAL_JOB_LABEL, pull};
-use crate::base::types::{NodeId, Revision};
-use crate::manager::https::mounted::{self, TaskCertificate};
-use crate::manager::scheduler::{PREFERRED_NODE_LABEL, awaited, preferred_node};
-use crate::manager::volumes::{DATA_NODE_LABEL, data_node, hostnames};
+use crate::https::mounted::{self, TaskCertificate};
+use crate::scheduler::{PREFERRED_NODE_LABEL, awaited, preferred_node};
+use crate::volumes::{DATA_NODE_LABEL, data_node, hostnames};
+use skep_base::types::object::Task;
+use skep_base::types::workload::{GLOBAL_JOB_LABEL, pull};
+use skep_base::types::{NodeId, Revision};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
@@ -199,7 +199,7 @@ pub fn to_be_replaced(task: &Task) -> Task {
 pub const MAX_ATTEMPTS_IN_WINDOW: u64 = 1000;
 
 const SEQUENCE: &str = "skep.sequence";
-const RESTARTS: &str = crate::base::types::workload::image::RESTARTS_LABEL;
+const RESTARTS: &str = skep_base::types::workload::image::RESTARTS_LABEL;
 const RESTART_TIMES: &str = "skep.restart-times";
 const QUICK_FAILURES: &str = "skep.quick-failures";
 const DELAY: &str = "skep.delay";

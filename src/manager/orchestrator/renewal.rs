@@ -11,19 +11,19 @@ use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
 use super::{first_start, probes, slot};
-use crate::base::codec::digest128;
-use crate::base::types::object::{Service, Task, TaskState};
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::mounted::{is_mounted, stale_at};
-use crate::base::types::workload::revision::StackLease;
-use crate::base::types::workload::volumes::{Claim, STACK_LABEL};
-use crate::base::types::{Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::Changed;
-use crate::manager::https::mounted::TaskCertificate;
-use crate::manager::{records, volumes};
+use crate::controller::Changed;
+use crate::https::mounted::TaskCertificate;
+use crate::{records, volumes};
+use skep_base::codec::digest128;
+use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::https::mounted::{is_mounted, stale_at};
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::{Claim, STACK_LABEL};
+use skep_base::types::{Selector, Timestamp};
+use skep_consensus::store::State;
 
 /// A task that should have a newer certificate, and does not get it in time.
 pub struct Lag {

@@ -11,9 +11,9 @@ use super::plan::Plan;
 use super::slot::Deadline;
 use super::view::{Slot, SlotKey};
 use super::{Memo, renewal, slot, update};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::Task;
-use crate::manager::volumes;
+use crate::volumes;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::Task;
 
 /// What a pass over a service with independent slots has left for later.
 #[derive(Debug, Default)]

@@ -3,10 +3,10 @@
 use super::boot_order;
 use super::record::{Cause, Record, Restarts};
 use super::view::{Entry, View};
-use crate::base::sys::backoff::Backoff;
-use crate::base::types::labels::UP;
-use crate::base::types::object::{RestartCondition, ServiceMode, TaskState};
-use crate::manager::settings;
+use crate::settings;
+use skep_base::sys::backoff::Backoff;
+use skep_base::types::labels::UP;
+use skep_base::types::object::{RestartCondition, ServiceMode, TaskState};
 
 /// Why a slot gets no other task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

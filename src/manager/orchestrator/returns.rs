@@ -10,9 +10,9 @@ use super::global;
 use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, View};
-use crate::base::types::object::{Task, TaskState};
-use crate::manager::scheduler::awaited::is_awaited;
-use crate::manager::volumes::{self, Ties};
+use crate::scheduler::awaited::is_awaited;
+use crate::volumes::{self, Ties};
+use skep_base::types::object::{Task, TaskState};
 
 /// Whether a task that is about to be retired gets the mark.
 pub(super) fn may_await(view: &View<'_>, task: &Task) -> bool {

@@ -3,10 +3,10 @@
 //! Schedules follow the wall clock, which may have been stepped since the last run.
 
 use super::view::View;
-use crate::base::types::object::{JobStatus, Service, ServiceMode, ServiceSpec, Task};
-use crate::base::types::{Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::settings::{self, Settings, TaskTemplate};
+use crate::settings::{self, Settings, TaskTemplate};
+use skep_base::types::object::{JobStatus, Service, ServiceMode, ServiceSpec, Task};
+use skep_base::types::{Selector, Timestamp};
+use skep_consensus::store::State;
 
 /// Returns the status that a job has once `new` is its spec, and `None` for a service that is no job.
 pub(super) fn status_after_write(state: &State, old: &Service, new: &ServiceSpec, now_ms: u64) -> Option<JobStatus> {

@@ -4,11 +4,11 @@ use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
 use super::{early, first_start, global, isolation, probes, renewal, restart, returns, update};
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::https::entry::ProbeResult;
-use crate::base::types::{Kind, Object};
-use crate::manager::allocator::networks;
-use crate::manager::volumes::holds;
+use crate::allocator::networks;
+use crate::volumes::holds;
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::https::entry::ProbeResult;
+use skep_base::types::{Kind, Object};
 
 /// What was done in a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,8 +6,8 @@
 use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, View};
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Service, ServiceSpec, UpdateState};
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{Service, ServiceSpec, UpdateState};
 
 pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
     for slot in plan.view.slots().values() {

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::index::{SlotIndex, Tag};
 use super::slot::Deadline;
 use super::view::{Entry, Slot, SlotKey, View};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::Task;
-use crate::base::types::{NodeId, Selector};
-use crate::manager::scheduler::{Needs, NodeLoad, holds_resources, is_due};
+use crate::scheduler::{Needs, NodeLoad, holds_resources, is_due};
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::Task;
+use skep_base::types::{NodeId, Selector};
 
 /// The excused slots of one pass.
 pub(super) struct Excused<'s, 'a> {

@@ -17,18 +17,18 @@ use super::slot::{self, Deadline, Step};
 use super::stopped;
 use super::unplaced::{Excused, unplaced};
 use super::view::{Entry, Slot, SlotKey, View};
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::{
+use crate::allocator::{allocate_ports, networks};
+use crate::https::claims;
+use crate::settings::{self, TaskTemplate};
+use crate::volumes;
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::{
     FailureAction, Runtime, Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState, UpdateStatus,
 };
-use crate::base::types::workload::https::route::protection::{self, Loss};
-use crate::base::types::workload::image;
-use crate::base::types::{Code, Expect, Kind, Object, Operation, Selector, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::allocator::{allocate_ports, networks};
-use crate::manager::https::claims;
-use crate::manager::settings::{self, TaskTemplate};
-use crate::manager::volumes;
+use skep_base::types::workload::https::route::protection::{self, Loss};
+use skep_base::types::workload::image;
+use skep_base::types::{Code, Expect, Kind, Object, Operation, Selector, Status, Timestamp};
+use skep_consensus::store::State;
 
 /// Gives the slots that have changed the tags that do not depend on other slots. It must precede [`reconcile`].
 pub(super) fn survey(view: &View<'_>, index: &mut SlotIndex) {

@@ -8,23 +8,23 @@ use super::boot_order::{self, Dependency};
 use super::early;
 use super::probes::RouteProbes;
 use super::record::Record;
-use crate::base::types::labels::DRAIN;
-use crate::base::types::object::{
+use crate::constraint::{Constraint, has_platform};
+use crate::controller::Clock;
+use crate::https::mounted::Candidates;
+use crate::scheduler::{holds_resources, slot_tasks};
+use crate::settings::{self, Settings, TaskTemplate};
+use crate::volumes;
+use skep_base::types::labels::DRAIN;
+use skep_base::types::object::{
     Availability, MembershipState, Node, NodeState, Service, ServiceMode, Task, TaskSpec, TaskState, UpdateConfig,
     UpdateOrder, UpdateState,
 };
-use crate::base::types::workload::devices::{Device, HostAccess};
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::https::LONGEST_HOLD_MS;
-use crate::base::types::workload::https::{mounted, route};
-use crate::base::types::{NodeId, Revision, Selector};
-use crate::consensus::store::State;
-use crate::manager::constraint::{Constraint, has_platform};
-use crate::manager::controller::Clock;
-use crate::manager::https::mounted::Candidates;
-use crate::manager::scheduler::{holds_resources, slot_tasks};
-use crate::manager::settings::{self, Settings, TaskTemplate};
-use crate::manager::volumes;
+use skep_base::types::workload::devices::{Device, HostAccess};
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::https::LONGEST_HOLD_MS;
+use skep_base::types::workload::https::{mounted, route};
+use skep_base::types::{NodeId, Revision, Selector};
+use skep_consensus::store::State;
 
 pub(super) struct View<'a> {
     /// The wall clock, for times that are stored or shown. Waits are measured on `clock`.
@@ -200,7 +200,7 @@ impl<'a> View<'a> {
     }
 
     pub fn is_updating(&self) -> bool {
-        crate::manager::scheduler::is_updating(self.service)
+        crate::scheduler::is_updating(self.service)
     }
 
     pub fn is_paused(&self) -> bool {
@@ -414,7 +414,7 @@ impl<'a> View<'a> {
 
 impl<'a> Entry<'a> {
     fn of(task: &'a Task) -> Self {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         super::audit::count_read();
         Self { task, record: Record::of(task) }
     }

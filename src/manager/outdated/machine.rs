@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use super::select;
-use crate::base::image::outdated::{Answers, Questions};
-use crate::base::types::Timestamp;
-use crate::base::types::alert::AlertSettings;
-use crate::base::types::workload::outdated::{CheckFailure, ImageReport, ImageState, ReportedImage, WEEK_MS};
-use crate::consensus::store::State;
-use crate::manager::backup::is_on_standby;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::images::names;
-use crate::manager::records;
+use crate::backup::is_on_standby;
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::images::names;
+use crate::records;
+use skep_base::image::outdated::{Answers, Questions};
+use skep_base::types::Timestamp;
+use skep_base::types::alert::AlertSettings;
+use skep_base::types::workload::outdated::{CheckFailure, ImageReport, ImageState, ReportedImage, WEEK_MS};
+use skep_consensus::store::State;
 
 /// Runs checks in the background. None of its methods blocks.
 pub trait Runner: Send {

@@ -24,13 +24,12 @@ mod run;
 pub mod select;
 
 pub use machine::ImageChecker;
-#[cfg(test)]
 pub use machine::Runner;
 pub use run::CheckRunner;
 
-use crate::base::types::access::Permission;
-use crate::base::types::workload::outdated::{ImageReport, LEVEL};
-use crate::manager::records::{Limit, Rules};
+use crate::records::{Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::workload::outdated::{ImageReport, LEVEL};
 
 impl Rules for ImageReport {
     const NOUN: &'static str = "image report";

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::machine::Runner;
-use crate::base::image::outdated::{self, Answer, Answers, Questions};
-use crate::base::image::settings::SettingsDirs;
-use crate::base::types::workload::outdated::ImageState;
-use crate::manager::controller::JobThreads;
+use crate::controller::JobThreads;
+use skep_base::image::outdated::{self, Answer, Answers, Questions};
+use skep_base::image::settings::SettingsDirs;
+use skep_base::types::workload::outdated::ImageState;
 
 /// Asks the registries with this node's settings. Dropping it ends a check before its next request.
 pub struct CheckRunner {

@@ -1,11 +1,11 @@
 //! Decides whether a registry can be asked about the image of a service.
 
-use crate::base::image::platform::Platform;
-use crate::base::types::object::{ContainerSpec, Node, ServiceSpec};
-use crate::base::types::workload::image::{self, IMAGE_LABEL};
-use crate::base::types::workload::outdated::ImageState;
-use crate::base::types::workload::pushed;
-use crate::manager::constraint::platforms;
+use crate::constraint::platforms;
+use skep_base::image::platform::Platform;
+use skep_base::types::object::{ContainerSpec, Node, ServiceSpec};
+use skep_base::types::workload::image::{self, IMAGE_LABEL};
+use skep_base::types::workload::outdated::ImageState;
+use skep_base::types::workload::pushed;
 
 /// Returns the container of a spec, unless the service runs a process, which has no image.
 pub fn container_of(spec: &ServiceSpec) -> Option<&ContainerSpec> {

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::kinds::{self, KINDS};
 use super::rules::Entry;
 use super::{by_id, of_kind};
-use crate::base::codec::digest128;
-use crate::base::types::object::{MembershipState, Node};
-use crate::base::types::record::{AssignedRecord, PROTOCOL_LEVEL, StoredRecord};
-use crate::base::types::{NodeId, ObjectId};
-use crate::consensus::store::State;
+use skep_base::codec::digest128;
+use skep_base::types::object::{MembershipState, Node};
+use skep_base::types::record::{AssignedRecord, PROTOCOL_LEVEL, StoredRecord};
+use skep_base::types::{NodeId, ObjectId};
+use skep_consensus::store::State;
 
 /// What one stream of assignments has sent of the records, and what it has yet to look at. At first that is everything.
 #[derive(Debug, Default)]

@@ -1,29 +1,29 @@
 //! The registry: every kind of record, with its rules.
 
 use super::rules::{Entry, Limit, Rules, Series};
-use crate::base::types::Status;
-use crate::base::types::access::Permission;
-use crate::base::types::alert::{Alert, AlertSettings};
-use crate::base::types::flaps::Flaps;
-use crate::base::types::preview::Preview;
-use crate::base::types::receiver::{Delivery, Receiver, Silence};
-use crate::base::types::user::{Successions, User};
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
-use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::disk::DiskReport;
-use crate::base::types::workload::failover::FailoverSettings;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, Order, PrivateRoot};
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
-use crate::base::types::workload::outdated::ImageReport;
-use crate::base::types::workload::pushed::PushedImage;
-use crate::base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
-use crate::base::types::workload::stream;
-use crate::base::types::workload::volumes::paths::StackData;
-use crate::base::types::workload::volumes::{self, Claim};
-use crate::consensus::store::State;
+use skep_base::types::Status;
+use skep_base::types::access::Permission;
+use skep_base::types::alert::{Alert, AlertSettings};
+use skep_base::types::flaps::Flaps;
+use skep_base::types::preview::Preview;
+use skep_base::types::receiver::{Delivery, Receiver, Silence};
+use skep_base::types::user::{Successions, User};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::disk::DiskReport;
+use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, Order, PrivateRoot};
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::workload::outdated::ImageReport;
+use skep_base::types::workload::pushed::PushedImage;
+use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
+use skep_base::types::workload::stream;
+use skep_base::types::workload::volumes::paths::StackData;
+use skep_base::types::workload::volumes::{self, Claim};
+use skep_consensus::store::State;
 
 pub(super) static KINDS: &[Entry] = &[
     Entry::of::<AcmeAccount>(),
@@ -59,7 +59,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<StackLease>(),
     Entry::of::<ServiceDefaults>(),
     Entry::of::<HttpsSettings>(),
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     Entry::of::<super::testing::Note>(),
 ];
 
@@ -149,8 +149,8 @@ pub(super) fn find(kind: &str) -> Option<&'static Entry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::api::FEATURE_LEVEL;
-    use crate::base::types::record::{KIND_PREFIX, PROTOCOL_LEVEL, Record as _};
+    use skep_base::types::api::FEATURE_LEVEL;
+    use skep_base::types::record::{KIND_PREFIX, PROTOCOL_LEVEL, Record as _};
 
     #[test]
     fn every_kind_is_distinct_and_hidden_by_every_manager_that_can_store_it() {

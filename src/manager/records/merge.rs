@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use crate::base::types::object::Sensitive;
+use skep_base::types::object::Sensitive;
 
 /// `stored` with the differences between `before` and `after`. `None` if one of them is not JSON.
 pub fn merge(stored: &[u8], before: &[u8], after: &[u8]) -> Option<Sensitive> {

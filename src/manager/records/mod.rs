@@ -19,7 +19,7 @@ mod kinds;
 mod merge;
 pub mod requests;
 mod rules;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod write;
 
@@ -27,10 +27,10 @@ pub use feed::Feed;
 pub use rules::{Limit, NodeFilter, Rules, Series};
 pub use write::{Writer, check_level, check_room, put, put_admitted, remove, require_absent};
 
-use crate::base::types::object::Meta;
-use crate::base::types::record::{self, Record, StoredRecord};
-use crate::base::types::{Kind, ObjectId, Selector};
-use crate::consensus::store::State;
+use skep_base::types::object::Meta;
+use skep_base::types::record::{self, Record, StoredRecord};
+use skep_base::types::{Kind, ObjectId, Selector};
+use skep_consensus::store::State;
 
 pub fn get<R: Record>(state: &State, key: &str) -> Option<R> {
     by_key::<R>(state, key)?.decode()

@@ -4,16 +4,16 @@ use super::merge::{lost_field, merge};
 use super::rules::{Entry, Rules};
 use super::write::payload;
 use super::{by_key, kinds, of_kind, put, remove};
-use crate::base::codec::envelope;
-use crate::base::types::access::Permission;
-use crate::base::types::api::{Call, PAGE_BYTES, PAGE_OBJECTS};
-use crate::base::types::object::Sensitive;
-use crate::base::types::record::{
+use skep_base::codec::envelope;
+use skep_base::types::access::Permission;
+use skep_base::types::api::{Call, PAGE_BYTES, PAGE_OBJECTS};
+use skep_base::types::object::Sensitive;
+use skep_base::types::record::{
     self, Edit, Keys, RecordRead, RecordWrite, ReportedRecord, StoredRecord, UPGRADE_HINT, Versioned,
 };
-use crate::base::types::workload::wire::{NodeReport, Page, WorkloadWrite, WorkloadWriteRequest};
-use crate::base::types::{Code, Expect, NodeId, Operation, Revision, Status};
-use crate::consensus::store::State;
+use skep_base::types::workload::wire::{NodeReport, Page, WorkloadWrite, WorkloadWriteRequest};
+use skep_base::types::{Code, Expect, NodeId, Operation, Revision, Status};
+use skep_consensus::store::State;
 
 /// Redacted records in JSON.
 pub type RecordPage = Page<Versioned<Sensitive>>;
@@ -153,9 +153,9 @@ fn malformed<R: Rules>() -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::ChangeId;
-    use crate::base::types::record::Record as _;
-    use crate::manager::records::testing::Note;
+    use crate::records::testing::Note;
+    use skep_base::types::ChangeId;
+    use skep_base::types::record::Record as _;
 
     #[test]
     fn a_request_needs_the_permission_of_its_kind() {

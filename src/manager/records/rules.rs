@@ -1,11 +1,11 @@
 //! What the registry states about a kind of record.
 
 use super::requests;
-use crate::base::types::access::Permission;
-use crate::base::types::object::{Node, Sensitive};
-use crate::base::types::record::{Keys, Record, RecordWrite, StoredRecord};
-use crate::base::types::{Code, NodeId, Operation, Status};
-use crate::consensus::store::State;
+use skep_base::types::access::Permission;
+use skep_base::types::object::{Node, Sensitive};
+use skep_base::types::record::{Keys, Record, RecordWrite, StoredRecord};
+use skep_base::types::{Code, NodeId, Operation, Status};
+use skep_consensus::store::State;
 
 /// By default only the leader's code writes a kind, and no node receives it.
 pub trait Rules: Record {
@@ -111,4 +111,4 @@ impl Entry {
 }
 
 /// A client's update carries the record twice.
-const MAX_BYTES: usize = crate::base::types::limits::MAX_CHANGE_BYTES / 2;
+const MAX_BYTES: usize = skep_base::types::limits::MAX_CHANGE_BYTES / 2;

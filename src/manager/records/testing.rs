@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::rules::{Limit, NodeFilter, Rules, Series};
-use crate::base::types::access::Permission;
-use crate::base::types::object::{Availability, Node};
-use crate::base::types::record::{PROTOCOL_LEVEL, Record};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{Code, NodeId, Status};
-use crate::consensus::store::State;
+use skep_base::types::access::Permission;
+use skep_base::types::object::{Availability, Node};
+use skep_base::types::record::{PROTOCOL_LEVEL, Record};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::{Code, NodeId, Status};
+use skep_consensus::store::State;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -6,11 +6,11 @@ use std::marker::PhantomData;
 use super::merge::merge;
 use super::rules::{Rules, Series};
 use super::{by_id, by_key, list, of_kind};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Meta, PackedResource, Sensitive};
-use crate::base::types::record::{self, Record, StoredRecord};
-use crate::base::types::{Code, Expect, Kind, Object, ObjectId, Operation, Status};
-use crate::consensus::store::State;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Meta, PackedResource, Sensitive};
+use skep_base::types::record::{self, Record, StoredRecord};
+use skep_base::types::{Code, Expect, Kind, Object, ObjectId, Operation, Status};
+use skep_consensus::store::State;
 
 /// Creates or replaces a record. A change that may create several of one kind needs a [`Writer`].
 pub fn put<R: Rules>(state: &State, record: &R) -> Result<Vec<Operation>, Status> {

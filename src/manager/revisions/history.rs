@@ -3,24 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::services;
-use crate::base::codec::{digest128, envelope};
-use crate::base::image::login::holds_login;
-use crate::base::types::object::{Service, ServiceSpec};
-use crate::base::types::record::{self, Record as _};
-use crate::base::types::workload::Convergence;
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::https::status::Problem;
-use crate::base::types::workload::revision::{
+use crate::allocator::networks;
+use crate::https;
+use crate::orchestrator::{progress, readiness};
+use crate::records::{self, Rules as _};
+use crate::settings::changed_fields;
+use skep_base::codec::{digest128, envelope};
+use skep_base::image::login::holds_login;
+use skep_base::types::object::{Service, ServiceSpec};
+use skep_base::types::record::{self, Record as _};
+use skep_base::types::workload::Convergence;
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::https::status::Problem;
+use skep_base::types::workload::revision::{
     DeployOutcome, KeptSpec, MAX_REVISIONS, Purpose, RevisionSpec, ServiceAction, ServiceChange, StackHistory,
     StackLease, StackRevision, comparable, route_secrets,
 };
-use crate::base::types::{Kind, Operation};
-use crate::consensus::store::State;
-use crate::manager::allocator::networks;
-use crate::manager::https;
-use crate::manager::orchestrator::{progress, readiness};
-use crate::manager::records::{self, Rules as _};
-use crate::manager::settings::changed_fields;
+use skep_base::types::{Kind, Operation};
+use skep_consensus::store::State;
 
 /// Adds a revision if the stack's services differ from the newest revision. It never fails: if the history does not fit
 /// into a record, the history is dropped.

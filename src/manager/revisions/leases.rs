@@ -1,12 +1,12 @@
 //! Ends the stack leases that nobody renews.
 
-use crate::base::types::record::{Record as _, StoredRecord};
-use crate::base::types::workload::revision::{DeployOutcome, LEASE_MS, StackLease};
-use crate::base::types::{Kind, ObjectId, Revision};
-use crate::consensus::store::State;
-use crate::manager::controller::leases::{LeaseTable, StoredLease};
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::records;
+use crate::controller::leases::{LeaseTable, StoredLease};
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::records;
+use skep_base::types::record::{Record as _, StoredRecord};
+use skep_base::types::workload::revision::{DeployOutcome, LEASE_MS, StackLease};
+use skep_base::types::{Kind, ObjectId, Revision};
+use skep_consensus::store::State;
 
 /// The controller that ends an expired stack lease, and records its deploy as interrupted.
 #[derive(Debug, Default)]

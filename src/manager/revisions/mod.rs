@@ -17,16 +17,16 @@ mod rules;
 
 pub use leases::StackLeaseReaper;
 
-use crate::base::types::access::Principal;
-use crate::base::types::object::Service;
-use crate::base::types::workload::revision::{
+use crate::volumes::stacks;
+use crate::{previews, records};
+use skep_base::types::access::Principal;
+use skep_base::types::object::Service;
+use skep_base::types::workload::revision::{
     DeniedDeploy, DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory, StackLease,
 };
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, Operation, Status, Timestamp, record};
-use crate::consensus::store::State;
-use crate::manager::volumes::stacks;
-use crate::manager::{previews, records};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, Operation, Status, Timestamp, record};
+use skep_consensus::store::State;
 
 /// Returns the operations that carry out one request about a stack's lease. `step` is a [`DeployStep`] as JSON.
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {

@@ -1,9 +1,9 @@
 //! The rules for the records of stacks: who may read them, and how large they may get. Clients never write these
 //! records directly.
 
-use crate::base::types::access::Permission;
-use crate::base::types::workload::revision::{KeptSpec, LEVEL, RevisionSpec, StackHistory, StackLease, comparable};
-use crate::manager::records::{Limit, Rules};
+use crate::records::{Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::workload::revision::{KeptSpec, LEVEL, RevisionSpec, StackHistory, StackLease, comparable};
 
 impl Rules for StackLease {
     const NOUN: &'static str = "running deploy";

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::base::codec::digest128;
-use crate::base::types::api::FEATURE_LEVEL;
-use crate::base::types::object::Cluster;
-use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::term::{Effect, Event, LeaderLoop};
+use crate::term::{Effect, Event, LeaderLoop};
+use skep_base::codec::digest128;
+use skep_base::types::api::FEATURE_LEVEL;
+use skep_base::types::object::Cluster;
+use skep_base::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp};
+use skep_consensus::store::State;
 
 /// The feature level that each peer announced in its latest hello. Clones share the same map.
 #[derive(Clone, Debug, Default)]
@@ -122,8 +122,8 @@ const POLL_MS: u64 = 250;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{Profile, RootCa};
-    use crate::base::types::{ClusterId, Lineage, MemberChange, RaftId, Revision, Term};
+    use skep_base::types::object::{Profile, RootCa};
+    use skep_base::types::{ClusterId, Lineage, MemberChange, RaftId, Revision, Term};
 
     #[test]
     fn the_level_rises_when_the_last_member_has_shown_it_and_then_an_older_one_is_turned_away() {

@@ -1,7 +1,7 @@
 //! Brings each node's role to the desired one: promotion, demotion and removal.
 //!
 //! The node's spec holds the desired role. Its `role` field and the member list hold the actual one. [`Roles`] is a
-//! loop of the leader ([`crate::manager::term`]) that closes the gap one step at a time. Each step is complete in itself, so a
+//! loop of the leader ([`crate::term`]) that closes the gap one step at a time. Each step is complete in itself, so a
 //! new leader continues from the stored state alone.
 //!
 //! | desired | actual | step |
@@ -26,16 +26,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::codec::digest128;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::types::object::{IssuanceState, MembershipState, Node};
-use crate::base::types::{
-    Change, ChangeId, Kind, Member, MemberRole, NodeId, Object, Operation, Role, Term, Timestamp,
-};
-use crate::consensus::store::State;
-use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
+use crate::term::{Effect, Ended, Event, LeaderLoop};
+use skep_base::codec::digest128;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::object::{IssuanceState, MembershipState, Node};
+use skep_base::types::{Change, ChangeId, Kind, Member, MemberRole, NodeId, Object, Operation, Role, Term, Timestamp};
+use skep_consensus::store::State;
 
-pub(crate) mod level;
+pub mod level;
 mod phase;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

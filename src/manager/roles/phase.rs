@@ -1,7 +1,7 @@
 //! Describes the progress of a node's role change.
 
-use crate::base::types::object::{MembershipState, Node, NodeState};
-use crate::base::types::{MemberRole, Role};
+use skep_base::types::object::{MembershipState, Node, NodeState};
+use skep_base::types::{MemberRole, Role};
 
 /// Describes the current phase of a role change, such as `promoting: catching up`. Empty if no change is in progress.
 ///

@@ -3,10 +3,10 @@
 use std::ops::{Deref, DerefMut};
 
 use super::*;
-use crate::base::types::object::{IssuanceState, NodeState};
-use crate::base::types::{Code, Lineage, MemberChange, Outcome, RaftId, Refusal, Revision, Standing, Status};
-use crate::consensus::store::State;
-use crate::consensus::store::tests::swarm::Swarm;
+use crate::testing::Swarm;
+use skep_base::types::object::{IssuanceState, NodeState};
+use skep_base::types::{Code, Lineage, MemberChange, Outcome, RaftId, Refusal, Revision, Standing, Status};
+use skep_consensus::store::State;
 
 const HERE: NodeId = NodeId(1);
 
@@ -134,7 +134,7 @@ impl Harness {
 }
 
 fn cluster() -> Object {
-    crate::consensus::store::samples::cluster()
+    skep_consensus::store::samples::cluster()
 }
 
 fn shown(change: &Change) -> String {

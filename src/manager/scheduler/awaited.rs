@@ -1,8 +1,8 @@
 //! The mark of a task that the orchestrator may take back when its node returns. Its successor then waits for that decision.
 
 use super::slot_tasks;
-use crate::base::types::object::{NodeState, Task, TaskState};
-use crate::consensus::store::State;
+use skep_base::types::object::{NodeState, Task, TaskState};
+use skep_consensus::store::State;
 
 /// The label of an awaited task.
 pub const LABEL: &str = "skep.awaited";

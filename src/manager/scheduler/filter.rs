@@ -3,28 +3,28 @@
 use std::collections::BTreeMap;
 
 use super::load::{NodeLoad, host_ports, reservations};
-use crate::base::types::NodeId;
-use crate::base::types::duration::short_duration;
-use crate::base::types::labels::{self, DEVICES};
-use crate::base::types::object::{
+use crate::allocator::port_name;
+use crate::constraint::{Constraint, has_platform, platforms};
+use crate::encryption;
+use crate::images::names;
+use crate::volumes::{self, Ties};
+use skep_base::types::NodeId;
+use skep_base::types::duration::short_duration;
+use skep_base::types::labels::{self, DEVICES};
+use skep_base::types::object::{
     Availability, ContainerSpec, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service,
     Task, TaskSpec,
 };
-use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::devices::Device;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::https::{self, route};
-use crate::base::types::workload::one_off;
-use crate::base::types::workload::process::{JOURNALD, JOURNALD_LEVEL};
-use crate::base::types::workload::stream;
-use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::workload::volumes::{self as volume_types, Claim};
-use crate::consensus::store::State;
-use crate::manager::allocator::port_name;
-use crate::manager::constraint::{Constraint, has_platform, platforms};
-use crate::manager::encryption;
-use crate::manager::images::names;
-use crate::manager::volumes::{self, Ties};
+use skep_base::types::workload::DOCKER_EXECUTOR;
+use skep_base::types::workload::devices::Device;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::https::{self, route};
+use skep_base::types::workload::one_off;
+use skep_base::types::workload::process::{JOURNALD, JOURNALD_LEVEL};
+use skep_base::types::workload::stream;
+use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::workload::volumes::{self as volume_types, Claim};
+use skep_consensus::store::State;
 
 /// What a task needs of a node.
 #[derive(Debug)]
@@ -373,8 +373,8 @@ const MIB: i64 = 1 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::Role;
-    use crate::base::types::object::Driver;
+    use skep_base::types::Role;
+    use skep_base::types::object::Driver;
 
     #[test]
     fn an_older_node_gets_a_task_for_the_journal_only_if_it_has_an_engine() {

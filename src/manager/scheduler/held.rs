@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use super::load::{Loads, holds_resources, host_ports, reservations};
 use super::slot_tasks;
-use crate::base::types::object::{Service, Task, TaskState, UpdateState};
-use crate::base::types::{NodeId, ObjectId, Selector};
-use crate::consensus::store::State;
+use skep_base::types::object::{Service, Task, TaskState, UpdateState};
+use skep_base::types::{NodeId, ObjectId, Selector};
+use skep_consensus::store::State;
 
 #[derive(Debug, Default)]
 pub(super) struct HeldRoom {

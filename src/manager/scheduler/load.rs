@@ -5,13 +5,13 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-use crate::base::types::labels::PORT_ADDRESSES;
-use crate::base::types::object::{
+use skep_base::types::labels::PORT_ADDRESSES;
+use skep_base::types::object::{
     GenericResource, Node, PortConfig, Protocol, PublishMode, ResourceReservations, Task, TaskState,
 };
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::{NodeId, ObjectId};
-use crate::consensus::store::State;
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::{NodeId, ObjectId};
+use skep_consensus::store::State;
 
 /// The loads of all nodes that have tasks.
 #[derive(Debug, Default)]

@@ -9,24 +9,24 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::object::{
+use crate::backup::standby;
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::https::mounted;
+use crate::records;
+use crate::volumes::presence::{self, MountPoints};
+use crate::volumes::search::Search;
+use crate::volumes::{self, Inquiries, Surveys, Ties, affinity};
+use skep_base::types::object::{
     Availability, ContainerSpec, GenericResource, NodeState, Service, Task, TaskState, TaskStatus,
 };
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::legacy::sentences::NEEDS_STOP_FIRST;
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::backup::standby;
-use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::manager::https::mounted;
-use crate::manager::records;
-use crate::manager::volumes::presence::{self, MountPoints};
-use crate::manager::volumes::search::Search;
-use crate::manager::volumes::{self, Inquiries, Surveys, Ties, affinity};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::legacy::sentences::NEEDS_STOP_FIRST;
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
+use skep_consensus::store::State;
 
 pub mod awaited;
 mod filter;

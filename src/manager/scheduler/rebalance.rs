@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use super::load::{Loads, holds_resources};
 use super::spread::Placer;
-use crate::base::types::object::{Availability, NodeState, Service, Task};
-use crate::base::types::{NodeId, Selector};
-use crate::consensus::store::State;
-use crate::manager::volumes;
+use crate::volumes;
+use skep_base::types::object::{Availability, NodeState, Service, Task};
+use skep_base::types::{NodeId, Selector};
+use skep_consensus::store::State;
 
 /// The tasks to replace, each with the node that its replacement would get now.
 pub fn plan<'a>(state: &'a State, service: &Service, now_ms: u64) -> Vec<(&'a Task, NodeId)> {

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::filter::Needs;
 use super::load::Loads;
-use crate::base::types::NodeId;
-use crate::base::types::object::{GenericResource, Node, Task};
-use crate::consensus::store::State;
-use crate::manager::constraint::Key;
+use crate::constraint::Key;
+use skep_base::types::NodeId;
+use skep_base::types::object::{GenericResource, Node, Task};
+use skep_consensus::store::State;
 
 /// Places tasks that have one spec, each in logarithmic time.
 pub(super) struct Placer<'a> {

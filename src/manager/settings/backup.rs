@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::base::types::labels::{
+use skep_base::types::labels::{
     BACKUP, BACKUP_DUMP, BACKUP_DUMP_VOLUME, BACKUP_EXCLUDE, BACKUP_LOAD, BACKUP_MAX_PAUSE, BACKUP_PATHS,
     REPLICATED_VOLUMES,
 };
-use crate::base::types::object::{Mount, MountKind, ServiceSpec};
-use crate::base::types::workload::backup::Method;
-use crate::base::types::workload::backup::coverage::Commands;
-use crate::base::types::workload::backup::labels::Choice;
-use crate::base::types::workload::volumes::{self, DIRECTORY_LABEL, STACK_LABEL, system};
-use crate::base::types::{Code, Status};
+use skep_base::types::object::{Mount, MountKind, ServiceSpec};
+use skep_base::types::workload::backup::Method;
+use skep_base::types::workload::backup::coverage::Commands;
+use skep_base::types::workload::backup::labels::Choice;
+use skep_base::types::workload::volumes::{self, DIRECTORY_LABEL, STACK_LABEL, system};
+use skep_base::types::{Code, Status};
 
 /// The mount that the service's dump stands for, and the commands. Refuses labels that contradict each other.
 pub fn dump(spec: &ServiceSpec) -> Result<Option<(&Mount, Commands)>, Status> {

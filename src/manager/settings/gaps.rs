@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::{TaskTemplate, ports, update_config};
-use crate::base::types::labels::{CONCURRENT_VOLUMES, DRAIN, STOPPED};
-use crate::base::types::object::{Mount, MountKind, PublishMode, ServiceMode, ServiceSpec, UpdateOrder};
-use crate::base::types::workload::https::{LONGEST_GAP_MS, route};
-use crate::base::types::workload::volumes::system::is_on_every_node;
-use crate::base::types::workload::volumes::{self, STACK_LABEL};
+use skep_base::types::labels::{CONCURRENT_VOLUMES, DRAIN, STOPPED};
+use skep_base::types::object::{Mount, MountKind, PublishMode, ServiceMode, ServiceSpec, UpdateOrder};
+use skep_base::types::workload::https::{LONGEST_GAP_MS, route};
+use skep_base::types::workload::volumes::system::is_on_every_node;
+use skep_base::types::workload::volumes::{self, STACK_LABEL};
 
 /// What decides a gap besides the spec.
 #[derive(Debug, Default)]

@@ -1,9 +1,9 @@
 //! The limits of one service's spec. The leader checks them, and so does a client before it builds or sends a large spec.
 
-use crate::base::codec::envelope;
-use crate::base::types::object::{ServiceMode, ServiceSpec};
-use crate::base::types::workload::MAX_DESIRED_TASKS;
-use crate::base::types::{Code, Status};
+use skep_base::codec::envelope;
+use skep_base::types::object::{ServiceMode, ServiceSpec};
+use skep_base::types::workload::MAX_DESIRED_TASKS;
+use skep_base::types::{Code, Status};
 
 /// Every task holds a copy of the spec, and a service holds two.
 pub const MAX_SPEC_BYTES: usize = 128 << 10;

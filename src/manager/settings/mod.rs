@@ -15,18 +15,18 @@ use std::fmt;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-use crate::base::types::labels::schedule::Schedule;
-use crate::base::types::labels::{
+use skep_base::types::labels::schedule::Schedule;
+use skep_base::types::labels::{
     self, DISCONNECT_WAIT, Label, RUN_AT_CREATION, SCHEDULE, STOPPED, TIME_ZONE, UPDATE_DEADLINE, duration,
 };
-use crate::base::types::object::{
+use skep_base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, Service, ServiceSpec, Task,
     TaskSpec, UpdateConfig,
 };
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::volumes::DIRECTORY_LABEL;
-use crate::base::types::workload::{WORKLOAD_LEVEL, image};
-use crate::base::types::{Code, Status};
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::volumes::DIRECTORY_LABEL;
+use skep_base::types::workload::{WORKLOAD_LEVEL, image};
+use skep_base::types::{Code, Status};
 
 /// The labels that set the orchestrator's timers, parsed once for all tasks of a service.
 #[derive(Clone, Debug)]
@@ -329,9 +329,9 @@ const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::api::FEATURE_LEVEL;
-    use crate::base::types::labels::OnChange;
-    use crate::base::types::object::ResourceRequirements;
+    use skep_base::types::api::FEATURE_LEVEL;
+    use skep_base::types::labels::OnChange;
+    use skep_base::types::object::ResourceRequirements;
 
     fn spec(key: &str, value: Option<&str>) -> ServiceSpec {
         let mut spec = ServiceSpec::default();

@@ -4,10 +4,10 @@
 //! a note, and a task without one follows its service. At the next change, the service notes the version for all such tasks.
 
 use super::ports;
-use crate::base::types::Selector;
-use crate::base::types::labels::PROXY_PROTOCOL;
-use crate::base::types::object::{PublishMode, Service, ServiceSpec, Task};
-use crate::consensus::store::State;
+use skep_base::types::Selector;
+use skep_base::types::labels::PROXY_PROTOCOL;
+use skep_base::types::object::{PublishMode, Service, ServiceSpec, Task};
+use skep_consensus::store::State;
 
 /// `None` also without an ingress port, where the label has no effect.
 pub fn of_spec(spec: &ServiceSpec) -> Option<u8> {

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::limits::MAX_PORTS;
 use super::{ports, proxy_protocol};
-use crate::base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, ServiceSpec};
-use crate::base::types::workload::https::LEVEL;
-use crate::base::types::workload::https::route::{self, MAX_PER_SERVICE};
-use crate::base::types::{Code, Status};
+use skep_base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, ServiceSpec};
+use skep_base::types::workload::https::LEVEL;
+use skep_base::types::workload::https::route::{self, MAX_PER_SERVICE};
+use skep_base::types::{Code, Status};
 
 /// The endpoint of a new task. The published ports come first, because the first port is the `PORT` of a process.
 pub fn task_endpoint(spec: &ServiceSpec) -> Option<Box<Endpoint>> {

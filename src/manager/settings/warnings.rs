@@ -4,18 +4,18 @@
 //! and never shows the value of a variable.
 
 use super::{durations, ports};
-use crate::base::types::labels::{
+use crate::constraint::Key;
+use skep_base::types::labels::{
     ALL, DNS_UNREADY, DRAIN, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
 };
-use crate::base::types::object::{
+use skep_base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
     PublishMode, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, UpdateOrder,
 };
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
-use crate::base::types::workload::tunnel;
-use crate::base::types::workload::{docker_socket, volumes};
-use crate::manager::constraint::Key;
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
+use skep_base::types::workload::tunnel;
+use skep_base::types::workload::{docker_socket, volumes};
 
 pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Warnings::default();

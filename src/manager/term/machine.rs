@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Effect, Ended, Event, LeaderLoop};
-use crate::base::codec::digest128;
-use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Status, Term};
-use crate::consensus::store::State;
+use skep_base::codec::digest128;
+use skep_base::types::{Change, ChangeId, Code, Kind, NodeId, Status, Term};
+use skep_consensus::store::State;
 
 /// Requests of one service that are under way at once; beyond that they are declined.
 pub const MAX_UNDER_WAY: usize = 64;
@@ -100,7 +100,8 @@ impl Machine {
     }
 
     /// See [`LeaderLoop::clock_stepped`]. A look at everything must follow.
-    pub(crate) fn clock_stepped(&mut self, by_ms: i64) {
+    #[doc(hidden)]
+    pub fn clock_stepped(&mut self, by_ms: i64) {
         for service in &mut self.services {
             service.clock_stepped(by_ms);
         }
@@ -162,7 +163,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::base::types::{ChangeId, Lineage, Revision, Timestamp};
+    use skep_base::types::{ChangeId, Lineage, Revision, Timestamp};
 
     /// Writes down what it hears, and asks for as many changes at each look as it was told.
     struct Recorder {

@@ -27,8 +27,8 @@ mod machine;
 
 pub use machine::{Changes, MAX_UNDER_WAY, Machine, Request, View, Work};
 
-use crate::base::types::{Change, Kind, NodeId, Refusal, Revision, Status};
-use crate::consensus::store::State;
+use skep_base::types::{Change, Kind, NodeId, Refusal, Revision, Status};
+use skep_consensus::store::State;
 
 // Released names.
 #[doc(hidden)]

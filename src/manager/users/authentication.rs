@@ -1,12 +1,12 @@
 //! Checks a user's key against the store: when the user connects, and again for as long as the connection is open.
 
 use super::unknown_key;
-use crate::base::pki::user::Claim;
-use crate::base::types::user::{Rights, User, UserRef};
-use crate::base::types::{Code, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::backup::standby;
-use crate::manager::records;
+use crate::backup::standby;
+use crate::records;
+use skep_base::pki::user::Claim;
+use skep_base::types::user::{Rights, User, UserRef};
+use skep_base::types::{Code, Status, Timestamp};
+use skep_consensus::store::State;
 
 /// Returns the user who owns the key in `claim`. The client must already have proved that it holds this key.
 ///
@@ -75,13 +75,13 @@ fn check_standby(state: &State) -> Result<(), Status> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{Cluster, Profile, RootCa};
-    use crate::base::types::record::Record as _;
-    use crate::base::types::user::{FormerKey, UserRole};
-    use crate::base::types::workload::backup::Standby;
-    use crate::base::types::{ClusterId, Lineage, NodeId, ObjectId, Operation};
-    use crate::consensus::store::tests::swarm::Swarm;
-    use crate::manager::records::Rules;
+    use crate::records::Rules;
+    use crate::testing::Swarm;
+    use skep_base::types::object::{Cluster, Profile, RootCa};
+    use skep_base::types::record::Record as _;
+    use skep_base::types::user::{FormerKey, UserRole};
+    use skep_base::types::workload::backup::Standby;
+    use skep_base::types::{ClusterId, Lineage, NodeId, ObjectId, Operation};
 
     fn ci_deployer() -> User {
         User { key: "a".to_owned(), expires: Timestamp(100), ..User::for_test("ci", UserRole::Deployer, &["shop"]) }

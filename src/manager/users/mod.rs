@@ -17,10 +17,10 @@ pub mod fields;
 pub mod roots;
 mod rules;
 
-use crate::base::types::user::{User, UserRef};
-use crate::base::types::{Code, Status};
-use crate::consensus::store::State;
-use crate::manager::records;
+use crate::records;
+use skep_base::types::user::{User, UserRef};
+use skep_base::types::{Code, Status};
+use skep_consensus::store::State;
 
 /// Returns the record of a user. It fails if the user was removed, even if a new user now has the same name.
 pub fn get(state: &State, user: &UserRef) -> Result<User, Status> {

@@ -2,14 +2,14 @@
 //!
 //! A user's client that trusts an old root follows this chain to the present root (`pki::user`).
 
-use crate::base::pki::user::MAX_SUCCESSIONS;
-use crate::base::types::Operation;
-use crate::base::types::access::Permission;
-use crate::base::types::object::RootRotation;
-use crate::base::types::record::Record as _;
-use crate::base::types::user::{self, Successions, User};
-use crate::consensus::store::State;
-use crate::manager::records::{self, Limit, Rules};
+use crate::records::{self, Limit, Rules};
+use skep_base::pki::user::MAX_SUCCESSIONS;
+use skep_base::types::Operation;
+use skep_base::types::access::Permission;
+use skep_base::types::object::RootRotation;
+use skep_base::types::record::Record as _;
+use skep_base::types::user::{self, Successions, User};
+use skep_consensus::store::State;
 
 /// Returns the cross-signed roots in PEM, the oldest first.
 pub fn successions(state: &State) -> Vec<String> {

@@ -1,11 +1,11 @@
 //! The rules for the `User` record: who may read and write it, and which changes are valid.
 
-use crate::base::types::access::Permission;
-use crate::base::types::record::UPGRADE_HINT;
-use crate::base::types::user::{self, User, UserRole};
-use crate::base::types::{Code, Status, preview};
-use crate::consensus::store::State;
-use crate::manager::records::{Limit, Rules};
+use crate::records::{Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::record::UPGRADE_HINT;
+use skep_base::types::user::{self, User, UserRole};
+use skep_base::types::{Code, Status, preview};
+use skep_consensus::store::State;
 
 impl Rules for User {
     const NOUN: &'static str = "user";

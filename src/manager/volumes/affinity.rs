@@ -7,11 +7,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{all_names, names, sample, slots};
-use crate::base::types::NodeId;
-use crate::base::types::object::{Service, Task};
-use crate::base::types::workload::volumes::{Claim, STACK_LABEL};
-use crate::consensus::store::State;
-use crate::manager::records;
+use crate::records;
+use skep_base::types::NodeId;
+use skep_base::types::object::{Service, Task};
+use skep_base::types::workload::volumes::{Claim, STACK_LABEL};
+use skep_consensus::store::State;
 
 /// Returns the task's stack, so that the task's new claims can go to the node with that stack's data. Returns `None`
 /// if the task has no stack, or if its service's tasks are meant to be spread over the nodes.

@@ -1,12 +1,12 @@
 //! Checks the reports that nodes send about their full disks, and removes the report of a node that was removed.
 
-use crate::base::types::access::Permission;
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::disk::{DiskReport, LEVEL};
-use crate::base::types::{Code, NodeId, Status};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::records::{self, Limit, Rules};
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::records::{self, Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::disk::{DiskReport, LEVEL};
+use skep_base::types::{Code, NodeId, Status};
+use skep_consensus::store::State;
 
 impl Rules for DiskReport {
     const NOUN: &'static str = "disk report";

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{claims, find, holders, mounts, places};
-use crate::base::types::object::{NodeState, Task};
-use crate::base::types::record::{Record as _, StoredRecord};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::volumes::transfer::{Hold, LEASE_MS};
-use crate::base::types::{Code, NodeId, Operation, Status};
-use crate::consensus::store::State;
-use crate::manager::controller::leases::{LeaseTable, StoredLease};
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::records::{self, Writer};
+use crate::controller::leases::{LeaseTable, StoredLease};
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::records::{self, Writer};
+use skep_base::types::object::{NodeState, Task};
+use skep_base::types::record::{Record as _, StoredRecord};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::transfer::{Hold, LEASE_MS};
+use skep_base::types::{Code, NodeId, Operation, Status};
+use skep_consensus::store::State;
 
 /// The controller that ends the holds that nobody renews.
 #[derive(Debug, Default)]

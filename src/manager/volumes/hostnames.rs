@@ -9,10 +9,10 @@
 //! claims remember that name, so that it lasts as long as the data, also through `stack rm` and a restore.
 
 use super::{claims, writes_to};
-use crate::base::types::object::{Runtime, Service, Task, TaskState};
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::volumes::Claim;
-use crate::consensus::store::State;
+use skep_base::types::object::{Runtime, Service, Task, TaskState};
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::volumes::Claim;
+use skep_consensus::store::State;
 
 /// The task label whose value is the host name for the task's container.
 pub const LABEL: &str = "skep.hostname";

@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use super::{find, hostnames, mounts, names, new_claim, places};
-use crate::base::types::object::{NodeState, Task, TaskState};
-use crate::base::types::workload::volumes::{self, Claim};
-use crate::base::types::{NodeId, ObjectId, Operation};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::manager::records::{self, Writer};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::records::{self, Writer};
+use skep_base::types::object::{NodeState, Task, TaskState};
+use skep_base::types::workload::volumes::{self, Claim};
+use skep_base::types::{NodeId, ObjectId, Operation};
+use skep_consensus::store::State;
 
 /// The controller that records on which node a task's volumes exist, once the task has begun to run.
 #[derive(Debug, Default)]

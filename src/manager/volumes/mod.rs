@@ -45,14 +45,14 @@ pub use mounts::suspected_servers;
 pub use places::{history, place_for};
 pub use surveys::{Inquiries, Surveys};
 
-use crate::base::sys::order::Order as _;
-use crate::base::template::{Context, NodeFields};
-use crate::base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskSpec, TaskState};
-use crate::base::types::workload::volumes::paths::{EXPECTED_LABEL, ExpectedPaths};
-use crate::base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
-use crate::base::types::{NodeId, Selector};
-use crate::consensus::store::State;
-use crate::manager::records::{self, Rules as _};
+use crate::records::{self, Rules as _};
+use skep_base::sys::order::Order as _;
+use skep_base::template::{Context, NodeFields};
+use skep_base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskSpec, TaskState};
+use skep_base::types::workload::volumes::paths::{EXPECTED_LABEL, ExpectedPaths};
+use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
+use skep_base::types::{NodeId, Selector};
+use skep_consensus::store::State;
 
 /// The label of a task that names the node on which its slot last ran with a local volume.
 pub const DATA_NODE_LABEL: &str = "skep.data-node";

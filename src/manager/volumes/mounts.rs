@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::expanded_name;
 use super::tied::overlap;
-use crate::base::template::NodeFields;
-use crate::base::types::object::{Annotations, Driver, Mount, MountKind, Task};
-use crate::base::types::workload::volumes::{STACK_LABEL, path_name};
+use skep_base::template::NodeFields;
+use skep_base::types::object::{Annotations, Driver, Mount, MountKind, Task};
+use skep_base::types::workload::volumes::{STACK_LABEL, path_name};
 
 /// Returns each volume and bind mount of a task, with the name that its claim would have. The name of an anonymous
 /// volume is `SERVICE at TARGET`.

@@ -1,10 +1,10 @@
 //! Decides whether the new task of a slot may start beside the old one, although both mount claimed data.
 
 use super::{claims, is_bound, sample, slots, volume_names, writes_to};
-use crate::base::types::labels::CONCURRENT_VOLUMES;
-use crate::base::types::object::{Runtime, Service, Task, UpdateOrder};
-use crate::base::types::workload::volumes;
-use crate::consensus::store::State;
+use skep_base::types::labels::CONCURRENT_VOLUMES;
+use skep_base::types::object::{Runtime, Service, Task, UpdateOrder};
+use skep_base::types::workload::volumes;
+use skep_consensus::store::State;
 
 /// Returns whether the service's data allows only one writer, so that an update must stop a task before it starts the
 /// next.

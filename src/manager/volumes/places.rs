@@ -6,11 +6,11 @@
 //! a preference, and binds no task to the node.
 
 use super::{find, mounts, new_claim, volume_names};
-use crate::base::types::object::Task;
-use crate::base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
-use crate::base::types::{NodeId, Operation};
-use crate::consensus::store::State;
-use crate::manager::records::Writer;
+use crate::records::Writer;
+use skep_base::types::object::Task;
+use skep_base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
+use skep_base::types::{NodeId, Operation};
+use skep_consensus::store::State;
 
 /// Returns the record of the node on which a volume was last used, unless that node was removed. In this record,
 /// `exists` is false if an operator has released or deleted the volume on that node.

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 
 use super::surveys::{Answers, Question};
 use super::{Inquiries, claims, find, paths as bind_mounts};
-use crate::base::types::object::{NodeState, Task, TaskState};
-use crate::base::types::workload::details::{TaskCause, TaskError};
-use crate::base::types::workload::survey;
-use crate::base::types::workload::volumes::paths::{self, Absence};
-use crate::base::types::workload::volumes::{self, Claim};
-use crate::base::types::{NodeId, ObjectId};
-use crate::consensus::store::State;
+use skep_base::types::object::{NodeState, Task, TaskState};
+use skep_base::types::workload::details::{TaskCause, TaskError};
+use skep_base::types::workload::survey;
+use skep_base::types::workload::volumes::paths::{self, Absence};
+use skep_base::types::workload::volumes::{self, Claim};
+use skep_base::types::{NodeId, ObjectId};
+use skep_consensus::store::State;
 
 /// Learns the mount points of the claimed paths of running tasks.
 ///

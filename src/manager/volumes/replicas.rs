@@ -5,10 +5,10 @@
 //! restored primary would be behind its standbys. So a lost slot starts empty, and a restore restores all slots.
 
 use super::{sample, slots, volume_names};
-use crate::base::types::labels::REPLICATED_VOLUMES;
-use crate::base::types::object::Service;
-use crate::base::types::workload::volumes::Claim;
-use crate::manager::records::Rules as _;
+use crate::records::Rules as _;
+use skep_base::types::labels::REPLICATED_VOLUMES;
+use skep_base::types::object::Service;
+use skep_base::types::workload::volumes::Claim;
 
 /// Returns the volumes that only this slot mounts, if the service has the label `skep.volumes.replicated`.
 pub fn of_slot(service: &Service, slot: u64) -> Vec<String> {
@@ -37,7 +37,7 @@ pub fn is_set(service: &Service) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{ContainerSpec, Mount, MountKind, Runtime, ServiceMode};
+    use skep_base::types::object::{ContainerSpec, Mount, MountKind, Runtime, ServiceMode};
 
     fn check(replicas: u64, label: &str) -> Vec<String> {
         let mount = |source: &str| Mount {

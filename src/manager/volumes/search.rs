@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 
 use super::surveys::{Answers, Question};
 use super::{Ties, find, new_claim, presence};
-use crate::base::types::object::{Availability, MountKind, Node, NodeState, Task};
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::survey::{self, Found, SourceKind, WritingContainer};
-use crate::base::types::workload::volumes::{self, Claim, PLACE_PREFIX, STACK_LABEL};
-use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
-use crate::base::types::{NodeId, Revision};
-use crate::consensus::store::State;
-use crate::manager::constraint::Constraint;
+use crate::constraint::Constraint;
+use skep_base::types::object::{Availability, MountKind, Node, NodeState, Task};
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::survey::{self, Found, SourceKind, WritingContainer};
+use skep_base::types::workload::volumes::{self, Claim, PLACE_PREFIX, STACK_LABEL};
+use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use skep_base::types::{NodeId, Revision};
+use skep_consensus::store::State;
 
 /// Which nodes have the data of a volume without a claim. `stack deploy` decides by the same rule as the scheduler.
 #[derive(Debug, PartialEq, Eq)]

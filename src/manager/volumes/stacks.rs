@@ -5,13 +5,13 @@
 use std::path::{Path, PathBuf};
 
 use super::{find, mounts, sample, slots};
-use crate::base::types::access::Permission;
-use crate::base::types::object::{Mount, MountKind, Service, ServiceSpec};
-use crate::base::types::workload::volumes::paths::{self, DataMount, StackData};
-use crate::base::types::workload::volumes::{self, DIRECTORY_LABEL, STACK_LABEL};
-use crate::base::types::{Code, Operation, Status};
-use crate::consensus::store::State;
-use crate::manager::records::{self, Limit, Rules, Series};
+use crate::records::{self, Limit, Rules, Series};
+use skep_base::types::access::Permission;
+use skep_base::types::object::{Mount, MountKind, Service, ServiceSpec};
+use skep_base::types::workload::volumes::paths::{self, DataMount, StackData};
+use skep_base::types::workload::volumes::{self, DIRECTORY_LABEL, STACK_LABEL};
+use skep_base::types::{Code, Operation, Status};
+use skep_consensus::store::State;
 
 impl Rules for StackData {
     const NOUN: &'static str = "path list";

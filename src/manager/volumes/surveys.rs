@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use crate::base::sys::mutex::lock;
-use crate::base::types::workload::survey::Survey;
-use crate::base::types::{NodeId, ObjectId};
+use skep_base::sys::mutex::lock;
+use skep_base::types::workload::survey::Survey;
+use skep_base::types::{NodeId, ObjectId};
 
 /// The queues between the scheduler and the threads that ask the nodes. Clones share the queues, which hold at most one
 /// entry for each pair of pending task and node.

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{find, has_sources, live_tasks, names, sample, slots, writes_to};
-use crate::base::types::NodeId;
-use crate::base::types::object::{Service, Task};
-use crate::base::types::workload::volumes::transfer::contains;
-use crate::base::types::workload::volumes::{Claim, path_of};
-use crate::consensus::store::State;
-use crate::manager::records::{self, Rules as _};
+use crate::records::{self, Rules as _};
+use skep_base::types::NodeId;
+use skep_base::types::object::{Service, Task};
+use skep_base::types::workload::volumes::transfer::contains;
+use skep_base::types::workload::volumes::{Claim, path_of};
+use skep_consensus::store::State;
 
 /// A group of volumes and paths that must stay on one node, so that a transfer has to lock all of them.
 /// [`Ties`](super::Ties) links services only through unclaimed volumes. This group links them through claims too.

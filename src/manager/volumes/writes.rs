@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::{all_names, data_node, expanded_names, find, holders, holds, names, new_claim, places, sample};
-use crate::base::template::NodeFields;
-use crate::base::types::object::{NodeState, Service, Task, TaskState};
-use crate::base::types::record;
-use crate::base::types::workload::volumes::{self, Claim, LABEL};
-use crate::base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
-use crate::consensus::store::State;
-use crate::manager::constraint::Constraint;
-use crate::manager::records::{self, Writer};
+use crate::constraint::Constraint;
+use crate::records::{self, Writer};
+use skep_base::template::NodeFields;
+use skep_base::types::object::{NodeState, Service, Task, TaskState};
+use skep_base::types::record;
+use skep_base::types::workload::volumes::{self, Claim, LABEL};
+use skep_base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
+use skep_consensus::store::State;
 
 /// Checks a service that is about to be written. If the service is pinned, returns the writes that claim each of its
 /// volumes on the node that has the data.

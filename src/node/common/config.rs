@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::base::pki::UnlockKey;
-use crate::base::types::object::{Profile, Sensitive};
+use skep_base::pki::UnlockKey;
+use skep_base::types::object::{Profile, Sensitive};
 
 /// How to start a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +57,8 @@ impl Config {
         }
     }
 
-    pub(crate) fn control_socket(&self) -> PathBuf {
+    #[doc(hidden)]
+    pub fn control_socket(&self) -> PathBuf {
         self.socket.clone().unwrap_or_else(|| self.data_dir.join("skep.sock"))
     }
 }

@@ -1,11 +1,11 @@
 //! What a node tells others about itself.
 
-use crate::base::image::emulation::emulated;
-use crate::base::image::platform::Platform;
-use crate::base::pki;
-use crate::base::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
-use crate::base::types::object::NodeDescription;
-use crate::base::types::{Lineage, Position, Revision};
+use skep_base::image::emulation::emulated;
+use skep_base::image::platform::Platform;
+use skep_base::pki;
+use skep_base::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
+use skep_base::types::object::NodeDescription;
+use skep_base::types::{Lineage, Position, Revision};
 
 /// Describes this machine as it is now. `name` replaces the host name.
 pub fn describe(name: Option<&str>) -> NodeDescription {

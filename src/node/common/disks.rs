@@ -9,22 +9,22 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{Received, Sender, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::disk::{Disk, DiskReport};
-use crate::base::types::workload::volumes::path_of;
-use crate::base::types::{Code, NodeId, ObjectId, Status, finding};
-use crate::transport::client::{Client, ClientError};
-use crate::worker::data::disks::{Directories, directories, measure};
-use crate::worker::data::usage;
-use crate::worker::executor::Executor;
-use crate::worker::oci::volumes::Volumes;
-use crate::worker::tasks::{TaskManager, reach};
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{Received, Sender, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::disk::{Disk, DiskReport};
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::{Code, NodeId, ObjectId, Status, finding};
+use skep_transport::client::{Client, ClientError};
+use skep_worker::data::disks::{Directories, directories, measure};
+use skep_worker::data::usage;
+use skep_worker::executor::Executor;
+use skep_worker::oci::volumes::Volumes;
+use skep_worker::tasks::{TaskManager, reach};
 
 /// The thread ends when this is dropped.
 #[derive(Debug)]
@@ -271,7 +271,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::disk::Space;
+    use skep_base::types::workload::disk::Space;
 
     /// What a new node reports of a disk of 8 GB with these MiB free: `F` for full, `-` for well, and a space for nothing.
     fn check(free_mib: &[u64]) -> String {

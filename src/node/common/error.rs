@@ -29,7 +29,8 @@ pub struct StartError {
 }
 
 impl StartError {
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         failure: StartFailure,
         what: impl fmt::Display,
         why: impl fmt::Display,
@@ -38,7 +39,8 @@ impl StartError {
         Self { failure, what: what.to_string(), why: why.to_string(), hint: hint.to_string() }
     }
 
-    pub(crate) fn refused(what: impl fmt::Display, why: impl fmt::Display, hint: impl fmt::Display) -> Self {
+    #[doc(hidden)]
+    pub fn refused(what: impl fmt::Display, why: impl fmt::Display, hint: impl fmt::Display) -> Self {
         Self::new(StartFailure::Refused, what, why, hint)
     }
 }

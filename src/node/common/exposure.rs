@@ -11,11 +11,11 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::{Config, Options};
-use crate::base::sys::lookup;
-use crate::base::types::NodeId;
-use crate::base::types::workload::addresses::TaskPortClients;
-use crate::manager::constraint::host_of;
-use crate::worker::executor::{Exposure, without_covered};
+use skep_base::sys::lookup;
+use skep_base::types::NodeId;
+use skep_base::types::workload::addresses::TaskPortClients;
+use skep_manager::constraint::host_of;
+use skep_worker::executor::{Exposure, without_covered};
 
 /// The marker file of a data directory that uses the current defaults.
 pub const DEFAULTS_FILE: &str = "defaults";
@@ -25,7 +25,7 @@ pub const NOTES_FILE: &str = "ports.json";
 /// Facts about a running node's ports, for `skep doctor`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct PortNotes {
+pub struct PortNotes {
     /// The only address that published ports listen on, if the data directory keeps the defaults of version 0.1.0.
     pub old_publish_ip: Option<IpAddr>,
     /// Task ports are open to all clients, because the directory is from version 0.1.0.

@@ -1,15 +1,15 @@
-//! A node's start options besides its [`Config`](crate::node::Config).
+//! A node's start options besides its [`Config`](crate::Config).
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::base::types::object::GenericResource;
-use crate::base::types::workload::addresses::TaskPortClients;
-use crate::transport::access::witness::WitnessSlot;
-use crate::transport::net::Site;
-use crate::worker::executor::Executor;
-use crate::worker::tasks::StreamOptions;
+use skep_base::types::object::GenericResource;
+use skep_base::types::workload::addresses::TaskPortClients;
+use skep_transport::access::witness::WitnessSlot;
+use skep_transport::net::Site;
+use skep_worker::executor::Executor;
+use skep_worker::tasks::StreamOptions;
 
 /// How a node runs tasks. The default runs none.
 #[derive(Clone, Default)]
@@ -24,19 +24,27 @@ pub struct Options {
     pub publish_ips: Vec<IpAddr>,
     /// Who may connect to the ports of tasks. `None` selects the default, which depends on the version that created the
     /// data directory.
-    pub(crate) task_port_clients: Option<TaskPortClients>,
+    #[doc(hidden)]
+    pub task_port_clients: Option<TaskPortClients>,
     /// The range from which the executors allocate ports for tasks; `None` for the default range.
-    pub(crate) task_ports: Option<RangeInclusive<u16>>,
-    pub(crate) tunnel_port: Option<u16>,
-    pub(crate) streams: StreamOptions,
+    #[doc(hidden)]
+    pub task_ports: Option<RangeInclusive<u16>>,
+    #[doc(hidden)]
+    pub tunnel_port: Option<u16>,
+    #[doc(hidden)]
+    pub streams: StreamOptions,
     /// The status page, and the host names of the HTTP listener.
-    pub(crate) site: Site,
+    #[doc(hidden)]
+    pub site: Site,
     /// The one that the node's Docker API has. The default has none, because clones of it may start several nodes.
-    pub(crate) witness: Option<WitnessSlot>,
+    #[doc(hidden)]
+    pub witness: Option<WitnessSlot>,
     /// The advertise address was detected rather than configured. A worker then lets the managers choose its address.
-    pub(crate) is_advertise_guessed: bool,
+    #[doc(hidden)]
+    pub is_advertise_guessed: bool,
     /// The node is the machine's installed service, whose firewall may follow the swarm's list of nodes.
-    pub(crate) is_installed: bool,
+    #[doc(hidden)]
+    pub is_installed: bool,
 }
 
 impl Options {

@@ -2,11 +2,11 @@
 
 use ipnet::Ipv4Net;
 
-use crate::base::sys::links;
-use crate::base::sys::netlink::Netlink;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::addresses::{is_private, is_relative};
-use crate::worker::network::overlay::names::GATEWAY_PREFIX;
+use skep_base::sys::links;
+use skep_base::sys::netlink::Netlink;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::addresses::{is_private, is_relative};
+use skep_worker::network::overlay::names::GATEWAY_PREFIX;
 
 #[derive(Debug)]
 pub struct RouteWatch {

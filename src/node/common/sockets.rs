@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 
 use super::{Config, StartError, StartFailure};
-use crate::base::sys::lookup;
+use skep_base::sys::lookup;
 
 /// The capacity of `sun_path`, without the terminating NUL.
 const MAX_SOCKET_PATH: usize = 107;
@@ -103,7 +103,7 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
 
 /// Raises the standard library's backlog of 128, which overflows when a rack of nodes reconnects at once. The kernel
 /// caps the value at its own limit.
-pub(in crate::node) fn with_system_backlog(listener: TcpListener) -> io::Result<TcpListener> {
+pub(crate) fn with_system_backlog(listener: TcpListener) -> io::Result<TcpListener> {
     socket2::SockRef::from(&listener).listen(i32::MAX).map(|()| listener)
 }
 
@@ -131,7 +131,7 @@ fn bind_unix(config: &Config) -> Result<(UnixListener, PathBuf), StartError> {
 
 /// How error messages refer to a Unix socket.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SocketName {
+pub struct SocketName {
     pub noun: &'static str,
     /// The flag that sets its path.
     pub flag: &'static str,
@@ -144,11 +144,7 @@ impl SocketName {
 }
 
 /// Binds a socket that only its owner and `group` can open. Replaces a stale socket file.
-pub(crate) fn bind_private_socket(
-    path: &Path,
-    group: Option<&str>,
-    name: SocketName,
-) -> Result<UnixListener, StartError> {
+pub fn bind_private_socket(path: &Path, group: Option<&str>, name: SocketName) -> Result<UnixListener, StartError> {
     let what = name.attempt(path);
     let flag = name.flag;
     let (reach, _dir) = reachable(path, name)?;

@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::base::codec::envelope;
-use crate::base::codec::request::Ping;
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::thread::Thread;
-use crate::base::sys::time::Instant;
-use crate::base::types::api::{Answer, Call, FEATURE_LEVEL, Hello, PROTOCOL, Query, QueryKind};
-use crate::base::types::{Caller, ClusterId, Code, Lineage, NodeId, Position, Revision, Standing, Status};
-use crate::manager::control;
-use crate::transport::net::handler::{Handler, Incoming, Outbox, Reply, StreamId};
-use crate::transport::net::{self, NetHandle, routes};
+use skep_base::codec::envelope;
+use skep_base::codec::request::Ping;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::thread::Thread;
+use skep_base::sys::time::Instant;
+use skep_base::types::api::{Answer, Call, FEATURE_LEVEL, Hello, PROTOCOL, Query, QueryKind};
+use skep_base::types::{Caller, ClusterId, Code, Lineage, NodeId, Position, Revision, Standing, Status};
+use skep_manager::control;
+use skep_transport::net::handler::{Handler, Incoming, Outbox, Reply, StreamId};
+use skep_transport::net::{self, NetHandle, routes};
 
 /// A message that says what a join is waiting for, shared with the handler of status requests.
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-use crate::consensus::raft::Stop;
+use skep_consensus::raft::Stop;
 
 /// Why a node has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,24 +13,24 @@ use super::exposure::Addresses;
 use super::links::AddressWatch;
 use super::route_watch::RouteWatch;
 use super::{Config, Options};
-use crate::base::codec::digest128;
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::wall_ms;
-use crate::base::template::NodeFields;
-use crate::base::types::api::Hello;
-use crate::base::types::object::{NodeDescription, Sensitive};
-use crate::base::types::workload::facts::NodeFacts;
-use crate::base::types::workload::instance::Instance;
-use crate::base::types::workload::wire::ShutdownState;
-use crate::base::types::{Code, Lineage, NodeId, Role, Status};
-use crate::manager::notify::own::OwnFacts;
-use crate::transport::client::{Client, ClientError};
-use crate::worker::agent::{Link, SharedIdentity};
-use crate::worker::executor::{Detach, NodeInfo};
-use crate::worker::linux::procfs::boot_id;
-use crate::worker::shim::ManagerAccess;
-use crate::worker::tasks::{Connector, Doctor, TaskManager};
+use skep_base::codec::digest128;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::wall_ms;
+use skep_base::template::NodeFields;
+use skep_base::types::api::Hello;
+use skep_base::types::object::{NodeDescription, Sensitive};
+use skep_base::types::workload::facts::NodeFacts;
+use skep_base::types::workload::instance::Instance;
+use skep_base::types::workload::wire::ShutdownState;
+use skep_base::types::{Code, Lineage, NodeId, Role, Status};
+use skep_manager::notify::own::OwnFacts;
+use skep_transport::client::{Client, ClientError};
+use skep_worker::agent::{Link, SharedIdentity};
+use skep_worker::executor::{Detach, NodeInfo};
+use skep_worker::linux::procfs::boot_id;
+use skep_worker::shim::ManagerAccess;
+use skep_worker::tasks::{Connector, Doctor, TaskManager};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -129,14 +129,7 @@ impl TaskHost {
         let architecture = description.architecture.clone();
         let os = description.os.clone();
         let fields = NodeFields { id, hostname: hostname.clone(), architecture, os };
-        let node = NodeInfo {
-            id,
-            hostname,
-            data_dir: config.data_dir.clone(),
-            listen_ip: addresses.task_ip,
-            exposure: addresses.exposure,
-            manager: Default::default(),
-        };
+        let node = NodeInfo::new(id, hostname, config.data_dir.clone(), addresses.task_ip, addresses.exposure);
         let executors = options.executors.clone();
         let connector = Box::new(uplink.clone());
         let start =

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use super::keys::Keys;
 use super::open::ring_bytes;
 use super::{DataDir, NodeFile, Phase};
-use crate::base::pki::KeyFile;
-use crate::base::pki::seal::DataKey;
-use crate::base::sys::entropy::{Entropy, OsEntropy};
-use crate::base::sys::files::RealDisk;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
-use crate::base::types::workload::failover::FailoverSettings;
-use crate::base::types::{
+use crate::common::{StartError, StartFailure};
+use skep_base::pki::KeyFile;
+use skep_base::pki::seal::DataKey;
+use skep_base::sys::entropy::{Entropy, OsEntropy};
+use skep_base::sys::files::RealDisk;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
+use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::{
     Change, ChangeId, ClusterId, Lineage, NodeId, Object, Operation, Outcome, RaftId, Revision, Term, Timestamp,
 };
-use crate::consensus::raft::recover::{self, Recovery, Snapshots};
-use crate::consensus::store::State;
-use crate::consensus::wal::{self, Wal};
-use crate::manager::{ca, records};
-use crate::node::common::{StartError, StartFailure};
+use skep_consensus::raft::recover::{self, Recovery, Snapshots};
+use skep_consensus::store::State;
+use skep_consensus::wal::{self, Wal};
+use skep_manager::{ca, records};
 
 /// 2026-01-01, before this program was written. A clock that shows an earlier time was never set.
 const OLDEST_MS: u64 = 1_767_225_600_000;

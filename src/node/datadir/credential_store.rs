@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::DataDir;
 use super::keys::KeyStore;
-use crate::base::pki::NodeIdentity;
-use crate::node::common::StartError;
-use crate::worker::agent::reserve;
-use crate::worker::agent::run::IdentityStore;
+use crate::common::StartError;
+use skep_base::pki::NodeIdentity;
+use skep_worker::agent::reserve;
+use skep_worker::agent::run::IdentityStore;
 
 /// The agent's write access to the data directory. Keeps the directory locked while the agent runs.
 #[derive(Debug)]

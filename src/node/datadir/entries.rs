@@ -6,11 +6,11 @@ use std::path::Path;
 use super::keys::KEY_FILE;
 use super::node_file::NODE_FILE_HINT;
 use super::{DataDir, IO_HINT, NODE_FILE, SERVED_FILE};
-use crate::node::common::exposure::{DEFAULTS_FILE, NOTES_FILE};
-use crate::node::common::{StartError, StartFailure};
-use crate::worker::executor::choice::CHOICE_FILE;
-use crate::worker::executor::stores::ENGINE_ROOT_FILE;
-use crate::worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
+use crate::common::exposure::{DEFAULTS_FILE, NOTES_FILE};
+use crate::common::{StartError, StartFailure};
+use skep_worker::executor::choice::CHOICE_FILE;
+use skep_worker::executor::stores::ENGINE_ROOT_FILE;
+use skep_worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
 
 impl DataDir {
     /// Refuses a directory without `node.json`, unless it counts as empty. `what` begins the error.
@@ -41,7 +41,7 @@ impl DataDir {
 
 /// Whether `dir` counts as empty although it holds `name`. Dot files with contents do not: they may mean a home
 /// directory.
-pub(in crate::node) fn is_harmless(dir: &Path, name: &str) -> bool {
+pub(crate) fn is_harmless(dir: &Path, name: &str) -> bool {
     let is_empty_file =
         || std::fs::symlink_metadata(dir.join(name)).is_ok_and(|file| file.is_file() && file.len() == 0);
     // A node that joins anew keeps its volumes. Docker's directory has `volumes` too, but nothing of a shim.
@@ -56,9 +56,9 @@ pub(in crate::node) fn is_harmless(dir: &Path, name: &str) -> bool {
 /// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
 pub(super) const HARMLESS: [&str; 18] = [
-    crate::manager::notify::OUTAGE_FILE,
-    crate::base::history::HISTORY_DIR,
-    crate::worker::backup::WORK_DIR,
+    skep_manager::notify::OUTAGE_FILE,
+    skep_base::history::HISTORY_DIR,
+    skep_worker::backup::WORK_DIR,
     DEFAULTS_FILE,
     SERVED_FILE,
     CHOICE_FILE,

@@ -4,10 +4,10 @@ use std::io;
 
 use super::keys::{self, KEY_FILE, KeyStore};
 use super::{DataDir, IO_HINT};
-use crate::base::pki::{KeyFile, NodeIdentity, UnlockKey};
-use crate::consensus::wal;
-use crate::node::common::{StartError, StartFailure};
-use crate::worker::agent;
+use crate::common::{StartError, StartFailure};
+use skep_base::pki::{KeyFile, NodeIdentity, UnlockKey};
+use skep_consensus::wal;
+use skep_worker::agent;
 
 impl DataDir {
     /// Writes a new key file.
@@ -95,14 +95,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::pki::generate_key;
-    use crate::base::pki::seal::DataKey;
-    use crate::base::pki::testing::{self, CLUSTER, NODE, NOW_MS};
-    use crate::base::sys::entropy::SeededEntropy;
-    use crate::base::sys::files::RealDisk;
-    use crate::base::types::object::Profile;
-    use crate::consensus::wal::tests::faults::{FAULTS, FaultyDisk};
-    use crate::node::datadir::{NodeFile, Phase};
+    use crate::datadir::{NodeFile, Phase};
+    use skep_base::pki::generate_key;
+    use skep_base::pki::seal::DataKey;
+    use skep_base::pki::testing::{self, CLUSTER, NODE, NOW_MS};
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::sys::files::RealDisk;
+    use skep_base::sys::testing::{FAULTS, FaultyDisk};
+    use skep_base::types::object::Profile;
 
     #[test]
     fn whichever_call_of_a_renewal_fails_the_next_attempt_may_be_cut_off_too() {

@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::DataDir;
-use crate::base::pki::keyfile::{self, KeyFileError, Lock, Locked, Read};
-use crate::base::pki::seal::DataKey;
-use crate::base::pki::{KeyFile, Keyring, NodeIdentity, PrivateKey, UnlockKey};
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::files::{self, Disk};
-use crate::base::types::object::Cluster;
-use crate::consensus::wal;
-use crate::node::common::{StartError, StartFailure};
+use crate::common::{StartError, StartFailure};
+use skep_base::pki::keyfile::{self, KeyFileError, Lock, Locked, Read};
+use skep_base::pki::seal::DataKey;
+use skep_base::pki::{KeyFile, Keyring, NodeIdentity, PrivateKey, UnlockKey};
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::files::{self, Disk};
+use skep_base::types::object::Cluster;
+use skep_consensus::wal;
 
 /// The key file, in the data directory.
 pub const KEY_FILE: &str = "pki/node.key";

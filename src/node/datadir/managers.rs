@@ -5,10 +5,10 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use super::DataDir;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::{Lineage, NodeId};
-use crate::consensus::store::Store;
-use crate::worker::agent::outside::LEFT_OUT;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::{Lineage, NodeId};
+use skep_consensus::store::Store;
+use skep_worker::agent::outside::LEFT_OUT;
 
 const MANAGERS_FILE: &str = "managers.json";
 /// The format of `managers.json`.

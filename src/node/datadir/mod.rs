@@ -42,16 +42,16 @@ use rustix::io::Errno;
 use self::replace::NEXT_LOG;
 use super::common::exposure::DEFAULTS_FILE;
 use super::common::{StartError, StartFailure};
-use crate::base::pki;
-use crate::base::sys::files::{self, Disk, RealDisk};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::Profile;
-use crate::consensus::wal;
+use skep_base::pki;
+use skep_base::sys::files::{self, Disk, RealDisk};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::Profile;
+use skep_consensus::wal;
 
-pub(in crate::node) use entries::is_harmless;
+pub(crate) use entries::is_harmless;
 pub use node_file::{Issued, NODE_FILE, NodeFile, Phase, encode, first_advertised, is_member, is_worker};
-pub(crate) use node_file::{is_just_restored, joined_through, phase};
-pub(in crate::node) use retired::RETIRED_WITHIN;
+pub use node_file::{is_just_restored, joined_through, phase};
+pub(crate) use retired::RETIRED_WITHIN;
 pub use retired::retired_logs;
 
 /// The hint for a file that cannot be read or written.
@@ -185,7 +185,7 @@ impl DataDir {
             warn!("finished an interrupted recovery of {}", self.path.display());
         }
         // A recovery that crashed before its commit point leaves a partial log.
-        if let Err(error) = crate::base::sys::tree::remove(&self.path.join(NEXT_LOG)) {
+        if let Err(error) = skep_base::sys::tree::remove(&self.path.join(NEXT_LOG)) {
             warn!("{NEXT_LOG} cannot be removed: {error}");
         }
         Ok(())
@@ -225,7 +225,7 @@ impl DataDir {
     /// Removes the log and keys of an unfinished first start.
     pub fn wipe_unfinished(&self) -> Result<(), StartError> {
         for name in ["raft", "pki"] {
-            crate::base::sys::tree::remove(&self.path.join(name)).map_err(|error| {
+            skep_base::sys::tree::remove(&self.path.join(name)).map_err(|error| {
                 let what = format!("cannot remove {}/{name} of a start that did not finish", self.path.display());
                 StartError::new(StartFailure::Internal, what, error, IO_HINT)
             })?;
@@ -247,12 +247,12 @@ impl DataDir {
 }
 
 /// Locks the directory until the result is dropped, so that no node can start on it. Fails if a node is running there.
-pub(crate) fn lock_data_dir(path: &Path) -> Result<impl Sized + use<>, StartError> {
+pub fn lock_data_dir(path: &Path) -> Result<impl Sized + use<>, StartError> {
     DataDir::lock(Arc::new(RealDisk), path)
 }
 
 /// False for the data directory of a node that version 0.1.0 has created.
-pub(crate) fn has_current_defaults(dir: &Path) -> bool {
+pub fn has_current_defaults(dir: &Path) -> bool {
     dir.join(DEFAULTS_FILE).exists() || !dir.join(NODE_FILE).exists()
 }
 

@@ -8,10 +8,10 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::{DataDir, IO_HINT};
-use crate::base::sys::files;
-use crate::base::types::object::Profile;
-use crate::base::types::{ChangeId, ClusterId, Lineage, NodeId, RaftId, Revision};
-use crate::node::common::{StartError, StartFailure};
+use crate::common::{StartError, StartFailure};
+use skep_base::sys::files;
+use skep_base::types::object::Profile;
+use skep_base::types::{ChangeId, ClusterId, Lineage, NodeId, RaftId, Revision};
 
 /// The file that holds the node's identity and setup phase.
 pub const NODE_FILE: &str = "node.json";
@@ -194,18 +194,18 @@ pub fn first_advertised(path: &Path) -> Option<String> {
 }
 
 /// Whether the directory holds a manager that a restore has made, and that has never run.
-pub(crate) fn is_just_restored(path: &Path) -> bool {
+pub fn is_just_restored(path: &Path) -> bool {
     let file = std::fs::read(path.join(NODE_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     file.is_some_and(|file: NodeFile| file.phase == Phase::Member && file.boot == 0)
 }
 
 /// The manager that the directory's node has joined through, if it did not create the swarm.
-pub(crate) fn joined_through(path: &Path) -> Option<String> {
+pub fn joined_through(path: &Path) -> Option<String> {
     start(path)?.join
 }
 
 /// The phase in `node.json`; `None` if the file is missing or unreadable.
-pub(crate) fn phase(path: &Path) -> Option<Phase> {
+pub fn phase(path: &Path) -> Option<Phase> {
     start(path).map(|start| start.phase)
 }
 
@@ -232,7 +232,7 @@ pub(super) const NODE_FILE_HINT: &str = "restore node.json as it was at the last
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::base::pki::testing::NODE;
+    use skep_base::pki::testing::NODE;
 
     #[test]
     fn a_count_of_starts_that_could_not_be_raised_is_damage() {

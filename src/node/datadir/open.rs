@@ -5,34 +5,34 @@ use std::sync::Arc;
 
 use super::keys::Keys;
 use super::{DataDir, NODE_FILE, NodeFile, Phase};
-use crate::base::pki::{self, NodeIdentity, UnlockKey};
-use crate::base::sys::files::RealDisk;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::Lineage;
-use crate::base::types::limits::{WATCH_RING_BYTES, WATCH_RING_BYTES_SDCARD};
-use crate::base::types::object::Profile;
-use crate::consensus::raft::recover::{self, RecoverError, Recovery, Snapshots};
-use crate::consensus::wal::{self, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalError};
-use crate::node::common::error::internal;
-use crate::node::common::{StartError, StartFailure};
+use crate::common::error::internal;
+use crate::common::{StartError, StartFailure};
+use skep_base::pki::{self, NodeIdentity, UnlockKey};
+use skep_base::sys::files::RealDisk;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::Lineage;
+use skep_base::types::limits::{WATCH_RING_BYTES, WATCH_RING_BYTES_SDCARD};
+use skep_base::types::object::Profile;
+use skep_consensus::raft::recover::{self, RecoverError, Recovery, Snapshots};
+use skep_consensus::wal::{self, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalError};
 
 /// The keys and log that a manager or worker starts with.
-pub(in crate::node) struct Opened {
+pub(crate) struct Opened {
     pub keys: Keys,
     /// `None` for a worker, and for a joining manager, whose lineage is not known yet.
     pub log: Option<(Wal, Recovery)>,
 }
 
-pub(in crate::node) fn segment_bytes(profile: Profile) -> u64 {
+pub(crate) fn segment_bytes(profile: Profile) -> u64 {
     if profile == Profile::Sdcard { SEGMENT_BYTES_SDCARD } else { SEGMENT_BYTES }
 }
 
-pub(in crate::node) fn ring_bytes(profile: Profile) -> usize {
+pub(crate) fn ring_bytes(profile: Profile) -> usize {
     if profile == Profile::Sdcard { WATCH_RING_BYTES_SDCARD } else { WATCH_RING_BYTES }
 }
 
 /// Reads the certificate, root and keys; `None` if no certificate was issued yet. `unlock` opens a locked key file.
-pub(in crate::node) fn read_keys(
+pub(crate) fn read_keys(
     dir: &DataDir,
     file: &NodeFile,
     unlock: Option<&UnlockKey>,
@@ -65,11 +65,7 @@ pub(in crate::node) fn read_keys(
 const ROOT_HINT: &str = "copy the file from any other manager; it is the same on all";
 
 /// The certificate and keys of a node that is part of a swarm.
-pub(in crate::node) fn node_keys(
-    dir: &DataDir,
-    file: &NodeFile,
-    unlock: Option<&UnlockKey>,
-) -> Result<Keys, StartError> {
+pub(crate) fn node_keys(dir: &DataDir, file: &NodeFile, unlock: Option<&UnlockKey>) -> Result<Keys, StartError> {
     let what = || format!("cannot start from {}", dir.path().display());
     read_keys(dir, file, unlock)?.ok_or_else(|| {
         if !dir.path().join("pki/root.crt").exists() {
@@ -84,11 +80,7 @@ pub(in crate::node) fn node_keys(
 
 /// Reads the keys for a member's log, even if its certificate has expired. Fails if the log is missing. Both startup
 /// and recovery pass this check before they open an existing log.
-pub(in crate::node) fn member_keys(
-    dir: &DataDir,
-    file: &NodeFile,
-    unlock: Option<&UnlockKey>,
-) -> Result<Keys, StartError> {
+pub(crate) fn member_keys(dir: &DataDir, file: &NodeFile, unlock: Option<&UnlockKey>) -> Result<Keys, StartError> {
     let what = || format!("cannot start from {}", dir.path().display());
     let keys = node_keys(dir, file, unlock)?;
     if !has_log(dir) {
@@ -111,11 +103,7 @@ pub(in crate::node) fn member_keys(
 }
 
 /// Opens a member's keys and log. A node that was removed from the Raft group gets only its keys.
-pub(in crate::node) fn reopen(
-    dir: &DataDir,
-    file: &NodeFile,
-    unlock: Option<&UnlockKey>,
-) -> Result<Opened, StartError> {
+pub(crate) fn reopen(dir: &DataDir, file: &NodeFile, unlock: Option<&UnlockKey>) -> Result<Opened, StartError> {
     if !has_log(dir) && dir.retired().is_some() && !file.left {
         return Ok(Opened { keys: node_keys(dir, file, unlock)?, log: None });
     }
@@ -127,7 +115,7 @@ pub(in crate::node) fn reopen(
 
 /// Removes unfinished snapshots, because a start on a full disk needs the space. Each may be as large as the state, and
 /// none is resumed after a restart.
-pub(in crate::node) fn make_room(dir: &DataDir) {
+pub(crate) fn make_room(dir: &DataDir) {
     if has_log(dir)
         && let Err(error) = wal::remove_unfinished_snapshots(&RealDisk, &dir.raft())
     {
@@ -135,13 +123,13 @@ pub(in crate::node) fn make_room(dir: &DataDir) {
     }
 }
 
-pub(in crate::node) fn has_log(dir: &DataDir) -> bool {
+pub(crate) fn has_log(dir: &DataDir) -> bool {
     has_raft_log(dir.path())
 }
 
 /// Empties a directory whose first start failed before the node had an identity, so that the next start can use
 /// different options.
-pub(crate) fn forget_failed_start(path: &Path) -> Result<(), StartError> {
+pub fn forget_failed_start(path: &Path) -> Result<(), StartError> {
     if matches!(super::phase(path), Some(Phase::Founding | Phase::Joining)) && !super::is_member(path) {
         let dir = DataDir::open(path)?;
         dir.wipe_unfinished()?;
@@ -150,12 +138,12 @@ pub(crate) fn forget_failed_start(path: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
-pub(crate) fn has_raft_log(data_dir: &Path) -> bool {
+pub fn has_raft_log(data_dir: &Path) -> bool {
     let names = std::fs::read_dir(data_dir.join("raft")).into_iter().flatten().flatten();
     names.into_iter().any(|entry| entry.file_name().to_string_lossy().starts_with("wal-"))
 }
 
-pub(in crate::node) fn lineage(dir: &DataDir, file: &NodeFile) -> Result<Lineage, StartError> {
+pub(crate) fn lineage(dir: &DataDir, file: &NodeFile) -> Result<Lineage, StartError> {
     file.lineage.ok_or_else(|| {
         let what = format!("cannot start from {}", dir.path().display());
         StartError::new(StartFailure::Damaged, what, "node.json names no lineage", "restore the file from a backup")
@@ -163,7 +151,7 @@ pub(in crate::node) fn lineage(dir: &DataDir, file: &NodeFile) -> Result<Lineage
 }
 
 /// Opens the log and replays it.
-pub(in crate::node) fn open_log(
+pub(crate) fn open_log(
     dir: &DataDir,
     keys: &Keys,
     profile: Profile,
@@ -177,7 +165,7 @@ pub(in crate::node) fn open_log(
     Ok((wal, recovery))
 }
 
-pub(in crate::node) fn log_error(dir: &DataDir, error: &WalError) -> StartError {
+pub(crate) fn log_error(dir: &DataDir, error: &WalError) -> StartError {
     let what = format!("cannot open the log in {}", dir.raft().display());
     let failure = match error {
         WalError::Damaged { .. } => StartFailure::Damaged,
@@ -187,7 +175,7 @@ pub(in crate::node) fn log_error(dir: &DataDir, error: &WalError) -> StartError 
     StartError::new(failure, what, error, error.hint())
 }
 
-pub(in crate::node) fn recover_error(dir: &DataDir, error: &RecoverError) -> StartError {
+pub(crate) fn recover_error(dir: &DataDir, error: &RecoverError) -> StartError {
     match error {
         RecoverError::Wal(error) => log_error(dir, error),
         _ => {

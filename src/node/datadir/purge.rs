@@ -7,10 +7,10 @@ use super::NODE_FILE;
 use super::entries::{HARMLESS, OURS};
 use super::replace::NEXT_LOG;
 use super::retired::RETIRED;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::tree;
-use crate::manager::images::blobs::BLOBS_DIR;
-use crate::worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::tree;
+use skep_manager::images::blobs::BLOBS_DIR;
+use skep_worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
 
 /// Returns a warning for each entry that is not deleted. Also removes the directory, if it is then empty and not a
 /// mount point.

@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 
 use super::{NODE_FILE, NodeFile, encode};
-use crate::base::sys::files::{self, Disk};
-use crate::consensus::wal;
+use skep_base::sys::files::{self, Disk};
+use skep_consensus::wal;
 
 /// The directory in which the replacement for `raft` is built.
 pub const NEXT_LOG: &str = "raft.next";

@@ -5,12 +5,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::DataDir;
-use crate::consensus::wal;
+use skep_consensus::wal;
 
 /// The name prefix of a retired log: a Raft log that was moved aside when the node left the Raft group.
 pub(super) const RETIRED: &str = "raft.removed-";
 /// The name prefix of a retired log inside `raft/`, used when `raft/` is a mount point and cannot be renamed.
-pub(in crate::node) const RETIRED_WITHIN: &str = "removed-";
+pub(crate) const RETIRED_WITHIN: &str = "removed-";
 /// The extension of a retired log's directory while files are still being moved into it.
 const PART: &str = "part";
 
@@ -46,9 +46,9 @@ impl DataDir {
         };
         self.disk.sync_dir(&self.path)?;
         // A worker may have only the images of its own tasks. What stays only takes space.
-        let _ = crate::base::sys::tree::remove(&self.path.join(crate::manager::images::blobs::BLOBS_DIR));
+        let _ = skep_base::sys::tree::remove(&self.path.join(skep_manager::images::blobs::BLOBS_DIR));
         // The other managers have the events, and a worker must not know them.
-        let _ = crate::base::sys::tree::remove(&self.path.join(crate::base::history::HISTORY_DIR));
+        let _ = skep_base::sys::tree::remove(&self.path.join(skep_base::history::HISTORY_DIR));
         // This log is never written again, so free the disk space reserved for it.
         wal::abandon_reserve(self.disk.as_ref(), &aside);
         self.forget_between(&aside);
@@ -107,7 +107,7 @@ impl DataDir {
     }
 
     fn forget(&self, old: &Path) {
-        if let Err(error) = crate::base::sys::tree::remove(old) {
+        if let Err(error) = skep_base::sys::tree::remove(old) {
             warn!("{} cannot be removed: {error}", old.display());
         }
     }
@@ -122,8 +122,8 @@ impl DataDir {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::base::types::object::Profile;
-    use crate::node::datadir::{NodeFile, Phase};
+    use crate::datadir::{NodeFile, Phase};
+    use skep_base::types::object::Profile;
 
     #[test]
     fn of_the_logs_that_are_moved_aside_the_first_and_the_last_are_kept() {
@@ -133,7 +133,7 @@ mod tests {
         for (time, kept) in [(17, vec![17]), (19, vec![17, 19]), (12, vec![17, 20])] {
             std::fs::create_dir(dir.raft()).unwrap();
             std::fs::write(dir.raft().join("wal-00000001"), time.to_string()).unwrap();
-            let history = root.path().join(crate::base::history::HISTORY_DIR);
+            let history = root.path().join(skep_base::history::HISTORY_DIR);
             std::fs::create_dir(&history).unwrap();
             let aside = dir.retire(time).unwrap();
             assert!(!history.exists());

@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::base::codec::envelope;
-use crate::base::pki::UnlockKey;
-use crate::base::pki::keyfile::{KeyFileError, Locked, Read};
-use crate::base::types::api::{Answer, Call, Query, QueryKind, UnlockRequest};
-use crate::base::types::{ClusterId, Code, NodeId, Status};
-use crate::manager::control;
-use crate::node::common::description::describe;
-use crate::node::common::sockets::Sockets;
-use crate::node::common::sockets::with_system_backlog;
-use crate::node::common::startup_server::{StartupHandler, StartupServer};
-use crate::node::common::{Config, StartError, StartFailure};
-use crate::node::datadir::keys::{self, WRONG_KEY_HINT};
-use crate::node::datadir::{DataDir, NodeFile};
-use crate::transport::net::handler::Incoming;
+use crate::common::description::describe;
+use crate::common::sockets::Sockets;
+use crate::common::sockets::with_system_backlog;
+use crate::common::startup_server::{StartupHandler, StartupServer};
+use crate::common::{Config, StartError, StartFailure};
+use crate::datadir::keys::{self, WRONG_KEY_HINT};
+use crate::datadir::{DataDir, NodeFile};
+use skep_base::codec::envelope;
+use skep_base::pki::UnlockKey;
+use skep_base::pki::keyfile::{KeyFileError, Locked, Read};
+use skep_base::types::api::{Answer, Call, Query, QueryKind, UnlockRequest};
+use skep_base::types::{ClusterId, Code, NodeId, Status};
+use skep_manager::control;
+use skep_transport::net::handler::Incoming;
 
 /// The interval between calls of `while_waiting`.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(1);
@@ -186,11 +186,11 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::base::sys::entropy::SeededEntropy;
-    use crate::base::types::api::{Autolock, Write};
-    use crate::base::types::object::Sensitive;
-    use crate::node::Node;
-    use crate::transport::client::Client;
+    use crate::Node;
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::types::api::{Autolock, Write};
+    use skep_base::types::object::Sensitive;
+    use skep_transport::client::Client;
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -226,7 +226,7 @@ mod tests {
         node.client().unwrap().write(write, TIMEOUT).unwrap();
     }
 
-    fn data_keys(dir: &Path, unlock: Option<&UnlockKey>) -> Vec<crate::base::pki::seal::DataKey> {
+    fn data_keys(dir: &Path, unlock: Option<&UnlockKey>) -> Vec<skep_base::pki::seal::DataKey> {
         keys::open(dir, unlock).unwrap().unwrap().data_keys
     }
 
@@ -279,8 +279,7 @@ mod tests {
         assert_eq!(give(Sensitive(vec![1; 31])).unwrap_err().into_status().code, Code::InvalidArgument);
         assert_eq!(give(sensitive(&key(1))).unwrap(), Answer::Done);
         let node = waiting.join().unwrap();
-        let configs =
-            node.client().unwrap().list(crate::base::types::Kind::Config, &Default::default(), false, TIMEOUT);
+        let configs = node.client().unwrap().list(skep_base::types::Kind::Config, &Default::default(), false, TIMEOUT);
         assert_eq!(configs.unwrap().len(), 1);
 
         // Turning autolock off unseals the key file and keeps the data key.

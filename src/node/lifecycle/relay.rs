@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::wire::{AttachmentProgress, AttachmentRequest};
-use crate::base::types::{ChangeId, Code, Status};
-use crate::node::common::task_host::TaskHost;
-use crate::transport::client::ClientError;
+use crate::common::task_host::TaskHost;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::wire::{AttachmentProgress, AttachmentRequest};
+use skep_base::types::{ChangeId, Code, Status};
+use skep_transport::client::ClientError;
 
 #[derive(Clone)]
 pub struct AttachmentRelay {
@@ -45,7 +45,7 @@ impl AttachmentRelay {
         }
         let relay = self.clone();
         let ask = move || {
-            let ask = |mut manager: crate::transport::client::Client| manager.attachment(&request, TIMEOUT);
+            let ask = |mut manager: skep_transport::client::Client| manager.attachment(&request, TIMEOUT);
             let answer = relay.tasks.connect().and_then(|manager| ask(manager).map_err(ClientError::into_status));
             relay.lock().entry(id).and_modify(|relayed| relayed.answer = Some(answer));
         };

@@ -8,25 +8,25 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::worker::{Worker, WorkerEnd};
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::NodeId;
-use crate::node::common::StartError;
-use crate::node::common::error::internal;
-use crate::node::common::sockets;
-use crate::node::common::startup_server::Progress;
-use crate::node::common::stop::{StopCell, Stopped};
-use crate::node::common::task_host::TaskHost;
-use crate::node::context::NodeContext;
-use crate::node::datadir::keys::unseal;
-use crate::node::datadir::managers;
-use crate::node::datadir::open::Opened;
-use crate::node::datadir::{NodeFile, Phase};
-use crate::node::manager::Manager;
-use crate::node::manager::assemble::Starter;
-use crate::worker::executor::Detach;
+use crate::common::StartError;
+use crate::common::error::internal;
+use crate::common::sockets;
+use crate::common::startup_server::Progress;
+use crate::common::stop::{StopCell, Stopped};
+use crate::common::task_host::TaskHost;
+use crate::context::NodeContext;
+use crate::datadir::keys::unseal;
+use crate::datadir::managers;
+use crate::datadir::open::Opened;
+use crate::datadir::{NodeFile, Phase};
+use crate::manager::Manager;
+use crate::manager::assemble::Starter;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::NodeId;
+use skep_worker::executor::Detach;
 
 /// The role that a node currently runs. Clones share it.
 #[derive(Clone, Debug)]
@@ -236,7 +236,7 @@ impl RoleLoop {
                 managers::remember(
                     &self.context.dir,
                     &managers,
-                    Some(manager.store.view(crate::consensus::store::State::lineage)),
+                    Some(manager.store.view(skep_consensus::store::State::lineage)),
                 );
                 // The current log holds the swarm's state, so delete the logs that earlier demotions moved aside.
                 self.context.dir.forget_retired();
@@ -342,9 +342,9 @@ impl RoleLoop {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::Role;
-    use crate::base::types::api::{Answer, QueryKind, Write};
-    use crate::node::{Config, Node};
+    use crate::{Config, Node};
+    use skep_base::types::Role;
+    use skep_base::types::api::{Answer, QueryKind, Write};
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -5,28 +5,28 @@ use std::sync::Arc;
 use super::locked;
 use super::role_loop::{self, ActiveRole, Shared};
 use super::worker::{Worker, reachable_host};
-use crate::base::pki::{self, UnlockKey};
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::thread::Thread;
-use crate::base::sys::time::{distrust_before, set_floor, wall_ms};
-use crate::base::types::{ClusterId, NodeId, Role, Timestamp};
-use crate::node::common::description::describe;
-use crate::node::common::error::internal;
-use crate::node::common::exposure;
-use crate::node::common::sockets::{self, Sockets};
-use crate::node::common::startup_server::{Joiner, Progress, StartupServer};
-use crate::node::common::task_host::TaskHost;
-use crate::node::common::{Config, Options, StartError, StartFailure};
-use crate::node::context::NodeContext;
-use crate::node::datadir::bootstrap;
-use crate::node::datadir::keys::unseal;
-use crate::node::datadir::managers;
-use crate::node::datadir::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segment_bytes};
-use crate::node::datadir::{DataDir, NodeFile, Phase};
-use crate::node::join;
-use crate::node::manager::assemble::Starter;
-use crate::node::own_address::OwnAddress;
-use crate::worker::agent::SharedIdentity;
+use crate::common::description::describe;
+use crate::common::error::internal;
+use crate::common::exposure;
+use crate::common::sockets::{self, Sockets};
+use crate::common::startup_server::{Joiner, Progress, StartupServer};
+use crate::common::task_host::TaskHost;
+use crate::common::{Config, Options, StartError, StartFailure};
+use crate::context::NodeContext;
+use crate::datadir::bootstrap;
+use crate::datadir::keys::unseal;
+use crate::datadir::managers;
+use crate::datadir::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segment_bytes};
+use crate::datadir::{DataDir, NodeFile, Phase};
+use crate::join;
+use crate::manager::assemble::Starter;
+use crate::own_address::OwnAddress;
+use skep_base::pki::{self, UnlockKey};
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::thread::Thread;
+use skep_base::sys::time::{distrust_before, set_floor, wall_ms};
+use skep_base::types::{ClusterId, NodeId, Role, Timestamp};
+use skep_worker::agent::SharedIdentity;
 
 /// Starts a node. While the node waits for its unlock key or for approval, `while_waiting` is called with a status
 /// message, at once and then every few seconds. Without `while_waiting`, a locked directory is refused.
@@ -75,7 +75,7 @@ pub fn start(
         }
     };
     let is_worker = known.as_ref().is_some_and(|file| file.phase == Phase::Worker);
-    crate::worker::shim::reclaim_ports(&config.data_dir, &exposure::daemon_listeners(&config));
+    skep_worker::shim::reclaim_ports(&config.data_dir, &exposure::daemon_listeners(&config));
     let sockets = sockets::bind(&config, is_worker)?;
     let (mut sockets, unlock) = match &known {
         Some(file) => locked::unlock(&config, &dir, file, sockets, waits.then_some(&mut waiting))?,

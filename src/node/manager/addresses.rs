@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::time::Instant;
-use crate::base::types::NodeId;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::time::Instant;
+use skep_base::types::NodeId;
 
 /// The delay before the first lookup, long enough for a member to restart.
 const FIRST_PAUSE: Duration = Duration::from_secs(3);

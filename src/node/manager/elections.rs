@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::history::Recorder;
-use crate::base::sys::time::Instant;
-use crate::base::types::duration::short_duration;
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::{NodeId, Term};
-use crate::consensus::raft::Leadership;
-use crate::consensus::store::Store;
+use skep_base::history::Recorder;
+use skep_base::sys::time::Instant;
+use skep_base::types::duration::short_duration;
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::{NodeId, Term};
+use skep_consensus::raft::Leadership;
+use skep_consensus::store::Store;
 
 pub struct Elections {
     here: NodeId,
@@ -67,8 +67,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::Lineage;
-    use crate::consensus::store::State;
+    use skep_base::types::Lineage;
+    use skep_consensus::store::State;
 
     #[test]
     fn an_election_is_one_event_and_only_a_lasting_lack_of_a_leader_is_another() {

@@ -9,17 +9,17 @@ use super::greeting::is_demoted;
 use super::handler::Active;
 use super::leader::LeaderHandle;
 use super::snapshots::Job;
-use crate::base::sys::queue::Sender;
-use crate::base::sys::thread;
-use crate::base::sys::time::Instant;
-use crate::base::types::api::Call;
-use crate::base::types::{Member, NodeId, Outcome, Position, Status};
-use crate::consensus::raft::run::Outlet;
-use crate::consensus::raft::{FetchSnapshot, Leadership, Reply, Stop};
-use crate::consensus::store::Store;
-use crate::node::common::stop::{StopCell, Stopped};
-use crate::transport::net::handler::StreamId;
-use crate::transport::net::run::NetHandle;
+use crate::common::stop::{StopCell, Stopped};
+use skep_base::sys::queue::Sender;
+use skep_base::sys::thread;
+use skep_base::sys::time::Instant;
+use skep_base::types::api::Call;
+use skep_base::types::{Member, NodeId, Outcome, Position, Status};
+use skep_consensus::raft::run::Outlet;
+use skep_consensus::raft::{FetchSnapshot, Leadership, Reply, Stop};
+use skep_consensus::store::Store;
+use skep_transport::net::handler::StreamId;
+use skep_transport::net::run::NetHandle;
 
 /// An in-process request from this node to its own services.
 #[derive(Debug)]

@@ -15,7 +15,7 @@
 //! - a rolled-back node that restarts in isolation until its boot counter exceeds the one its peers have seen;
 //! - a copy that connects to a peer which the original cannot reach.
 //!
-//! A node that is rejected as rolled back cannot get accepted by restarting: it sets [`crate::node::NodeFile::fenced`],
+//! A node that is rejected as rolled back cannot get accepted by restarting: it sets [`crate::NodeFile::fenced`],
 //! which blocks further starts. A node that is rejected as a duplicate may start again. Peers may disagree about which
 //! process is the original, and would otherwise fence both.
 //!
@@ -29,16 +29,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::files::{self, RealDisk};
-use crate::base::sys::time::Instant;
-use crate::base::types::api::{Hello, PROTOCOL};
-use crate::base::types::object::MembershipState;
-use crate::base::types::{Caller, Code, Index, Kind, Lineage, NodeId, Object, Revision, Role, Status};
-use crate::consensus::store::{ERA, State};
-use crate::node::common::StartError;
-use crate::node::common::stop::Stopped;
-use crate::transport::net::handler::{Demotion, ManagerClaim};
+use crate::common::StartError;
+use crate::common::stop::Stopped;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::files::{self, RealDisk};
+use skep_base::sys::time::Instant;
+use skep_base::types::api::{Hello, PROTOCOL};
+use skep_base::types::object::MembershipState;
+use skep_base::types::{Caller, Code, Index, Kind, Lineage, NodeId, Object, Revision, Role, Status};
+use skep_consensus::store::{ERA, State};
+use skep_transport::net::handler::{Demotion, ManagerClaim};
 
 /// The newest boot counter seen from a peer, with its nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -374,8 +374,8 @@ fn refused(code: Code, message: String, hint: &str) -> Verdict {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::api::FEATURE_LEVEL;
-    use crate::base::types::{ClusterId, Position, RaftId, Role, Term};
+    use skep_base::types::api::FEATURE_LEVEL;
+    use skep_base::types::{ClusterId, Position, RaftId, Role, Term};
 
     const HERE: NodeId = NodeId(1);
     const PEER: NodeId = NodeId(2);
@@ -449,8 +449,8 @@ mod tests {
 
     #[test]
     fn a_demoted_peer_is_recognised_by_its_certificate_and_not_by_its_hello() {
-        use crate::base::types::object::Node;
-        use crate::base::types::{Change, ChangeId, Operation, Outcome, Timestamp};
+        use skep_base::types::object::Node;
+        use skep_base::types::{Change, ChangeId, Operation, Outcome, Timestamp};
         let state = |role, manager_until| {
             let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
             state.advance(Position { term: Term(1), index: Index(2) });
@@ -501,7 +501,7 @@ mod tests {
         let before = {
             let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
             state.advance(Position { term: Term(1), index: Index(2) });
-            let change = crate::base::types::MemberChange::AddLearner {
+            let change = skep_base::types::MemberChange::AddLearner {
                 raft_id: RaftId(2),
                 node_id: PEER,
                 addr: "b:1".to_owned(),
@@ -563,7 +563,7 @@ mod tests {
         let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
         for (raft_id, node) in [(RaftId(2), PEER), (RaftId(3), NodeId(8))] {
             let change =
-                crate::base::types::MemberChange::AddLearner { raft_id, node_id: node, addr: format!("{node}:1") };
+                skep_base::types::MemberChange::AddLearner { raft_id, node_id: node, addr: format!("{node}:1") };
             assert!(state.apply_member_change(&change));
         }
         let mut greetings = Greetings::default();
@@ -578,8 +578,8 @@ mod tests {
         let mut both = vec![PEER, NodeId(8)];
         both.sort();
         assert_eq!(greet(&state, NodeId(8), 3), both);
-        assert!(state.apply_member_change(&crate::base::types::MemberChange::Remove { raft_id: RaftId(2) }));
-        let add = crate::base::types::MemberChange::AddLearner {
+        assert!(state.apply_member_change(&skep_base::types::MemberChange::Remove { raft_id: RaftId(2) }));
+        let add = skep_base::types::MemberChange::AddLearner {
             raft_id: RaftId(4),
             node_id: NodeId(9),
             addr: "c:1".to_owned(),

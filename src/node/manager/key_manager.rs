@@ -25,23 +25,23 @@ use std::time::Duration;
 use std::{fs, io};
 
 use super::snapshots::Job;
-use crate::base::pki::KeyFile;
-use crate::base::pki::keyfile::{Lock, LockVerdict};
-use crate::base::pki::seal::DataKey;
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::files::Disk;
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::queue::{Received, Sender, bounded};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::{Index, Revision};
-use crate::consensus::raft::Event;
-use crate::consensus::raft::run::{Handle, Input};
-use crate::consensus::store::Store;
-use crate::consensus::wal::{self, LogReader};
-use crate::node::datadir::RETIRED_WITHIN;
-use crate::node::datadir::keys::{KeyStore, autolock_setting};
+use crate::datadir::RETIRED_WITHIN;
+use crate::datadir::keys::{KeyStore, autolock_setting};
+use skep_base::pki::KeyFile;
+use skep_base::pki::keyfile::{Lock, LockVerdict};
+use skep_base::pki::seal::DataKey;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::files::Disk;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::queue::{Received, Sender, bounded};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::{Index, Revision};
+use skep_consensus::raft::Event;
+use skep_consensus::raft::run::{Handle, Input};
+use skep_consensus::store::Store;
+use skep_consensus::wal::{self, LogReader};
 
 /// How often the store is checked, and during a rotation also the files.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -325,14 +325,14 @@ pub enum UpdateError {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::pki::UnlockKey;
-    use crate::base::pki::generate_key;
-    use crate::base::sys::entropy::SeededEntropy;
-    use crate::base::types::Lineage;
-    use crate::base::types::log::Configuration;
-    use crate::base::types::{Position, RaftId, Term};
-    use crate::consensus::wal::tests::disk::TestDisk;
-    use crate::consensus::wal::{HardState, Options, Persist, SnapshotMark, SnapshotWriter, Wal};
+    use skep_base::pki::UnlockKey;
+    use skep_base::pki::generate_key;
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::sys::testing::TestDisk;
+    use skep_base::types::Lineage;
+    use skep_base::types::log::Configuration;
+    use skep_base::types::{Position, RaftId, Term};
+    use skep_consensus::wal::{HardState, Options, Persist, SnapshotMark, SnapshotWriter, Wal};
 
     fn key(byte: u8) -> DataKey {
         DataKey::from_bytes([byte; 32])
@@ -424,8 +424,8 @@ mod tests {
 
     /// The key file on a disk, as the next start reads it.
     fn stored(disk: &TestDisk, unlock: &UnlockKey) -> KeyFile {
-        use crate::base::pki::keyfile::{Read, read};
-        let text = crate::base::sys::files::read(disk, &dir().join(crate::node::datadir::keys::KEY_FILE)).unwrap();
+        use skep_base::pki::keyfile::{Read, read};
+        let text = skep_base::sys::files::read(disk, &dir().join(crate::datadir::keys::KEY_FILE)).unwrap();
         match read(std::str::from_utf8(&text).unwrap()).unwrap() {
             Read::Open(file) => file,
             Read::Locked(locked) => locked.unlock(unlock).unwrap(),

@@ -16,19 +16,19 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::base::codec::envelope;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::metrics::{Gauge, Metrics};
-use crate::base::sys::queue::{self, Latest, Notifier, Receiver, Sender, Waiter};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic, wall_ms, wound_ms};
-use crate::base::types::limits::MAX_CHANGE_BYTES;
-use crate::base::types::log::Command;
-use crate::base::types::{Change, Code, Member, NodeId, Outcome, Status, Term};
-use crate::consensus::raft::run::Handle;
-use crate::consensus::raft::{self, Leadership, Order, OrderResult, Reply};
-use crate::consensus::store::{Cursor, State, Store};
-use crate::manager::term::{Changes, Ended, LeaderLoop, Machine, Request, View, Work};
+use skep_base::codec::envelope;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::metrics::{Gauge, Metrics};
+use skep_base::sys::queue::{self, Latest, Notifier, Receiver, Sender, Waiter};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic, wall_ms, wound_ms};
+use skep_base::types::limits::MAX_CHANGE_BYTES;
+use skep_base::types::log::Command;
+use skep_base::types::{Change, Code, Member, NodeId, Outcome, Status, Term};
+use skep_consensus::raft::run::Handle;
+use skep_consensus::raft::{self, Leadership, Order, OrderResult, Reply};
+use skep_consensus::store::{Cursor, State, Store};
+use skep_manager::term::{Changes, Ended, LeaderLoop, Machine, Request, View, Work};
 
 /// The tokens that match this thread's Raft requests to their replies. The `Requests` state machine uses lower tokens.
 const LEADER_TOKENS: Range<u64> = 2 << 61..3 << 61;

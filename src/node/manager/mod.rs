@@ -51,22 +51,22 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use self::event_sink::Completion;
-use crate::base::sys::metrics::{Counter, Gauge};
-use crate::base::sys::queue::Sender;
-use crate::base::sys::thread::Thread;
-use crate::base::sys::time::monotonic;
+use crate::common::stop::{StopCell, Stopped};
+use skep_base::sys::metrics::{Counter, Gauge};
+use skep_base::sys::queue::Sender;
+use skep_base::sys::thread::Thread;
+use skep_base::sys::time::monotonic;
 #[cfg(debug_assertions)]
-use crate::base::types::{Change, Kind, Object};
-use crate::base::types::{MemberRole, RaftId};
-use crate::consensus::raft::run::Handle;
-use crate::consensus::raft::{Event, Timing};
-use crate::consensus::store::Store;
+use skep_base::types::{Change, Kind, Object};
+use skep_base::types::{MemberRole, RaftId};
+use skep_consensus::raft::run::Handle;
+use skep_consensus::raft::{Event, Timing};
+use skep_consensus::store::Store;
 #[cfg(debug_assertions)]
-use crate::consensus::store::scrub::Pass;
-use crate::consensus::store::scrub::Scrub;
-use crate::consensus::wal;
-use crate::node::common::stop::{StopCell, Stopped};
-use crate::transport::net::NetHandle;
+use skep_consensus::store::scrub::Pass;
+use skep_consensus::store::scrub::Scrub;
+use skep_consensus::wal;
+use skep_transport::net::NetHandle;
 
 /// The manager role of a node. It exists while the node takes part in the Raft group.
 #[derive(Debug)]

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::own_view::OwnView;
-use crate::base::sys::metrics::{Gauge, Histogram, Metrics};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{Received, Sender, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::consensus::store::{State, Store};
-use crate::manager::control::workload;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
+use skep_base::sys::metrics::{Gauge, Histogram, Metrics};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{Received, Sender, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_consensus::store::{State, Store};
+use skep_manager::control::workload;
+use skep_manager::controller::{Batch, Changed, Clock, Controller};
 
 /// The rendered gauges that need a scan of all tasks. The `net` thread only copies the text. The default is empty.
 #[derive(Debug, Default)]

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use super::event_sink::Completion;
-use crate::base::pki::Identity;
-use crate::base::types::api::SessionItem;
-use crate::base::types::object::NodeDescription;
-use crate::base::types::{Role, Status};
-use crate::consensus::store::Store;
-use crate::manager::https::certificates::LegoWatch;
-use crate::manager::https::dns;
-use crate::node::common::stop::{StopCell, Stopped};
-use crate::node::common::task_host::TaskHost;
-use crate::node::datadir::DataDir;
-use crate::node::own_address::OwnAddress;
-use crate::transport::net::NetHandle;
-use crate::worker::agent::run::Observer;
+use crate::common::stop::{StopCell, Stopped};
+use crate::common::task_host::TaskHost;
+use crate::datadir::DataDir;
+use crate::own_address::OwnAddress;
+use skep_base::pki::Identity;
+use skep_base::types::api::SessionItem;
+use skep_base::types::object::NodeDescription;
+use skep_base::types::{Role, Status};
+use skep_consensus::store::Store;
+use skep_manager::https::certificates::LegoWatch;
+use skep_manager::https::dns;
+use skep_transport::net::NetHandle;
+use skep_worker::agent::run::Observer;
 
 /// Ends the manager role at a demotion, and passes changes of the machine's address on to the agent and the net thread.
 pub struct ManagerObserver {

@@ -2,16 +2,16 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::api::DiskLevel;
-use crate::base::types::finding::Judgement;
-use crate::consensus::raft::run::Handle;
-use crate::consensus::store::State;
-use crate::manager::control::findings;
-use crate::manager::notify::outage::{ELECTION_MS, alert_of_no_room};
-use crate::node::common::task_host::TaskHost;
+use crate::common::task_host::TaskHost;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::api::DiskLevel;
+use skep_base::types::finding::Judgement;
+use skep_consensus::raft::run::Handle;
+use skep_consensus::store::State;
+use skep_manager::control::findings;
+use skep_manager::notify::outage::{ELECTION_MS, alert_of_no_room};
 
 /// Clones share it.
 #[derive(Clone)]

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
-use crate::base::types::api::RaftReport;
-use crate::base::types::object::Profile;
-use crate::base::types::{Index, MemberRole};
+use skep_base::sys::time::Instant;
+use skep_base::types::api::RaftReport;
+use skep_base::types::object::Profile;
+use skep_base::types::{Index, MemberRole};
 
 const MIB: u64 = 1 << 20;
 /// The burst size is one second's worth of bytes divided by this.
@@ -132,8 +132,8 @@ fn has_newcomer(report: &RaftReport) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::api::Progress;
-    use crate::base::types::{Member, NodeId, RaftId};
+    use skep_base::types::api::Progress;
+    use skep_base::types::{Member, NodeId, RaftId};
 
     #[test]
     fn a_snapshot_is_hurried_only_for_a_newcomer_and_while_nobody_writes() {
@@ -150,7 +150,7 @@ mod tests {
                 heard_ms: Default::default(),
             }],
             reachable: vec![node_id],
-            ..crate::node::manager::assemble::empty_report()
+            ..crate::manager::assemble::empty_report()
         };
         let is_hurried = |pause: Duration, change: fn(&mut RaftReport)| {
             let mut writing = WritePacer::of(Profile::Lan);

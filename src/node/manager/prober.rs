@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Latest, Received, Receiver, Sender, bounded};
-use crate::base::sys::time::monotonic;
-use crate::base::sys::{icmp, thread};
-use crate::manager::dispatcher::presence::SessionTable;
-use crate::manager::dispatcher::silence::{ProbeSchedule, TICK, Targets};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Latest, Received, Receiver, Sender, bounded};
+use skep_base::sys::time::monotonic;
+use skep_base::sys::{icmp, thread};
+use skep_manager::dispatcher::presence::SessionTable;
+use skep_manager::dispatcher::silence::{ProbeSchedule, TICK, Targets};
 
 /// A handle to the thread, which ends when this is dropped.
 #[derive(Default)]

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use super::event_sink::Completion;
 use super::own_view::OwnView;
-use crate::base::codec::envelope;
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::queue::{Sender, bounded};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::access::Principal;
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{Code, Status};
-use crate::consensus::store::{State, Store};
-use crate::manager::control::scope::Scope;
-use crate::manager::control::{findings, workload};
-use crate::transport::net::NetHandle;
-use crate::transport::net::handler::StreamId;
+use skep_base::codec::envelope;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::queue::{Sender, bounded};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::access::Principal;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::{Code, Status};
+use skep_consensus::store::{State, Store};
+use skep_manager::control::scope::Scope;
+use skep_manager::control::{findings, workload};
+use skep_transport::net::NetHandle;
+use skep_transport::net::handler::StreamId;
 
 /// The limit on queued reads; more are refused. It also bounds the answers, of up to a megabyte each, that wait for the
 /// `net` thread.

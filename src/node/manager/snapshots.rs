@@ -15,23 +15,23 @@ use bytes::Bytes;
 
 use super::event_sink::Completion;
 use super::pace::{Pace, WritePacer};
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::files::{self, RealDisk};
-use crate::base::sys::metrics::{Gauge, Metrics};
-use crate::base::sys::queue::{Latest, Received, Receiver, Sender, bounded};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::DiskLevel;
-use crate::base::types::{Code, Position, Status};
-use crate::consensus::raft::recover::Snapshots;
-use crate::consensus::raft::run::{Handle, Input};
-use crate::consensus::raft::{Event, SnapshotMark};
-use crate::consensus::store::{SnapshotDecoder, State, Store};
-use crate::consensus::wal::{
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::files::{self, RealDisk};
+use skep_base::sys::metrics::{Gauge, Metrics};
+use skep_base::sys::queue::{Latest, Received, Receiver, Sender, bounded};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::DiskLevel;
+use skep_base::types::{Code, Position, Status};
+use skep_consensus::raft::recover::Snapshots;
+use skep_consensus::raft::run::{Handle, Input};
+use skep_consensus::raft::{Event, SnapshotMark};
+use skep_consensus::store::{SnapshotDecoder, State, Store};
+use skep_consensus::wal::{
     self, LogReader, SnapshotReader, SnapshotWriter, WalError, list_snapshots, named_keys, remove_snapshots_before,
 };
-use crate::transport::net::handler::StreamId;
-use crate::transport::net::run::NetHandle;
+use skep_transport::net::handler::StreamId;
+use skep_transport::net::run::NetHandle;
 
 /// Snapshots kept: the newest, and the one before it, which may be on its way to a peer.
 const KEPT: usize = 2;
@@ -340,7 +340,7 @@ impl Transfers {
         });
         match opened {
             Ok(reader) if reader.meta().position == position => {
-                let credit = i64::from(crate::base::codec::frame::INITIAL_CREDIT);
+                let credit = i64::from(skep_base::codec::frame::INITIAL_CREDIT);
                 self.serving.insert(stream, OutgoingSnapshot { reader, credit, sent: 0, next: None });
                 self.send_on();
             }
@@ -540,7 +540,7 @@ fn in_turn(mut waiting: Vec<StreamId>, last: Option<StreamId>) -> Vec<StreamId> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::net::handler::ConnectionId;
+    use skep_transport::net::handler::ConnectionId;
 
     #[test]
     fn streams_are_served_round_robin() {

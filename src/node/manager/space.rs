@@ -6,17 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::queue::{Received, Sender, bounded};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{DiskLevel, DiskSpace};
-use crate::base::types::object::Profile;
-use crate::consensus::raft::Event;
-use crate::consensus::raft::run::{Handle, Input};
-use crate::consensus::store::{State, Store};
-use crate::consensus::wal::{FileMonitor, LogReader, Loss, Reserve};
-use crate::node::common::sockets::SocketAnchor;
+use crate::common::sockets::SocketAnchor;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::queue::{Received, Sender, bounded};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{DiskLevel, DiskSpace};
+use skep_base::types::object::Profile;
+use skep_consensus::raft::Event;
+use skep_consensus::raft::run::{Handle, Input};
+use skep_consensus::store::{State, Store};
+use skep_consensus::wal::{FileMonitor, LogReader, Loss, Reserve};
 
 /// The check intervals for a disk with plenty of free space, and for one with little.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(200));

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
-use crate::base::types::NodeId;
-use crate::manager::control::OUTLIVED;
+use skep_base::sys::time::Instant;
+use skep_base::types::NodeId;
+use skep_manager::control::OUTLIVED;
 
 /// A member stops after being both leaderless and rejected for this long.
 const STOP_AFTER: Duration = Duration::from_secs(600);

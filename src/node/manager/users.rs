@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::base::pki::user::{Claim, Successions};
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::Status;
-use crate::base::types::user::{Rights, UserRef};
-use crate::consensus::store::Store;
-use crate::manager::dispatcher::presence::SessionTable;
-use crate::manager::users::{authentication, roots};
+use skep_base::pki::user::{Claim, Successions};
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::Status;
+use skep_base::types::user::{Rights, UserRef};
+use skep_consensus::store::Store;
+use skep_manager::dispatcher::presence::SessionTable;
+use skep_manager::users::{authentication, roots};
 
 /// A manager that has long been without a leader serves no user, because it would not learn of a removal.
 #[derive(Clone, Debug)]

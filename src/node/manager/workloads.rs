@@ -9,27 +9,27 @@ use serde::de::DeserializeOwned;
 use super::leader::LeaderHandle;
 use super::monitor::Monitor;
 use super::streams::Rendezvous;
-use crate::base::codec::envelope;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::access::Principal;
-use crate::base::types::api::Call;
-use crate::base::types::workload::WORKLOAD_LEVEL;
-use crate::base::types::workload::instance::Instance;
-use crate::base::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
-use crate::base::types::{Code, NodeId, ObjectId, Outcome, Status};
-use crate::consensus::store::Store;
-use crate::manager::control::workload::{attachments, node_requests};
-use crate::manager::control::{self, Control};
-use crate::manager::dispatcher::assignments::Assignments;
-use crate::manager::dispatcher::presence::SessionTable;
-use crate::manager::dispatcher::status::StatusInbox;
-use crate::manager::dispatcher::takeover::Tenure;
-use crate::manager::roles::level::PeerLevels;
-use crate::manager::volumes::live_on;
-use crate::node::common::task_host::TaskHost;
-use crate::transport::net::handler::{Incoming, StreamId};
-use crate::transport::net::requests::{Pull, Step};
+use crate::common::task_host::TaskHost;
+use skep_base::codec::envelope;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::access::Principal;
+use skep_base::types::api::Call;
+use skep_base::types::workload::WORKLOAD_LEVEL;
+use skep_base::types::workload::instance::Instance;
+use skep_base::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
+use skep_base::types::{Code, NodeId, ObjectId, Outcome, Status};
+use skep_consensus::store::Store;
+use skep_manager::control::workload::{attachments, node_requests};
+use skep_manager::control::{self, Control};
+use skep_manager::dispatcher::assignments::Assignments;
+use skep_manager::dispatcher::presence::SessionTable;
+use skep_manager::dispatcher::status::StatusInbox;
+use skep_manager::dispatcher::takeover::Tenure;
+use skep_manager::roles::level::PeerLevels;
+use skep_manager::volumes::live_on;
+use skep_transport::net::handler::{Incoming, StreamId};
+use skep_transport::net::requests::{Pull, Step};
 
 /// How often an idle stream checks whether this manager has been without a leader for too long.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ impl Workloads {
         lock(&self.assignments)
     }
 
-    /// As [`Responder::decide`](crate::transport::net::requests::Responder::decide). Returns [`Step::Elsewhere`] for
+    /// As [`Responder::decide`](skep_transport::net::requests::Responder::decide). Returns [`Step::Elsewhere`] for
     /// queries and task logs, which the net thread's handler serves.
     pub fn decide(
         &self,

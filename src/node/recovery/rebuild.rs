@@ -6,21 +6,21 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::pki::Keyring;
-use crate::base::sys::entropy::Entropy;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::files::Disk;
-use crate::base::types::object::Sensitive;
-use crate::base::types::object::{MembershipState, Node, NodeState};
-use crate::base::types::{
+use crate::datadir::replace::{LOG, exists};
+pub use crate::datadir::replace::{NEXT_LOG, ReplaceError, finish, replace_log};
+use skep_base::pki::Keyring;
+use skep_base::sys::entropy::Entropy;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::files::Disk;
+use skep_base::types::object::Sensitive;
+use skep_base::types::object::{MembershipState, Node, NodeState};
+use skep_base::types::{
     Change, ChangeId, Kind, Lineage, Member, NodeId, Object, Operation, Outcome, RaftId, Revision, Role, Term,
     Timestamp,
 };
-use crate::consensus::raft::recover::{self, RecoverError, Recovery, Snapshots};
-use crate::consensus::store::State;
-use crate::consensus::wal::{self, LogReader, Options, Recovered, Wal, WalError};
-use crate::node::datadir::replace::{LOG, exists};
-pub use crate::node::datadir::replace::{NEXT_LOG, ReplaceError, finish, replace_log};
+use skep_consensus::raft::recover::{self, RecoverError, Recovery, Snapshots};
+use skep_consensus::store::State;
+use skep_consensus::wal::{self, LogReader, Options, Recovered, Wal, WalError};
 
 /// Replays the whole log, including entries not known to be committed. Returns the state, and the newest revision that
 /// is known to be committed.
@@ -216,14 +216,14 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
     use super::*;
-    use crate::base::pki::seal::DataKey;
-    use crate::base::sys::entropy::SeededEntropy;
-    use crate::base::sys::files::{File, RealDisk};
-    use crate::base::types::object::{Config, Profile};
-    use crate::base::types::{Index, MemberChange, ObjectId, Position};
-    use crate::consensus::wal;
-    use crate::node::datadir::replace::write;
-    use crate::node::datadir::{self, NodeFile, Phase};
+    use crate::datadir::replace::write;
+    use crate::datadir::{self, NodeFile, Phase};
+    use skep_base::pki::seal::DataKey;
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::sys::files::{File, RealDisk};
+    use skep_base::types::object::{Config, Profile};
+    use skep_base::types::{Index, MemberChange, ObjectId, Position};
+    use skep_consensus::wal;
 
     const SEGMENT_BYTES: u64 = 64 << 10;
     const HERE: NodeId = NodeId(11);

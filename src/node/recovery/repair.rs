@@ -7,14 +7,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::pki::{Keyring, UnlockKey};
-use crate::base::sys::files::RealDisk;
-use crate::consensus::wal::Options;
-use crate::consensus::wal::repair::{self, Plan, RepairError};
-use crate::node::common::{StartError, StartFailure};
-use crate::node::datadir::keys;
-use crate::node::datadir::open::{lineage, log_error, segment_bytes};
-use crate::node::datadir::{DataDir, NodeFile, Phase};
+use crate::common::{StartError, StartFailure};
+use crate::datadir::keys;
+use crate::datadir::open::{lineage, log_error, segment_bytes};
+use crate::datadir::{DataDir, NodeFile, Phase};
+use skep_base::pki::{Keyring, UnlockKey};
+use skep_base::sys::files::RealDisk;
+use skep_consensus::wal::Options;
+use skep_consensus::wal::repair::{self, Plan, RepairError};
 
 /// A planned repair of a damaged log. Holds the directory's lock.
 #[derive(Debug)]

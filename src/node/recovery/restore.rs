@@ -10,20 +10,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::rebuild::{self, Successor};
-use crate::base::pki::KeyFile;
-use crate::base::pki::seal::DataKey;
-use crate::base::sys::entropy::{Entropy, OsEntropy};
-use crate::base::sys::files::{Disk, RealDisk};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::NodeState;
-use crate::base::types::{ClusterId, Lineage, NodeId, RaftId, Revision, Status, Term};
-use crate::consensus::store::State;
-use crate::manager::ca;
-use crate::node::common::description::describe;
-use crate::node::common::{StartError, StartFailure};
-use crate::node::datadir;
-use crate::node::datadir::open;
-use crate::node::datadir::{DataDir, NodeFile, Phase};
+use crate::common::description::describe;
+use crate::common::{StartError, StartFailure};
+use crate::datadir;
+use crate::datadir::open;
+use crate::datadir::{DataDir, NodeFile, Phase};
+use skep_base::pki::KeyFile;
+use skep_base::pki::seal::DataKey;
+use skep_base::sys::entropy::{Entropy, OsEntropy};
+use skep_base::sys::files::{Disk, RealDisk};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::NodeState;
+use skep_base::types::{ClusterId, Lineage, NodeId, RaftId, Revision, Status, Term};
+use skep_consensus::store::State;
+use skep_manager::ca;
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,8 @@ pub fn check(path: &Path, state: &State) -> Result<(), StartError> {
 }
 
 /// The part of [`check`] that needs no state.
-pub(crate) fn check_empty(path: &Path) -> Result<(), StartError> {
+#[doc(hidden)]
+pub fn check_empty(path: &Path) -> Result<(), StartError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -93,7 +94,8 @@ pub fn restore(path: &Path, state: State, name: Option<String>, addr: &str) -> R
 }
 
 /// As [`restore`]. `add_files` runs while the directory is locked and marked as unfinished.
-pub(crate) fn restore_with<E: From<StartError>>(
+#[doc(hidden)]
+pub fn restore_with<E: From<StartError>>(
     path: &Path,
     state: State,
     name: Option<String>,
@@ -128,7 +130,7 @@ fn begin(disk: Arc<dyn Disk>, path: &Path, state: &State, addr: &str) -> Result<
         Some(Phase::Restoring) => dir.wipe_unfinished().map_err(unwritten)?,
         Some(_) => return Err(taken(path, "it already holds a manager")),
     }
-    crate::node::datadir::bootstrap::time(what(path))?;
+    crate::datadir::bootstrap::time(what(path))?;
     let cluster = state.cluster().ok_or_else(|| internal(path, &"the backup holds no swarm"))?;
     let mut file = NodeFile::new(Phase::Restoring, cluster.spec.raft.profile);
     file.advertise = Some(addr.to_owned()).filter(|addr| addr != PLACEHOLDER_ADDR);
@@ -192,7 +194,7 @@ fn newcomer(
     path: &Path,
     state: &State,
     name: Option<String>,
-) -> Result<(crate::base::types::object::Node, crate::base::pki::NodeIdentity), StartError> {
+) -> Result<(skep_base::types::object::Node, skep_base::pki::NodeIdentity), StartError> {
     let refused = |status: Status| {
         let hint = "this backup cannot start a swarm: use a backup from another time";
         StartError::refused(what(path), &status.message, hint)
@@ -208,10 +210,10 @@ fn newcomer(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::Kind;
-    use crate::base::types::object::Profile;
-    use crate::consensus::wal::tests::faults::{FAULTS, FaultyDisk};
-    use crate::node::{Config, Node};
+    use crate::{Config, Node};
+    use skep_base::sys::testing::{FAULTS, FaultyDisk};
+    use skep_base::types::Kind;
+    use skep_base::types::object::Profile;
 
     /// The state of a swarm with a root that can sign.
     fn state() -> State {
@@ -219,12 +221,8 @@ mod tests {
         let node = Node::start(Config::local(dir.path())).unwrap();
         node.stop(std::time::Duration::from_secs(5));
         drop(node);
-        let recovery = crate::node::recovery::recover::Recovery::open(
-            dir.path(),
-            crate::node::recovery::recover::Basis::Log,
-            None,
-        )
-        .unwrap();
+        let recovery =
+            crate::recovery::recover::Recovery::open(dir.path(), crate::recovery::recover::Basis::Log, None).unwrap();
         recovery.into_state()
     }
 
@@ -289,12 +287,9 @@ mod tests {
                     small(RealDisk, &path, state.clone()).unwrap_or_else(|error| panic!("{what}: {error:?}"));
                     again += 1;
                 }
-                let recovery = crate::node::recovery::recover::Recovery::open(
-                    &path,
-                    crate::node::recovery::recover::Basis::Log,
-                    None,
-                )
-                .unwrap_or_else(|error| panic!("{what}: {error:?}"));
+                let recovery =
+                    crate::recovery::recover::Recovery::open(&path, crate::recovery::recover::Basis::Log, None)
+                        .unwrap_or_else(|error| panic!("{what}: {error:?}"));
                 assert_eq!(recovery.found().objects, objects(&state), "{what}");
                 drop(recovery);
                 std::fs::remove_dir_all(&path).unwrap();

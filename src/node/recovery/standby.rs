@@ -1,13 +1,13 @@
 //! What `skep backup restore --from` changes in a saved state before it becomes a swarm.
 
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
-use crate::base::types::workload::backup::{BackupSettings, Standby};
-use crate::base::types::{Change, ChangeId, Code, Outcome, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::orchestrator::record::to_be_replaced;
-use crate::manager::{backup, records};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::workload::backup::repository::{Location, RecoveryKey};
+use skep_base::types::workload::backup::{BackupSettings, Standby};
+use skep_base::types::{Change, ChangeId, Code, Outcome, Status, Timestamp};
+use skep_consensus::store::State;
+use skep_manager::orchestrator::record::to_be_replaced;
+use skep_manager::{backup, records};
 
 /// Puts the state on standby, with the repository that it was just read from. The stored credentials may have been revoked.
 pub fn prepare(mut state: State, standby: Standby, location: Location, key: RecoveryKey) -> Result<State, Status> {

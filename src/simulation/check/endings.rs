@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{changed_tasks, siblings};
-use crate::base::types::ObjectId;
-use crate::base::types::object::{RestartCondition, Task, TaskState};
-use crate::consensus::store::State;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::settings;
-use crate::simulation::node::SimNode;
+use crate::node::SimNode;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{RestartCondition, Task, TaskState};
+use skep_consensus::store::State;
+use skep_manager::orchestrator::record::Record;
+use skep_manager::settings;
 
 #[derive(Default)]
 pub struct Endings {
@@ -83,8 +83,8 @@ fn newest<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
 mod broken {
     use super::super::tests::running;
     use super::*;
-    use crate::simulation::spec::{Program, Spec};
-    use crate::simulation::world::World;
+    use crate::spec::{Program, Spec};
+    use crate::world::World;
 
     fn reboot_as_a_crash(world: &mut World) {
         let task = world.serving("a").pop_first().unwrap();

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::IngressPort;
-use crate::base::types::{NodeId, ObjectId};
-use crate::consensus::store::State;
-use crate::simulation::node::SimNode;
+use crate::node::SimNode;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::IngressPort;
+use skep_base::types::{NodeId, ObjectId};
+use skep_consensus::store::State;
 
 #[derive(Default)]
 pub(super) struct Traffic {
@@ -45,9 +45,9 @@ const DRAIN_MS: u64 = 2000;
 mod broken {
     use super::super::tests::running;
     use super::*;
-    use crate::base::types::object::PublishMode;
-    use crate::simulation::spec::Spec;
-    use crate::simulation::world::World;
+    use crate::spec::Spec;
+    use crate::world::World;
+    use skep_base::types::object::PublishMode;
 
     fn published() -> World {
         running(&Spec::replicated("a", 1).publish(PublishMode::Ingress, 80)).0

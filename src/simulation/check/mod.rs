@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::node::SimNode;
 use super::world::World;
-use crate::base::types::object::*;
-use crate::base::types::workload::https::mounted;
-use crate::base::types::workload::network::EndpointState;
-use crate::base::types::workload::wire::{Assignment, WorkloadAnswer, WorkloadRead};
-use crate::base::types::{NodeId, Object, ObjectId, Selector};
-use crate::consensus::store::State;
-use crate::manager::allocator::networks::NODE_ADDRESS_OPTION;
-use crate::manager::control::workload;
-use crate::manager::https::mounted::file_id;
-use crate::manager::orchestrator::record::Record;
+use skep_base::types::object::*;
+use skep_base::types::workload::https::mounted;
+use skep_base::types::workload::network::EndpointState;
+use skep_base::types::workload::wire::{Assignment, WorkloadAnswer, WorkloadRead};
+use skep_base::types::{NodeId, Object, ObjectId, Selector};
+use skep_consensus::store::State;
+use skep_manager::allocator::networks::NODE_ADDRESS_OPTION;
+use skep_manager::control::workload;
+use skep_manager::https::mounted::file_id;
+use skep_manager::orchestrator::record::Record;
 
 mod endings;
 mod ingress;
@@ -321,7 +321,7 @@ fn holds_no_more_than_it_has<'a>(node: &Node, tasks: impl Iterator<Item = &'a Ta
         }
         for port in task.endpoint.iter().flat_map(|it| &it.spec.ports).filter(|it| it.publish_mode == PublishMode::Host)
         {
-            let addresses = crate::base::types::labels::PORT_ADDRESSES.of(&task.service_annotations.labels);
+            let addresses = skep_base::types::labels::PORT_ADDRESSES.of(&task.service_annotations.labels);
             let own: BTreeSet<_> = addresses.iter().filter(|it| it.is_for(port)).map(|it| it.ip).collect();
             let others: &mut Vec<BTreeSet<_>> = ports.entry(port.published_port).or_default();
             assert!(
@@ -375,8 +375,8 @@ pub fn updates_have_ended(state: &State) {
 mod tests {
     use super::super::spec::{GIB, Program, Spec};
     use super::*;
-    use crate::base::types::Operation;
-    use crate::base::types::workload::wire::AssignedFile;
+    use skep_base::types::Operation;
+    use skep_base::types::workload::wire::AssignedFile;
 
     pub fn running(spec: &Spec) -> (World, Task) {
         let mut world = World::new(1, 1);
@@ -496,7 +496,7 @@ mod tests {
     #[should_panic(expected = "promise 7")]
     fn a_completed_slot_whose_task_is_deleted() {
         let (mut world, task) = running(&Spec::job("a", 1, 1));
-        world.commit(vec![Operation::Remove { kind: crate::base::types::Kind::Task, id: task.id, version: None }]);
+        world.commit(vec![Operation::Remove { kind: skep_base::types::Kind::Task, id: task.id, version: None }]);
         world.settle();
     }
 

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::object::{RestartCondition, RestartPolicy, Task, TaskState};
-use crate::base::types::workload::wire::{Assignment, StatusBatch};
-use crate::base::types::{NodeId, ObjectId};
-use crate::consensus::store::State;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::volumes;
-use crate::simulation::node::{Process, SimNode};
+use crate::node::{Process, SimNode};
+use skep_base::types::object::{RestartCondition, RestartPolicy, Task, TaskState};
+use skep_base::types::workload::wire::{Assignment, StatusBatch};
+use skep_base::types::{NodeId, ObjectId};
+use skep_consensus::store::State;
+use skep_manager::orchestrator::record::Record;
+use skep_manager::volumes;
 
 #[derive(Default)]
 pub struct Outages {
@@ -143,8 +143,8 @@ const DELIVERY_MS: u64 = 2000;
 /// Nodes that restart too little or too much.
 mod broken {
     use super::*;
-    use crate::simulation::spec::{Program, Spec};
-    use crate::simulation::world::World;
+    use crate::spec::{Program, Spec};
+    use crate::world::World;
 
     /// Returns a world whose only node has no leader, and the task that runs there.
     fn cut_off(spec: &Spec, can_restart: bool) -> (World, Task) {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::object::{Runtime, Task, TaskSpec};
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Kind, ObjectId, Revision};
-use crate::consensus::store::State;
-use crate::manager::https::mounted;
-use crate::manager::orchestrator::isolation;
-use crate::manager::volumes::hostnames;
-use crate::simulation::world::World;
+use crate::world::World;
+use skep_base::types::object::{Runtime, Task, TaskSpec};
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Kind, ObjectId, Revision};
+use skep_consensus::store::State;
+use skep_manager::https::mounted;
+use skep_manager::orchestrator::isolation;
+use skep_manager::volumes::hostnames;
 
 /// What was asked for, by service and spec version.
 #[derive(Default)]
@@ -70,7 +70,7 @@ fn without_ids(spec: &TaskSpec) -> TaskSpec {
 mod broken {
     use super::super::tests::running;
     use super::*;
-    use crate::simulation::spec::{GIB, Spec};
+    use crate::spec::{GIB, Spec};
 
     #[test]
     #[should_panic(expected = "differs from its spec")]

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use super::endings::Endings;
 use super::{SlotId, changed_tasks, siblings, slot};
-use crate::base::types::object::{Availability, NodeState, Service, Task, TaskState};
-use crate::base::types::workload::https::route;
-use crate::base::types::{NodeId, ObjectId, Revision, Term, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::settings::{self, Settings};
-use crate::manager::volumes;
+use skep_base::types::object::{Availability, NodeState, Service, Task, TaskState};
+use skep_base::types::workload::https::route;
+use skep_base::types::{NodeId, ObjectId, Revision, Term, Timestamp};
+use skep_consensus::store::State;
+use skep_manager::orchestrator::record::Record;
+use skep_manager::settings::{self, Settings};
+use skep_manager::volumes;
 
 #[derive(Default)]
 pub struct Timers {
@@ -186,8 +186,8 @@ const QUIET_MS: u64 = 10_000;
 /// A leader whose waits run on the wall clock.
 mod broken {
     use super::super::tests::running;
-    use crate::simulation::spec::{Program, Spec};
-    use crate::simulation::world::{DOWN_AFTER_MS, World};
+    use crate::spec::{Program, Spec};
+    use crate::world::{DOWN_AFTER_MS, World};
 
     fn check(spec: &Spec, step_ms: i64, begin: impl FnOnce(&mut World)) {
         let (mut world, _) = running(spec);

@@ -1,10 +1,10 @@
 //! Guarantee 15: a pinned volume is never replaced by an empty one, and never has two writers of one slot unless the spec allows that.
 
-use crate::base::types::object::{Task, UpdateOrder};
-use crate::base::types::workload::volumes::{self, Claim};
-use crate::consensus::store::State;
-use crate::manager::records;
-use crate::simulation::node::SimNode;
+use crate::node::SimNode;
+use skep_base::types::object::{Task, UpdateOrder};
+use skep_base::types::workload::volumes::{self, Claim};
+use skep_consensus::store::State;
+use skep_manager::records;
 
 /// The simulator's specs have no other template than the slot.
 fn names(task: &Task) -> Vec<String> {

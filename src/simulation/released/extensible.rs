@@ -11,21 +11,21 @@ use serde_json::{Value, json};
 
 use super::invent::{Inventor, Shape};
 use super::{RELEASES_FROM_LEVEL_5, Sample, recorded};
-use crate::base::codec::envelope;
-use crate::base::types::api::FEATURE_LEVEL;
-use crate::base::types::object::{NodeDescription, Task, TaskState, TaskStatus};
-use crate::base::types::record::{self, Record};
-use crate::base::types::workload::facts::NodeFacts;
-use crate::base::types::workload::https::{certificate, dns, entry, renewal};
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::workload::wire::StatusBatch;
-use crate::base::types::workload::{
+use skep_base::codec::envelope;
+use skep_base::types::api::FEATURE_LEVEL;
+use skep_base::types::object::{NodeDescription, Task, TaskState, TaskStatus};
+use skep_base::types::record::{self, Record};
+use skep_base::types::workload::facts::NodeFacts;
+use skep_base::types::workload::https::{certificate, dns, entry, renewal};
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::wire::StatusBatch;
+use skep_base::types::workload::{
     backup, defaults, disk, failover, https, node_list, outdated, path_test, pushed, revision, stream, survey, volumes,
 };
-use crate::base::types::{ObjectId, Timestamp, alert, event, finding, flaps, preview, receiver, user};
-use crate::front::command::remote::Context;
-use crate::worker::https::protocol;
-use crate::worker::network::node_list::SavedList;
+use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, preview, receiver, user};
+use skep_front::command::remote::Context;
+use skep_worker::https::protocol;
+use skep_worker::network::node_list::SavedList;
 
 #[test]
 fn the_json_of_a_release_is_read_and_written_back_with_all_its_fields() {

@@ -8,10 +8,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{RELEASES_FROM_LEVEL_5, Sample, includes, recorded, scratch_copy};
-use crate::base::history::{HISTORY_DIR, History, Owner, Recorder};
-use crate::base::sys::metrics::Gauge;
-use crate::base::types::event::{Event, Kind, Reading, Reply};
-use crate::base::types::{ClusterId, NodeId};
+use skep_base::history::{HISTORY_DIR, History, Owner, Recorder};
+use skep_base::sys::metrics::Gauge;
+use skep_base::types::event::{Event, Kind, Reading, Reply};
+use skep_base::types::{ClusterId, NodeId};
 
 #[test]
 fn the_history_of_a_release_is_read_and_its_summary_is_understood() {

@@ -11,7 +11,7 @@ use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use crate::base::types::workload::https::Cidr;
+use skep_base::types::workload::https::Cidr;
 
 #[derive(Default)]
 pub struct Inventor {

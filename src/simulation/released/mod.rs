@@ -70,7 +70,7 @@ impl Sample {
 }
 
 fn directory(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(release)
 }
 
 /// Copies a directory of a release into a temporary one, for code that writes where it reads.

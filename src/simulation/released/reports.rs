@@ -6,16 +6,16 @@ use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use super::{Sample, check_written, of_all_releases};
-use crate::base::codec::envelope;
-use crate::base::types::object::{NodeDescription, Task, TaskState, TaskStatus};
-use crate::base::types::workload::addresses::AddressCheck;
-use crate::base::types::workload::details::{Notes, TaskCause, TaskError};
-use crate::base::types::workload::facts::NodeFacts;
-use crate::base::types::workload::image;
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::pull::{self, PullState};
-use crate::base::types::workload::tunnel::{Encryption, End, Fault, Report};
-use crate::base::types::{NodeId, Revision};
+use skep_base::codec::envelope;
+use skep_base::types::object::{NodeDescription, Task, TaskState, TaskStatus};
+use skep_base::types::workload::addresses::AddressCheck;
+use skep_base::types::workload::details::{Notes, TaskCause, TaskError};
+use skep_base::types::workload::facts::NodeFacts;
+use skep_base::types::workload::image;
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::pull::{self, PullState};
+use skep_base::types::workload::tunnel::{Encryption, End, Fault, Report};
+use skep_base::types::{NodeId, Revision};
 
 #[test]
 fn the_facts_of_a_released_node_are_understood() {

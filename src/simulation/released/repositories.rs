@@ -6,13 +6,13 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{RELEASES_FROM_LEVEL_5, Sample, recorded, scratch_copy};
-use crate::base::image::digest::Digest;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::order::{Access, Event, Job, Order, Run};
-use crate::base::types::workload::backup::repository::{GoodCopy, Location, Part, RecoveryKey};
-use crate::base::types::workload::stream::Message;
-use crate::worker::backup::serve_in_daemon;
-use crate::worker::restic::{Restic, SnapshotOptions};
+use skep_base::image::digest::Digest;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::order::{Access, Event, Job, Order, Run};
+use skep_base::types::workload::backup::repository::{GoodCopy, Location, Part, RecoveryKey};
+use skep_base::types::workload::stream::Message;
+use skep_worker::backup::serve_in_daemon;
+use skep_worker::restic::{Restic, SnapshotOptions};
 
 #[test]
 fn a_claim_has_the_repository_and_the_password_that_a_release_gave_it() {

@@ -6,14 +6,14 @@ use std::{fs, io};
 use serde_json::{Value, json};
 
 use super::{RELEASES, Sample, check_written, directory, hex, recorded};
-use crate::base::codec::envelope;
-use crate::base::types::object::{Cluster, Meta};
-use crate::base::types::workload::pushed::{Blob, Version};
-use crate::base::types::workload::wire::{WorkloadRead, WorkloadWrite};
-use crate::base::types::{Kind, NodeId, Object, Operation};
-use crate::manager::images::blobs::Blobs;
-use crate::simulation::spec::Spec;
-use crate::simulation::world::World;
+use crate::spec::Spec;
+use crate::world::World;
+use skep_base::codec::envelope;
+use skep_base::types::object::{Cluster, Meta};
+use skep_base::types::workload::pushed::{Blob, Version};
+use skep_base::types::workload::wire::{WorkloadRead, WorkloadWrite};
+use skep_base::types::{Kind, NodeId, Object, Operation};
+use skep_manager::images::blobs::Blobs;
 
 #[test]
 fn claims_and_images_are_stored_with_the_ids_and_bytes_of_the_releases() {

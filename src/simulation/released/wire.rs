@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 use super::invent::Inventor;
 use super::{Sample, of_all_releases};
-use crate::base::codec::envelope;
-use crate::base::types::api::*;
-use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::workload::stream::{Message, Usage};
-use crate::base::types::workload::wire::*;
-use crate::transport::stream::{self, Stream};
+use skep_base::codec::envelope;
+use skep_base::types::api::*;
+use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::workload::stream::{Message, Usage};
+use skep_base::types::workload::wire::*;
+use skep_transport::stream::{self, Stream};
 
 #[test]
 fn every_message_of_a_release_keeps_its_meaning_and_its_bytes() {

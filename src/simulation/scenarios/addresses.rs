@@ -1,9 +1,9 @@
 //! The nodes' own addresses and ports: what subnets, published ports and routes make of them.
 
 use super::*;
-use crate::base::types::workload::addresses::AddressCheck;
-use crate::base::types::{Code, Operation, Status};
-use crate::manager::allocator::{links, networks};
+use skep_base::types::workload::addresses::AddressCheck;
+use skep_base::types::{Code, Operation, Status};
+use skep_manager::allocator::{links, networks};
 
 fn add_links(world: &mut World, node: usize, addresses: &[&str]) {
     let addresses: Vec<ipnet::IpNet> = addresses.iter().map(|address| address.parse().unwrap()).collect();
@@ -85,7 +85,7 @@ fn new_networks_come_from_the_pools_that_are_set() {
     assert_eq!([next_subnet(&mut world), next_subnet(&mut world)], ["172.30.0.128/25", "172.31.0.0/25"]);
     assert_eq!(world.try_create_network("more", "", |_| {}).unwrap_err().code, Code::FailedPrecondition);
     let mut old = Cluster { feature_level: 3, ..world.state().cluster().unwrap().clone() };
-    assert!(crate::manager::allocator::set_default_pool(&mut old, &[], Some(26)).is_err());
+    assert!(skep_manager::allocator::set_default_pool(&mut old, &[], Some(26)).is_err());
 }
 
 #[test]

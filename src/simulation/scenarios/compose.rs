@@ -1,8 +1,8 @@
 //! What the services of a Compose project need from the managers: stops, fixed addresses, and the swarm's pin.
 
 use super::*;
-use crate::base::types::record::{Edit, Record as _, RecordWrite};
-use crate::base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::record::{Edit, Record as _, RecordWrite};
+use skep_base::types::workload::defaults::ServiceDefaults;
 
 fn stopped(spec: &Spec) -> Spec {
     spec.clone().label("skep.stopped", "true")

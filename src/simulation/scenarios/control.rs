@@ -1,10 +1,10 @@
 use super::*;
-use crate::base::types::access::Principal;
-use crate::base::types::workload::TaskFilter;
-use crate::base::types::workload::wire::{StatusBatch, WorkloadAnswer, WorkloadRead, WorkloadWriteRequest};
-use crate::base::types::{ChangeId, Code, Kind, NodeId, Operation, Outcome, Term};
-use crate::manager::dispatcher::status::StatusInbox;
-use crate::transport::net::requests::Step;
+use skep_base::types::access::Principal;
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::workload::wire::{StatusBatch, WorkloadAnswer, WorkloadRead, WorkloadWriteRequest};
+use skep_base::types::{ChangeId, Code, Kind, NodeId, Operation, Outcome, Term};
+use skep_manager::dispatcher::status::StatusInbox;
+use skep_transport::net::requests::Step;
 
 #[test]
 fn a_bad_spec_is_refused_with_its_field_and_a_hint_and_changes_nothing() {
@@ -48,7 +48,7 @@ fn of_two_writes_that_claim_one_port_at_once_the_second_is_refused_by_apply() {
         let write = WorkloadWrite::CreateService(Spec::replicated(name, 1).publish(PublishMode::Ingress, 0).0.into());
         let request = WorkloadWriteRequest { change: ChangeId(id), after: state.revision(), write };
         let Step::Propose(change) =
-            crate::manager::control::workload::decide::<()>(&state, &request, Principal::DAEMON, 0, 1, Vec::new)
+            skep_manager::control::workload::decide::<()>(&state, &request, Principal::DAEMON, 0, 1, Vec::new)
         else {
             panic!()
         };
@@ -140,17 +140,16 @@ fn services_are_refused_until_every_manager_has_the_level() {
     world.commit(vec![Operation::Update(old.into())]);
     let write = WorkloadWrite::CreateService(Spec::replicated("a", 1).0.into());
     let request = WorkloadWriteRequest { change: ChangeId(1), after: world.state().revision(), write };
-    let step =
-        crate::manager::control::workload::decide::<()>(&world.state(), &request, Principal::DAEMON, 0, 1, || {
-            vec![NodeId(2)]
-        });
+    let step = skep_manager::control::workload::decide::<()>(&world.state(), &request, Principal::DAEMON, 0, 1, || {
+        vec![NodeId(2)]
+    });
     let Step::RefuseIfConfirmed(status) = step else { panic!("{step:?}") };
     assert!(status.code == Code::FailedPrecondition && status.message.ends_with(": n2"), "{status:?}");
 }
 
 #[test]
 fn no_mutation_of_a_request_makes_control_or_the_controllers_panic() {
-    use crate::base::codec::envelope;
+    use skep_base::codec::envelope;
     let spec = Spec::replicated("a", 1).env("A={{.Task.Slot}}").memory(GIB).constraint("node.ip==10.0.0.0/8");
     let spec = spec.updates(UpdateOrder::StartFirst, 1, FailureAction::Rollback).publish(PublishMode::Host, 80);
     let mut world = settled(2, &spec.clone().restart(RestartCondition::Any, 1, 1));

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::*;
-use crate::base::types::access::Principal;
-use crate::base::types::user::{User, UserRole};
-use crate::base::types::workload::pushed::{self, Blob, Version};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::workload::wire::WorkloadWriteRequest;
-use crate::base::types::{ChangeId, Code, Kind, ObjectId, Status};
-use crate::front::stack::{Dialect, Files, Input, Project, Source, Warnings};
-use crate::manager::control::workload::decide;
-use crate::manager::records;
-use crate::manager::users::fields::{check_data, check_network, reaches_node};
-use crate::transport::net::requests::Step;
+use skep_base::types::access::Principal;
+use skep_base::types::user::{User, UserRole};
+use skep_base::types::workload::pushed::{self, Blob, Version};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::wire::WorkloadWriteRequest;
+use skep_base::types::{ChangeId, Code, Kind, ObjectId, Status};
+use skep_front::stack::{Dialect, Files, Input, Project, Source, Warnings};
+use skep_manager::control::workload::decide;
+use skep_manager::records;
+use skep_manager::users::fields::{check_data, check_network, reaches_node};
+use skep_transport::net::requests::Step;
 
 /// Keys of the service `web`, and how the refusal goes on after `may not add`.
 const GAINS_THE_NODE: &[(&str, &str)] = &[
@@ -347,10 +347,8 @@ fn what_no_file_can_say_is_refused_too() {
     let device = Driver { name: String::new(), options: [("device".to_owned(), "/".to_owned())].into() };
     let anonymous = MountKind::Volume(VolumeOptions { driver: Some(device), ..VolumeOptions::default() });
     let generic = Runtime::Generic { kind: "plugin".to_owned(), payload: Vec::new() };
-    let host = NetworkAttachmentConfig {
-        target: crate::base::types::workload::network::HOST_NETWORK_ID,
-        ..Default::default()
-    };
+    let host =
+        NetworkAttachmentConfig { target: skep_base::types::workload::network::HOST_NETWORK_ID, ..Default::default() };
     for (spec, words) in [
         (web().with(|it| it.task.runtime = generic), "a runtime other than containers"),
         (web().with(|it| it.networks.push(host)), "the network host"),

@@ -1,6 +1,6 @@
 use super::*;
-use crate::base::types::workload::docker_socket::{LABEL, READ_ONLY, guarded};
-use crate::base::types::{Code, Operation};
+use skep_base::types::workload::docker_socket::{LABEL, READ_ONLY, guarded};
+use skep_base::types::{Code, Operation};
 
 fn mounting(kind: MountKind, source: &str) -> Spec {
     let source = source.to_owned();
@@ -69,7 +69,7 @@ fn a_node_that_does_not_know_the_label_cannot_expand_the_task() {
     world.create(&read_only());
     world.settle();
     let sent = guarded(world.tasks("a").remove(0));
-    let context = crate::base::template::Context::new(&sent, &Default::default());
+    let context = skep_base::template::Context::new(&sent, &Default::default());
     let error = context.expand_spec(&mut sent.spec.container().unwrap().clone()).unwrap_err();
     assert!(error.contains("needs_a_newer_skep"), "{error}");
 }

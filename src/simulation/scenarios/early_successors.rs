@@ -1,8 +1,8 @@
 //! Stateless tasks whose node is silent, and not down yet.
 
 use super::*;
-use crate::base::types::ObjectId;
-use crate::simulation::world::SILENT_AFTER_MS;
+use crate::world::SILENT_AFTER_MS;
+use skep_base::types::ObjectId;
 
 const START_MS: u64 = 3000;
 

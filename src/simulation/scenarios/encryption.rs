@@ -1,10 +1,10 @@
 //! What nodes are told, and which get tasks, when traffic is encrypted.
 
 use super::*;
-use crate::base::types::workload::tunnel::{Encryption, End, Report};
-use crate::base::types::workload::wire::EncryptionChange;
-use crate::base::types::{NodeId, Status};
-use crate::manager::allocator::networks;
+use skep_base::types::workload::tunnel::{Encryption, End, Report};
+use skep_base::types::workload::wire::EncryptionChange;
+use skep_base::types::{NodeId, Status};
+use skep_manager::allocator::networks;
 
 /// Nodes below level 4, and a network `secret` that is encrypted.
 fn with_secret(nodes: u128) -> World {

@@ -1,8 +1,8 @@
 //! What the leader logs, and what it records in the history.
 
 use super::*;
-use crate::base::history::Recorder;
-use crate::base::types::event::Event;
+use skep_base::history::Recorder;
+use skep_base::types::event::Event;
 
 /// Checks the beginning and the end of each line since the last call. Settling changes the leader, which must repeat none.
 #[track_caller]

@@ -1,10 +1,10 @@
 //! Guarantee 17: pinned data that exists is found.
 
 use super::*;
-use crate::base::types::object::{BindOptions, Mount, MountKind, Runtime};
-use crate::base::types::workload::survey::{Found, WritingContainer};
-use crate::base::types::workload::volumes::{LABEL, PIN, STACK_LABEL};
-use crate::base::types::{Code, NodeId, Status};
+use skep_base::types::object::{BindOptions, Mount, MountKind, Runtime};
+use skep_base::types::workload::survey::{Found, WritingContainer};
+use skep_base::types::workload::volumes::{LABEL, PIN, STACK_LABEL};
+use skep_base::types::{Code, NodeId, Status};
 
 fn swarm() -> World {
     let mut world = World::new(1, 3);

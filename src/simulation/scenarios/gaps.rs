@@ -4,12 +4,12 @@ use Outlook::{Replacing, Starting, Unchanged};
 use UpdateOrder::{StartFirst, StopFirst};
 
 use super::*;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::route::Outlook;
-use crate::base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose};
-use crate::base::types::workload::volumes::transfer::Hold;
-use crate::base::types::workload::volumes::{Claim, LABEL, PIN, STACK_LABEL};
-use crate::manager::records;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::route::Outlook;
+use skep_base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose};
+use skep_base::types::workload::volumes::transfer::Hold;
+use skep_base::types::workload::volumes::{Claim, LABEL, PIN, STACK_LABEL};
+use skep_manager::records;
 
 const CRASH: Program = Program::Exit { after_ms: 10, code: 1 };
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::types::NodeId;
-use crate::base::types::labels::{BACKUP_DUMP, BACKUP_LOAD};
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::volumes::transfer::{Intent, Step};
-use crate::base::types::workload::volumes::{LABEL, PIN};
-use crate::manager::records;
-use crate::manager::volumes::find;
+use skep_base::types::NodeId;
+use skep_base::types::labels::{BACKUP_DUMP, BACKUP_LOAD};
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::volumes::transfer::{Intent, Step};
+use skep_base::types::workload::volumes::{LABEL, PIN};
+use skep_manager::records;
+use skep_manager::volumes::find;
 
 /// The database `a` runs on n1, with a network and a port in each mode.
 fn swarm(restart: RestartCondition) -> World {

@@ -3,9 +3,9 @@
 use super::check::{replaces_nothing, updates_have_ended};
 use super::spec::{GIB, Program, SERVE, Spec};
 use super::world::{DOWN_AFTER_MS, World};
-use crate::base::types::object::*;
-use crate::base::types::workload::Convergence;
-use crate::base::types::workload::wire::WorkloadWrite;
+use skep_base::types::object::*;
+use skep_base::types::workload::Convergence;
+use skep_base::types::workload::wire::WorkloadWrite;
 
 mod addresses;
 mod alerts;

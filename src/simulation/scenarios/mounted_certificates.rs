@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::types::Timestamp;
-use crate::base::types::finding::{Cause, Finding, Impact};
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{BackupState, Running};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::{Certificate, Source};
-use crate::base::types::workload::volumes::{LABEL, PIN};
-use crate::manager::control::findings;
-use crate::manager::orchestrator::readiness;
-use crate::manager::records;
-use crate::simulation::check::is_refused;
-use crate::simulation::node::BROKEN_FILE;
+use crate::check::is_refused;
+use crate::node::BROKEN_FILE;
+use skep_base::types::Timestamp;
+use skep_base::types::finding::{Cause, Finding, Impact};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupState, Running};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::{Certificate, Source};
+use skep_base::types::workload::volumes::{LABEL, PIN};
+use skep_manager::control::findings;
+use skep_manager::orchestrator::readiness;
+use skep_manager::records;
 
 const HOST: &str = "db.internal";
 const MINUTE: u64 = 60_000;

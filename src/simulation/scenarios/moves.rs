@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::survey::Found;
-use crate::base::types::workload::volumes::transfer::{Intent, LEASE_MS, Plan, Step};
-use crate::base::types::workload::volumes::{LABEL, PIN};
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{Code, NodeId, Status, Timestamp};
-use crate::manager::records;
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::survey::Found;
+use skep_base::types::workload::volumes::transfer::{Intent, LEASE_MS, Plan, Step};
+use skep_base::types::workload::volumes::{LABEL, PIN};
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::{Code, NodeId, Status, Timestamp};
+use skep_manager::records;
 
 fn pinned(name: &str, volume: &str) -> Spec {
     let spec = Spec::replicated(name, 1).runs(Program::Serve { stop_ms: 3000 }).in_container();

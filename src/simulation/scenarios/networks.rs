@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::*;
-use crate::base::types::workload::network::{EndpointState, HOST_NETWORK_ID};
-use crate::base::types::workload::wire::{
+use skep_base::types::workload::network::{EndpointState, HOST_NETWORK_ID};
+use skep_base::types::workload::wire::{
     AttachmentAction, AttachmentProgress, AttachmentRequest, WorkloadAnswer, WorkloadRead,
 };
-use crate::base::types::{ChangeId, Code, NodeId, ObjectId, Status};
-use crate::manager::allocator::networks;
-use crate::manager::control::workload::attachments;
-use crate::transport::net::requests::Step;
+use skep_base::types::{ChangeId, Code, NodeId, ObjectId, Status};
+use skep_manager::allocator::networks;
+use skep_manager::control::workload::attachments;
+use skep_transport::net::requests::Step;
 
 fn listed(world: &World) -> Vec<(String, String)> {
     let read = WorkloadRead::Networks { filter: Default::default(), after: None };
@@ -42,7 +42,7 @@ fn request(world: &mut World, node: u128, network: &str, mut action: AttachmentA
             Step::Propose(change) => world.commit(change.operations),
             Step::Refuse(status) => return Err(status),
             Step::Answer(body) => {
-                if let AttachmentProgress::Done { task, .. } = crate::base::codec::envelope::decode_v2(&body).unwrap() {
+                if let AttachmentProgress::Done { task, .. } = skep_base::codec::envelope::decode_v2(&body).unwrap() {
                     return Ok(task);
                 }
             }
@@ -109,12 +109,12 @@ fn of_two_networks_that_are_created_at_once_one_is_decided_again() {
     let creation = |id| {
         let mut network = Network { id: ObjectId(id), ..Network::default() };
         network.spec.annotations.name = format!("n{id}");
-        let mut operations = crate::manager::allocator::allocate_subnet(&state, &mut network).unwrap();
-        operations.push(crate::base::types::Operation::Create(crate::base::types::Object::Network(network.into())));
+        let mut operations = skep_manager::allocator::allocate_subnet(&state, &mut network).unwrap();
+        operations.push(skep_base::types::Operation::Create(skep_base::types::Object::Network(network.into())));
         operations
     };
     world.commit(creation(1));
-    assert!(matches!(world.try_commit(creation(2)), crate::base::types::Outcome::Refused(_)));
+    assert!(matches!(world.try_commit(creation(2)), skep_base::types::Outcome::Refused(_)));
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn a_stopped_container_keeps_its_address_but_neither_its_names_nor_its_network()
     world.settle();
     let mut task = world.state().task(id).unwrap().clone();
     "its container is stopped".clone_into(&mut task.status.error);
-    world.commit(vec![crate::base::types::Operation::Update(task.into())]);
+    world.commit(vec![skep_base::types::Operation::Update(task.into())]);
     world.run(100);
     let endpoint = &world.nodes[0].overlays[0].endpoints[0];
     assert_eq!((endpoint.address, endpoint.names.len()), (wanted, 0));
@@ -277,12 +277,11 @@ fn a_process_with_only_internal_networks_is_refused() {
     world.settle();
     assert_eq!((world.serving("a").len(), world.serving("b").len()), (1, 1));
     let state = world.state();
-    let crate::base::types::Object::Service(old) =
-        &state.by_name(crate::base::types::Kind::Service, "a").unwrap().object
+    let skep_base::types::Object::Service(old) = &state.by_name(skep_base::types::Kind::Service, "a").unwrap().object
     else {
         panic!()
     };
-    let update = crate::manager::orchestrator::update::begin(&state, old, isolated.0, false, world.now_ms);
+    let update = skep_manager::orchestrator::update::begin(&state, old, isolated.0, false, world.now_ms);
     assert_eq!(update.unwrap_err().message, refusal.message);
 }
 
@@ -290,7 +289,7 @@ fn a_process_with_only_internal_networks_is_refused() {
 fn options_of_the_ipam_driver_get_a_warning() {
     let with_option = |spec: &mut NetworkSpec| {
         spec.ipam.as_mut().unwrap().driver.options = [("a".to_owned(), "b".to_owned())].into();
-        assert!(crate::manager::settings::warnings::of_network(spec)[0].starts_with("ipam-opt a has no effect"));
+        assert!(skep_manager::settings::warnings::of_network(spec)[0].starts_with("ipam-opt a has no effect"));
     };
     World::new(1, 1).try_create_network("net", "", with_option).unwrap();
 }

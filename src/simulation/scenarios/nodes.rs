@@ -68,7 +68,7 @@ fn a_global_service_follows_labels_availability_and_new_nodes() {
     check(&World::add_node, &[1, 1, 0, 1]);
     check(&|world| set_availability(world, 3, Availability::Active), &[1, 1, 1, 1]);
     check(&|world| world.remove_node(1), &[0, 1, 1, 1]);
-    assert!(world.tasks("a").iter().all(|task| task.node_id != Some(crate::base::types::NodeId(1))));
+    assert!(world.tasks("a").iter().all(|task| task.node_id != Some(skep_base::types::NodeId(1))));
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_task_leaves_a_node_that_no_longer_suits_it_or_has_shrunk() {
     label(&mut world, 1, "bad", "yes");
     world.settle();
     assert_eq!(world.spread("a"), [0, 4]);
-    world.checker.shrunk.insert(crate::base::types::NodeId(2));
+    world.checker.shrunk.insert(skep_base::types::NodeId(2));
     world.change_node(2, |node| node.description.memory_bytes = 3 * GIB);
     world.settle();
     assert_eq!(world.spread("a"), [0, 3]);

@@ -1,14 +1,14 @@
 //! The tasks of `skep service run`. A pretended node starts them without waiting for a client.
 
 use super::*;
-use crate::base::template::{Context, NodeFields};
-use crate::base::types::workload::TaskFilter;
-use crate::base::types::workload::one_off::{LEASE_MS, Overrides, Step};
-use crate::base::types::workload::stream::ExecSpec;
-use crate::base::types::workload::volumes::transfer::Intent;
-use crate::base::types::workload::volumes::{LABEL, PIN};
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{Code, NodeId, ObjectId, Status};
+use skep_base::template::{Context, NodeFields};
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::workload::one_off::{LEASE_MS, Overrides, Step};
+use skep_base::types::workload::stream::ExecSpec;
+use skep_base::types::workload::volumes::transfer::Intent;
+use skep_base::types::workload::volumes::{LABEL, PIN};
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::{Code, NodeId, ObjectId, Status};
 
 fn swarm(spec: &Spec) -> World {
     let mut world = World::new(1, 3);

@@ -1,12 +1,12 @@
 //! A node keeps its tasks alive without the managers, and keeps them when it returns.
 
 use super::*;
-use crate::base::types::NodeId;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::volumes::transfer::{Intent, Plan, Step};
-use crate::base::types::workload::volumes::{LABEL, PIN};
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::manager::orchestrator::record::Record;
+use skep_base::types::NodeId;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::volumes::transfer::{Intent, Plan, Step};
+use skep_base::types::workload::volumes::{LABEL, PIN};
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_manager::orchestrator::record::Record;
 
 const OUTAGE_MS: u64 = 45_000;
 

@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::types::workload::overview::{Health, Overview, PhaseCounts};
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::manager::control::workload::gauges;
+use skep_base::types::workload::overview::{Health, Overview, PhaseCounts};
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_manager::control::workload::gauges;
 
 fn overview(world: &World) -> Overview {
     let Ok(WorkloadAnswer::Overview(overview)) = world.read(&WorkloadRead::Overview) else { panic!("no overview") };
@@ -58,14 +58,14 @@ fn the_overview_of_a_large_swarm_aggregates_and_lists_the_nodes_in_trouble() {
 
 #[test]
 fn no_text_of_a_task_reaches_the_overview_or_the_gauges_in_any_state() {
-    use crate::base::types::Operation;
-    use crate::base::types::object::TaskState::{Assigned, Failed, Orphaned, Preparing, Rejected, Running, Starting};
+    use skep_base::types::Operation;
+    use skep_base::types::object::TaskState::{Assigned, Failed, Orphaned, Preparing, Rejected, Running, Starting};
     for state in [Assigned, Preparing, Starting, Running, Failed, Rejected, Orphaned] {
         let mut world = World::new(1, 1);
         world.create(&Spec::replicated("a", 1));
         world.settle();
         let mut task = world.tasks("a").remove(0);
-        task.id = crate::base::types::ObjectId(1);
+        task.id = skep_base::types::ObjectId(1);
         task.status.state = state;
         task.status.message = "hunter2".to_owned();
         task.status.error = "hunter2".to_owned();

@@ -1,14 +1,14 @@
 //! What a node sees of itself beats a stale store.
 
 use super::*;
-use crate::base::types::finding::{Cause, SiteState};
-use crate::base::types::workload::disk::{Disk, DiskReport, Space};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::{NodeId, Timestamp};
-use crate::manager::control::findings;
-use crate::manager::notify::own::OwnFacts;
-use crate::manager::records;
+use skep_base::types::finding::{Cause, SiteState};
+use skep_base::types::workload::disk::{Disk, DiskReport, Space};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::{NodeId, Timestamp};
+use skep_manager::control::findings;
+use skep_manager::notify::own::OwnFacts;
+use skep_manager::records;
 
 /// The entry node n1 runs the site a, and n2 runs the site b. The facts are those of n1.
 fn swarm() -> (World, OwnFacts) {

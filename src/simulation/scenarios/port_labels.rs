@@ -1,8 +1,8 @@
 //! The labels that change how connections reach a task, and how they leave it.
 
 use super::*;
-use crate::base::types::Operation;
-use crate::base::types::labels::{DRAIN, PROXY_PROTOCOL};
+use skep_base::types::Operation;
+use skep_base::types::labels::{DRAIN, PROXY_PROTOCOL};
 
 fn published() -> Spec {
     Spec::replicated("a", 3).publish(PublishMode::Ingress, 80).updates(UpdateOrder::StartFirst, 1, FailureAction::Pause)

@@ -1,7 +1,7 @@
 //! A stop-first update pulls its image before it stops a task.
 
 use super::*;
-use crate::simulation::node::PULL_MS;
+use crate::node::PULL_MS;
 
 fn of_image(image: &str, replicas: u64) -> Spec {
     Spec::replicated("a", replicas).container(|it| it.image = image.to_owned())

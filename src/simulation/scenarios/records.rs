@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, StoredRecord};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWriteRequest};
-use crate::base::types::{ChangeId, Expect, Kind, NodeId, Object, Operation, Revision, Status};
-use crate::manager::control::workload::ended;
-use crate::manager::records::testing::{Note, note};
-use crate::manager::records::{self, Writer, requests};
-use crate::manager::volumes::new_claim;
-use crate::transport::net::requests::Step;
+use skep_base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, StoredRecord};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWriteRequest};
+use skep_base::types::{ChangeId, Expect, Kind, NodeId, Object, Operation, Revision, Status};
+use skep_manager::control::workload::ended;
+use skep_manager::records::testing::{Note, note};
+use skep_manager::records::{self, Writer, requests};
+use skep_manager::volumes::new_claim;
+use skep_transport::net::requests::Step;
 
 fn write(world: &mut World, kind: &str, key: &str, expect: Option<Expect>, edit: Edit) -> Result<(), Status> {
     world.try_write(WorkloadWrite::Record(RecordWrite { kind: kind.to_owned(), key: key.to_owned(), expect, edit }))

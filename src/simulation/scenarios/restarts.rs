@@ -1,5 +1,5 @@
 use super::*;
-use crate::manager::orchestrator::record::Record;
+use skep_manager::orchestrator::record::Record;
 
 /// How many tasks the one slot has had.
 fn attempts(world: &World) -> u64 {

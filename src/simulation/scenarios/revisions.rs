@@ -1,16 +1,16 @@
 //! The leader's part in a deploy: the stack's lease, its revisions, and what they keep.
 
 use super::*;
-use crate::base::types::record::{Keys, Record, RecordRead};
-use crate::base::types::workload::pushed::{Blob, Version};
-use crate::base::types::workload::revision::DeployOutcome::{Detached, Failed, Found, Interrupted, Succeeded};
-use crate::base::types::workload::revision::LeaseAction::{Begin, Finish, Renew, RollBack};
-use crate::base::types::workload::revision::{
+use skep_base::types::record::{Keys, Record, RecordRead};
+use skep_base::types::workload::pushed::{Blob, Version};
+use skep_base::types::workload::revision::DeployOutcome::{Detached, Failed, Found, Interrupted, Succeeded};
+use skep_base::types::workload::revision::LeaseAction::{Begin, Finish, Renew, RollBack};
+use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, RevisionSpec, StackHistory, StackLease,
 };
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, Status};
-use crate::manager::records;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, Status};
+use skep_manager::records;
 
 fn service(name: &str, version: u32) -> Spec {
     Spec::replicated(name, 1).label(STACK_LABEL, "shop").env(&format!("PASSWORD=HIDE-{version}"))

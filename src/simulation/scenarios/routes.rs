@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::types::access::Principal;
-use crate::base::types::record::{Record, ReportedRecord};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::workload::https::route::ServiceRoutes;
-use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::workload::wire::WorkloadWriteRequest;
-use crate::base::types::{ChangeId, Kind, NodeId, ObjectId, Outcome, Status};
-use crate::manager::control::workload;
-use crate::manager::https::claims;
-use crate::manager::records::{self, requests};
-use crate::transport::net::requests::Step;
+use skep_base::types::access::Principal;
+use skep_base::types::record::{Record, ReportedRecord};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::https::route::ServiceRoutes;
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::wire::WorkloadWriteRequest;
+use skep_base::types::{ChangeId, Kind, NodeId, ObjectId, Outcome, Status};
+use skep_manager::control::workload;
+use skep_manager::https::claims;
+use skep_manager::records::{self, requests};
+use skep_transport::net::requests::Step;
 
 /// HTTPS is on. The nodes 1 and 2 are the entry nodes, and 3 runs the tasks.
 fn swarm(seed: u64) -> World {

@@ -1,8 +1,8 @@
 //! The orchestrator's work grows with the number of slots, and not with its square.
 
 use super::*;
-use crate::manager::controller::SLICE_TASKS;
-use crate::manager::orchestrator::audit::take_reads;
+use crate::world::SLICE_TASKS;
+use skep_manager::orchestrator::audit::take_reads;
 
 /// `begin` makes a swarm with so many slots, and begins something that passes through all of them.
 #[track_caller]

@@ -1,11 +1,11 @@
 //! A swarm that was restored from a repository.
 
 use super::*;
-use crate::base::types::NodeId;
-use crate::base::types::workload::backup::Standby;
-use crate::manager::backup::standby;
-use crate::manager::orchestrator::record::to_be_replaced;
-use crate::manager::records;
+use skep_base::types::NodeId;
+use skep_base::types::workload::backup::Standby;
+use skep_manager::backup::standby;
+use skep_manager::orchestrator::record::to_be_replaced;
+use skep_manager::records;
 
 /// Node 1 is lost, and node 2 is the new machine.
 fn restore(world: &mut World) {

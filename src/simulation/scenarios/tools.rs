@@ -1,7 +1,7 @@
 //! What tools that were written for Swarm rely on.
 
 use super::*;
-use crate::manager::orchestrator::update::was_left_unchanged;
+use skep_manager::orchestrator::update::was_left_unchanged;
 
 fn version(number: u32) -> Spec {
     Spec::replicated("a", 2).env(&format!("V={number}"))
@@ -16,7 +16,7 @@ fn an_update_without_change_is_marked_and_keeps_the_target_of_a_rollback() {
     let mut world = settled(1, &version(1));
     assert!(!was_left_unchanged(&service(&world)));
     let spelled_out = version(2).with(|spec| {
-        spec.update = Some(crate::manager::settings::update_config(spec.update));
+        spec.update = Some(skep_manager::settings::update_config(spec.update));
         spec.task.placement = Some(Placement::default());
         spec.endpoint = Some(EndpointSpec::default());
     });
@@ -60,7 +60,7 @@ fn what_swarm_ignores_is_accepted_with_a_warning_and_has_no_effect() {
         .reserve(|it| it.generic.push(named))
         .container(|it| it.secrets[0].target.as_mut().unwrap().mode = 600)
         .with(|it| it.task.networks[0].driver_options = [("a".to_owned(), "b".to_owned())].into());
-    let warnings = crate::manager::settings::warnings::of_service(&spec.0);
+    let warnings = skep_manager::settings::warnings::of_service(&spec.0);
     for field in ["placement-pref node.id", "placement-pref zone", "generic-resource gpu=x", "driver-opt a", "01130"] {
         assert!(warnings.iter().any(|warning| warning.contains(field)), "{field}: {warnings:?}");
     }

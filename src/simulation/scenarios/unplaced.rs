@@ -111,7 +111,7 @@ fn a_drain_does_not_wait_for_a_task_of_a_paused_update_that_fits_nowhere() {
     // As another slot's failure does, before this task's deadline.
     let mut service = world.summary("a").service;
     service.update_status.as_mut().unwrap().state = UpdateState::Paused;
-    world.commit(vec![crate::base::types::Operation::Update(service.into())]);
+    world.commit(vec![skep_base::types::Operation::Update(service.into())]);
     let node = world.spread("a").iter().position(|count| *count == 1).unwrap();
     set_availability(&mut world, node + 1, Availability::Drain);
     world.run(5000);

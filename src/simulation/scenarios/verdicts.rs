@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::types::record::{Record as _, ReportedRecord};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::entry::ProbeResult::{self, Answered, Refused, Unreachable};
-use crate::base::types::workload::https::entry::{EntryReport, Probes};
-use crate::base::types::workload::readiness::Readiness;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{NodeId, ObjectId};
-use crate::manager::orchestrator::readiness;
-use crate::manager::records::{self, requests};
+use skep_base::types::record::{Record as _, ReportedRecord};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::entry::ProbeResult::{self, Answered, Refused, Unreachable};
+use skep_base::types::workload::https::entry::{EntryReport, Probes};
+use skep_base::types::workload::readiness::Readiness;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{NodeId, ObjectId};
+use skep_manager::orchestrator::readiness;
+use skep_manager::records::{self, requests};
 
 /// The nodes 1 and 2 are the entry nodes.
 fn swarm() -> World {

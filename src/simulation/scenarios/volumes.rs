@@ -1,9 +1,9 @@
 //! Tasks stay with their volumes.
 
 use super::*;
-use crate::base::types::workload::volumes::{LABEL, PIN};
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{Code, NodeId, Status};
+use skep_base::types::workload::volumes::{LABEL, PIN};
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::{Code, NodeId, Status};
 
 const SLOW: Program = Program::Serve { stop_ms: 3000 };
 
@@ -192,7 +192,7 @@ fn a_task_goes_only_to_a_node_that_has_its_devices() {
 #[test]
 fn a_task_with_init_goes_only_to_a_node_that_has_the_program() {
     let mut spec = Spec::replicated("a", 2).in_container();
-    let crate::base::types::object::Runtime::Container(container) = &mut spec.0.task.runtime else { panic!() };
+    let skep_base::types::object::Runtime::Container(container) = &mut spec.0.task.runtime else { panic!() };
     container.init = Some(true);
     let mut world = World::new(1, 2);
     let set = |world: &mut World, number, lacks| {

@@ -1,9 +1,9 @@
 //! At feature level 5, no decision depends on the words of a task's status.
 
 use super::*;
-use crate::base::types::workload::ReasonKind;
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::simulation::node::ReportFormat;
+use crate::node::ReportFormat;
+use skep_base::types::workload::ReasonKind;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 
 /// `story` says whether the swarm has understood its nodes. The swarm fails only if it has neither details nor the old words.
 #[track_caller]

@@ -9,27 +9,27 @@ use raft::eraftpb::Entry;
 use super::check::Checker;
 use super::node::{EXECUTORS, SimNode};
 use super::spec::{GIB, Spec};
-use crate::base::history::Recorder;
-use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
-use crate::base::types::access::Principal;
-use crate::base::types::log::Command;
-use crate::base::types::object::*;
-use crate::base::types::workload::ServiceSummary;
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWrite, WorkloadWriteRequest};
-use crate::base::types::*;
-use crate::consensus::apply::{self, Applier};
-use crate::consensus::store::{State, Store};
-use crate::manager::alerts::Alerts;
-use crate::manager::control::workload;
-use crate::manager::controller::absences::{AbsenceInbox, AbsenceWatch};
-use crate::manager::controller::{Controller, Machine, Now};
-use crate::manager::dispatcher::assignments::Assignments;
-use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
-use crate::manager::orchestrator::{EventLog, FlapCounter, controllers, progress};
-use crate::manager::revisions;
-use crate::manager::term::Ended;
-use crate::manager::volumes::Surveys;
-use crate::transport::net::requests::Step;
+use skep_base::history::Recorder;
+use skep_base::sys::entropy::{Entropy as _, SeededEntropy};
+use skep_base::types::access::Principal;
+use skep_base::types::log::Command;
+use skep_base::types::object::*;
+use skep_base::types::workload::ServiceSummary;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWrite, WorkloadWriteRequest};
+use skep_base::types::*;
+use skep_consensus::apply::{self, Applier};
+use skep_consensus::store::{State, Store};
+use skep_manager::alerts::Alerts;
+use skep_manager::control::workload;
+use skep_manager::controller::absences::{AbsenceInbox, AbsenceWatch};
+use skep_manager::controller::{Controller, Machine, Now};
+use skep_manager::dispatcher::assignments::Assignments;
+use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
+use skep_manager::orchestrator::{EventLog, FlapCounter, audit, controllers, progress};
+use skep_manager::revisions;
+use skep_manager::term::Ended;
+use skep_manager::volumes::Surveys;
+use skep_transport::net::requests::Step;
 
 mod sessions;
 
@@ -201,6 +201,7 @@ impl World {
             self.apply(command.clone());
         }
         self.statuses = StatusInbox::default();
+        audit::enable();
         let mut all = controllers(self.surveys.clone());
         all.push(Box::new(revisions::StackLeaseReaper::default()));
         if self.has_alerts {
@@ -215,7 +216,8 @@ impl World {
             Box::new(move |_, line| log.lock().unwrap().push(line)),
             self.recorder.clone(),
         )));
-        self.controllers = Machine::new(self.term, self.controllers.next_token(), self.random.next_u128(), all);
+        self.controllers = Machine::new(self.term, self.controllers.next_token(), self.random.next_u128(), all)
+            .with_slice_tasks(SLICE_TASKS);
         self.leaderless_until_ms = self.now_ms + outage_ms;
         // A new leader grants every node the full time again.
         for since in self.nodes.iter_mut().flat_map(|node| &mut node.cut_since_ms) {
@@ -461,3 +463,6 @@ impl World {
         self.assignments.distribute_events(self.follower.store());
     }
 }
+
+/// A simulated swarm is small, so its controllers check fewer tasks in a step than real ones.
+pub const SLICE_TASKS: u64 = 100;

@@ -1,11 +1,11 @@
 //! The nodes' sessions with the managers, and what can happen to a node.
 
 use super::{DOWN_AFTER_MS, SILENT_AFTER_MS, World};
-use crate::base::sys::time::Instant;
-use crate::base::types::NodeId;
-use crate::base::types::object::{NodeState, UpdateOrder};
-use crate::simulation::node::EXECUTORS;
-use crate::worker::tasks::LeaseRequest;
+use crate::node::EXECUTORS;
+use skep_base::sys::time::Instant;
+use skep_base::types::NodeId;
+use skep_base::types::object::{NodeState, UpdateOrder};
+use skep_worker::tasks::LeaseRequest;
 
 impl World {
     pub fn cut(&mut self, number: usize) {
@@ -203,7 +203,7 @@ impl World {
 
     /// A stream is pulled only after the dispatcher has said that it has something.
     fn deliver_assignments(&mut self, index: usize) -> bool {
-        let woken = self.assignments.take_woken(crate::base::sys::time::Instant::from_nanos(self.now_ms * 1_000_000));
+        let woken = self.assignments.take_woken(skep_base::sys::time::Instant::from_nanos(self.now_ms * 1_000_000));
         for node in &mut self.nodes {
             node.is_woken |= node.stream.as_ref().is_some_and(|(key, _)| woken.contains(key));
         }

@@ -11,13 +11,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::witness::{Ending, Pending, Subject, Witness};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::access::{LocalCaller, Principal};
-use crate::base::types::event::Kind;
-use crate::base::types::workload::stream::ExecSpec;
-use crate::base::types::{Code, Status};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::access::{LocalCaller, Principal};
+use skep_base::types::event::Kind;
+use skep_base::types::workload::stream::ExecSpec;
+use skep_base::types::{Code, Status};
 
 /// What a request does, in the words of the log.
 #[derive(Debug, Default)]
@@ -203,7 +203,7 @@ fn write(module: &str, principal: Principal, action: &Action, outcome: &dyn fmt:
     let needs_timer = window.is_over_limit && !was_over;
     drop(guard);
     if let Some(line) = line {
-        log::info!(target: &crate::logging::target(module), "audit: {line}");
+        log::info!(target: &skep_base::logging::target(module), "audit: {line}");
     }
     if needs_timer {
         // Without the thread, the counts come before the next line.

@@ -20,11 +20,11 @@ use std::borrow::Cow;
 use std::os::fd::AsFd;
 
 use self::audit::Action;
-use crate::base::sys::credentials;
-use crate::base::types::access::{LocalCaller, Permission, Principal};
-use crate::base::types::user::UserRole;
-use crate::base::types::workload::docker_socket::{LABEL, READ_ONLY};
-use crate::base::types::{Code, Role, Status};
+use skep_base::sys::credentials;
+use skep_base::types::access::{LocalCaller, Permission, Principal};
+use skep_base::types::user::UserRole;
+use skep_base::types::workload::docker_socket::{LABEL, READ_ONLY};
+use skep_base::types::{Code, Role, Status};
 
 /// What a request asks for.
 #[derive(Debug)]
@@ -126,12 +126,13 @@ pub const EXPIRED_HINT: &str = "compare the clocks of both machines (`date -u`);
      running node renews its certificate by itself; if it was off for too long, run `skep node approve NODE` on a \
      manager";
 
-#[cfg(test)]
-pub mod tests {
+/// Lets tests name all who may do something.
+#[cfg(any(test, feature = "testing"))]
+pub mod testing {
     use super::*;
-    use crate::base::types::NodeId;
+    use skep_base::types::NodeId;
 
-    const fn node(role: Role, is_expired: bool) -> Principal {
+    pub(super) const fn node(role: Role, is_expired: bool) -> Principal {
         Principal::Node { node: NodeId(7), role, is_expired }
     }
 
@@ -146,7 +147,7 @@ pub mod tests {
         ("anonymous", Principal::Anonymous),
     ];
 
-    fn those(passes: impl Fn(Principal) -> bool) -> String {
+    pub(super) fn those(passes: impl Fn(Principal) -> bool) -> String {
         PRINCIPALS.iter().filter(|(_, it)| passes(*it)).map(|(name, _)| *name).collect::<Vec<_>>().join(" ")
     }
 
@@ -154,6 +155,13 @@ pub mod tests {
     pub fn allowed(operation: &Operation) -> String {
         those(|principal| authorize(principal, operation).is_ok())
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::testing::{allowed, node, those};
+    use super::*;
+    use skep_base::types::NodeId;
 
     #[test]
     fn each_permission_has_exactly_its_holders() {

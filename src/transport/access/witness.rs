@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use super::audit::{Action, account_name};
-use crate::base::history::Recorder;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::access::{LocalCaller, Principal};
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::workload::revision::LeaseAction;
-use crate::base::types::{self, Code, NodeId, ObjectId, Status};
-use crate::consensus::store::{State, Store};
+use skep_base::history::Recorder;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::access::{LocalCaller, Principal};
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::workload::revision::LeaseAction;
+use skep_base::types::{self, Code, NodeId, ObjectId, Status};
+use skep_consensus::store::{State, Store};
 
 /// What the history says of an action beyond its words.
 #[derive(Debug)]
@@ -296,7 +296,7 @@ const MAX_UNTRUSTED_EVENTS: u64 = 10;
 mod tests {
     use super::super::audit::Entry;
     use super::*;
-    use crate::base::types::Lineage;
+    use skep_base::types::Lineage;
 
     const CALLER: Principal = Principal::Local { node: Some(NodeId(2)), caller: LocalCaller::Account { uid: Some(7) } };
 

@@ -7,15 +7,15 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use super::{Client, ClientError, Connection};
-use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::base::codec::{envelope, request};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::Call;
-use crate::base::types::record::{Record, ReportedRecord};
-use crate::base::types::workload::instance::Instance;
-use crate::base::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
-use crate::base::types::{ChangeId, Code, Status};
+use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use skep_base::codec::{envelope, request};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::Call;
+use skep_base::types::record::{Record, ReportedRecord};
+use skep_base::types::workload::instance::Instance;
+use skep_base::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
+use skep_base::types::{ChangeId, Code, Status};
 
 #[derive(Debug)]
 pub struct AssignmentStream {
@@ -43,13 +43,13 @@ pub struct AssignmentStream {
 
 impl AssignmentStream {
     /// `instance` is the one that the node states in its description.
-    pub(crate) fn open(client: Client, instance: Option<Instance>) -> Result<Self, ClientError> {
+    pub fn open(client: Client, instance: Option<Instance>) -> Result<Self, ClientError> {
         let instance = if client.hello().feature_level >= INSTANCE_LEVEL { instance } else { None };
         Self::begin(client, &instance.map_or(NodeCall::Assignments, NodeCall::AssignmentsOf))
     }
 
     /// Opens the stream of [`NodeCall::Routing`]. Only [`Self::ping`] may be sent on it, because a call counts as a heartbeat.
-    pub(crate) fn open_routing(client: Client, instance: Instance) -> Result<Self, ClientError> {
+    pub fn open_routing(client: Client, instance: Instance) -> Result<Self, ClientError> {
         if client.hello().feature_level < ROUTING_LEVEL {
             let status = Status::new(Code::FailedPrecondition, "its version of skep is too old for this");
             return Err(ClientError::Unreachable(status));
@@ -123,7 +123,7 @@ impl AssignmentStream {
     }
 
     /// Keeps the connection open, and makes the manager send something for [`Self::heard`].
-    pub(crate) fn ping(&mut self) -> Result<(), ClientError> {
+    pub fn ping(&mut self) -> Result<(), ClientError> {
         let now = monotonic();
         let ping = request::Ping { sent_ns: now.as_nanos(), wall_ms: wall_ms(), ..request::Ping::default() };
         self.connection.send(FrameKind::Ping, 0, &ping.encode(), now + SEND_TIMEOUT)
@@ -162,12 +162,12 @@ impl AssignmentStream {
     }
 
     /// One record is under way at a time, so that an older one cannot overtake a newer one.
-    pub(crate) const fn can_report_record(&self) -> bool {
+    pub const fn can_report_record(&self) -> bool {
         self.record_report.is_none() && self.record_retry_at.is_none()
     }
 
     /// As [`Client::report_record`], without waiting. Only for a manager that has sent something of feature level 5.
-    pub(crate) fn report_record<R: Record>(&mut self, record: &R) -> Result<(), ClientError> {
+    pub fn report_record<R: Record>(&mut self, record: &R) -> Result<(), ClientError> {
         let record = ReportedRecord { kind: R::KIND.to_owned(), json: record.to_json() };
         let report = NodeReport::Record { change: ChangeId(OsEntropy.next_u128()), record };
         self.record_report = Some(self.send(Call::Report, &envelope::encode_v2(&report))?);
@@ -175,12 +175,12 @@ impl AssignmentStream {
     }
 
     /// When [`Self::take_record_refusal`] becomes true.
-    pub(crate) const fn record_retry_at(&self) -> Option<Instant> {
+    pub const fn record_retry_at(&self) -> Option<Instant> {
         self.record_retry_at
     }
 
     /// Whether the last record was not stored, and it is time to report it again.
-    pub(crate) fn take_record_refusal(&mut self) -> bool {
+    pub fn take_record_refusal(&mut self) -> bool {
         self.record_retry_at.take_if(|at| monotonic() >= *at).is_some()
     }
 

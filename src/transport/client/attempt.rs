@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use super::{Client, ClientError, Connection, GRACE};
-use crate::base::codec::frame::{END, FrameKind};
-use crate::base::codec::{DecodeError, envelope, request};
-use crate::base::sys::backoff::{self, Backoff};
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::{Answer, Call};
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::{Code, Status};
+use skep_base::codec::frame::{END, FrameKind};
+use skep_base::codec::{DecodeError, envelope, request};
+use skep_base::sys::backoff::{self, Backoff};
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::{Answer, Call};
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::{Code, Status};
 
 impl Client {
     /// Sends an encoded request once, and decodes its answer.

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use super::{Client, ClientError};
-use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::base::codec::{envelope, request};
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{BackupInfo, BackupRequest, Call};
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::workload::backup::repository::RecoveryKey;
-use crate::base::types::workload::backup::status::BackupStatus;
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{Code, Status, record};
+use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use skep_base::codec::{envelope, request};
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{BackupInfo, BackupRequest, Call};
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::workload::backup::repository::RecoveryKey;
+use skep_base::types::workload::backup::status::BackupStatus;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::{Code, Status, record};
 
 /// A backup of a manager's state, received as a stream of bytes. The backup is complete only once [`Self::next_part`]
 /// has returned `None`.
@@ -85,7 +85,8 @@ impl Backup {
 }
 
 impl Client {
-    pub(crate) fn backup_status(&mut self, stale: bool, timeout: Duration) -> Result<BackupStatus, ClientError> {
+    #[doc(hidden)]
+    pub fn backup_status(&mut self, stale: bool, timeout: Duration) -> Result<BackupStatus, ClientError> {
         record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)?;
         let mut parts = Vec::new();
         loop {
@@ -101,7 +102,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn recovery_key(&mut self, stale: bool, timeout: Duration) -> Result<RecoveryKey, ClientError> {
+    #[doc(hidden)]
+    pub fn recovery_key(&mut self, stale: bool, timeout: Duration) -> Result<RecoveryKey, ClientError> {
         if self.hello.feature_level < RECOVERY_KEY_LEVEL {
             let status = Status::new(Code::Unimplemented, "this node's version of skep is too old");
             return Err(ClientError::Refused(status.with_hint("upgrade the managers with `skep cluster upgrade`")));

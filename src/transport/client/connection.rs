@@ -12,16 +12,16 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::local::connect_unix;
 use super::{ClientError, SshTarget, TlsTarget};
-use crate::base::codec::frame::{self, FrameKind, HEADER, Header};
-use crate::base::codec::request::Ping;
-use crate::base::pki;
-use crate::base::sys::lookup;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::Hello;
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::workload::stream;
-use crate::base::types::{Code, Status};
-use crate::transport::stream::Stream;
+use crate::stream::Stream;
+use skep_base::codec::frame::{self, FrameKind, HEADER, Header};
+use skep_base::codec::request::Ping;
+use skep_base::pki;
+use skep_base::sys::lookup;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::Hello;
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::workload::stream;
+use skep_base::types::{Code, Status};
 
 /// One connection: frames in, frames out. Answers pings by itself.
 pub struct Connection {
@@ -386,7 +386,7 @@ fn silent(peer: &str) -> Status {
         .with_hint("wait longer with --timeout, or ask another manager")
 }
 
-pub(crate) fn connect_control_socket(path: &Path, timeout: Duration) -> Result<UnixStream, ClientError> {
+pub fn connect_control_socket(path: &Path, timeout: Duration) -> Result<UnixStream, ClientError> {
     connect_unix(path, timeout).map_err(|error| cannot_reach(path, &error))
 }
 

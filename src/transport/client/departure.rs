@@ -3,32 +3,36 @@
 use std::time::Duration;
 
 use super::{Client, ClientError};
-use crate::base::codec::envelope;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::types::ChangeId;
-use crate::base::types::api::Call;
-use crate::base::types::workload::volumes::VolumeSummary;
-use crate::base::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
+use skep_base::codec::envelope;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::types::ChangeId;
+use skep_base::types::api::Call;
+use skep_base::types::workload::volumes::VolumeSummary;
+use skep_base::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
 
 impl Client {
     /// Tells the local node to stop its tasks. Returns whether they have ended; call it again until they have.
-    pub(crate) fn shut_down(&mut self, timeout: Duration) -> Result<bool, ClientError> {
+    #[doc(hidden)]
+    pub fn shut_down(&mut self, timeout: Duration) -> Result<bool, ClientError> {
         Ok(self.shutdown_state(true, timeout)? == ShutdownState::Done)
     }
 
     /// Whether the node of this control socket was told to [`Self::shut_down`].
-    pub(crate) fn is_shut_down(&mut self, timeout: Duration) -> Result<bool, ClientError> {
+    #[doc(hidden)]
+    pub fn is_shut_down(&mut self, timeout: Duration) -> Result<bool, ClientError> {
         Ok(self.shutdown_state(false, timeout)? != ShutdownState::NotBegun)
     }
 
     /// Returns the claims that hold a service's data on the calling node, or on the node of this control socket.
-    pub(crate) fn live_volumes(&mut self, timeout: Duration) -> Result<Vec<VolumeSummary>, ClientError> {
+    #[doc(hidden)]
+    pub fn live_volumes(&mut self, timeout: Duration) -> Result<Vec<VolumeSummary>, ClientError> {
         let body = envelope::encode_v2(&NodeCall::LiveVolumes);
         self.read(timeout, |client, deadline| client.attempt_with(Call::Session, &body, deadline, envelope::decode_v2))
     }
 
     /// Removes the calling worker from the swarm.
-    pub(crate) fn leave_as_worker(&mut self, timeout: Duration) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn leave_as_worker(&mut self, timeout: Duration) -> Result<(), ClientError> {
         self.read(timeout, |client, deadline| {
             let body = envelope::encode_v2(&NodeReport::Leave { change: ChangeId(OsEntropy.next_u128()) });
             client.attempt_with(Call::Report, &body, deadline, envelope::decode_v2)
@@ -36,7 +40,8 @@ impl Client {
     }
 
     /// Tells the leader that the caller still runs, though another machine holds its node.
-    pub(crate) fn report_duplicate(&mut self, timeout: Duration) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn report_duplicate(&mut self, timeout: Duration) -> Result<(), ClientError> {
         let body = envelope::encode_v2(&NodeReport::Duplicate);
         self.read(timeout, |client, deadline| client.attempt_with(Call::Report, &body, deadline, envelope::decode_v2))
     }

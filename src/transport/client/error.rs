@@ -1,9 +1,9 @@
 //! How a call failed.
 
 use super::WriteId;
-use crate::base::codec::{DecodeError, envelope};
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::{Code, Status};
+use skep_base::codec::{DecodeError, envelope};
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::{Code, Status};
 
 /// Why a call gave no answer. Each holds a [`Status`] to show to a person.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +46,8 @@ impl ClientError {
 
     /// Whether this error is the definite outcome of a write, even after retries. Managers look up a repeated id before
     /// any other check, so such a refusal holds for the first attempt too.
-    pub(crate) const fn is_definite(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_definite(&self) -> bool {
         match self {
             Self::Refused(status) => !matches!(
                 status.code,

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use super::streams::of_manager;
 use super::{Client, ClientError, Retries};
-use crate::base::sys::time::monotonic;
-use crate::base::types::event::{self, Event, Gap, Item, Query, Reading, Reply};
-use crate::base::types::workload::stream::{Message, Request};
-use crate::base::types::{Code, Status};
-use crate::transport::stream::unexpected;
+use crate::stream::unexpected;
+use skep_base::sys::time::monotonic;
+use skep_base::types::event::{self, Event, Gap, Item, Query, Reading, Reply};
+use skep_base::types::workload::stream::{Message, Request};
+use skep_base::types::{Code, Status};
 
 impl Client {
     /// Calls `each` until it breaks or the query is answered. Needs no leader.
     ///
     /// A broken connection is opened again, to any manager of the client, for `timeout` after the break. No event is then
     /// missed or repeated.
-    pub(crate) fn events(
+    #[doc(hidden)]
+    pub fn events(
         &mut self,
         query: &Query,
         timeout: Duration,
@@ -59,12 +60,8 @@ impl Client {
     }
 
     /// From the oldest.
-    pub(crate) fn last_events(
-        &mut self,
-        service: &str,
-        count: u32,
-        timeout: Duration,
-    ) -> Result<Vec<Event>, ClientError> {
+    #[doc(hidden)]
+    pub fn last_events(&mut self, service: &str, count: u32, timeout: Duration) -> Result<Vec<Event>, ClientError> {
         let query = Query { service: Some(service.to_owned()), limit: Some(count), ..Query::default() };
         let mut events = Vec::new();
         self.events(&query, timeout, |item| {
@@ -124,7 +121,7 @@ const MAX_GAPS: usize = 256;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::Timestamp;
+    use skep_base::types::Timestamp;
 
     fn event(run: u64, sequence: u64, order: u64) -> Event {
         Event { run, sequence, order, ..Event::default() }

@@ -6,23 +6,25 @@ use std::time::Duration;
 use super::services::all_pages;
 use super::streams::{ask_nodes, of_manager, receive_json};
 use super::{Client, ClientError, Dialer};
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::Filter;
-use crate::base::types::workload::https::entry::{AccessPage, Traffic};
-use crate::base::types::workload::https::status::{HttpsStatus, RouteStatus};
-use crate::base::types::workload::stream::{AccessQuery, EntryAction, Message, Request};
-use crate::base::types::workload::wire::{Page, WorkloadAnswer, WorkloadRead};
-use crate::base::types::{NodeId, Status, record};
-use crate::transport::stream::unexpected;
+use crate::stream::unexpected;
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::entry::{AccessPage, Traffic};
+use skep_base::types::workload::https::status::{HttpsStatus, RouteStatus};
+use skep_base::types::workload::stream::{AccessQuery, EntryAction, Message, Request};
+use skep_base::types::workload::wire::{Page, WorkloadAnswer, WorkloadRead};
+use skep_base::types::{NodeId, Status, record};
 
 impl Client {
-    pub(crate) fn https_status(&mut self, stale: bool, timeout: Duration) -> Result<HttpsStatus, ClientError> {
+    #[doc(hidden)]
+    pub fn https_status(&mut self, stale: bool, timeout: Duration) -> Result<HttpsStatus, ClientError> {
         let mut page = self.read_judgement(WorkloadRead::HttpsStatus, stale, timeout)?;
         page.items.pop().ok_or_else(|| self.unexpected())
     }
 
     /// The routes of the services that match, in order of address.
-    pub(crate) fn http_routes(
+    #[doc(hidden)]
+    pub fn http_routes(
         &mut self,
         filter: &Filter,
         stale: bool,

@@ -18,7 +18,7 @@ pub fn connect_unix(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
 }
 
 /// As [`connect_unix`], from the abstract address `name`. The server can read it as its peer's address.
-pub(crate) fn connect_unix_from(name: &str, path: &Path, timeout: Duration) -> io::Result<UnixStream> {
+pub fn connect_unix_from(name: &str, path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.bind(&SockAddr::unix(format!("\0{name}"))?)?;
     connect_socket(socket, path, timeout)

@@ -12,14 +12,14 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use super::{Client, ClientError, GRACE};
-use crate::base::codec::frame::FrameKind;
-use crate::base::codec::{envelope, request};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::{Call, Filter};
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::wire::{LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
-use crate::base::types::workload::{LogLine, LogPage, LogPosition, TaskFilter, log_details};
-use crate::base::types::{Code, NodeId, ObjectId, Status};
+use skep_base::codec::frame::FrameKind;
+use skep_base::codec::{envelope, request};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::{Call, Filter};
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::wire::{LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
+use skep_base::types::workload::{LogLine, LogPage, LogPosition, TaskFilter, log_details};
+use skep_base::types::{Code, NodeId, ObjectId, Status};
 
 /// Which lines to read.
 #[derive(Clone, Debug, Default)]
@@ -200,7 +200,8 @@ impl Client {
     }
 
     /// The nodes whose daemons do not answer an empty read now. The managers declare a node down only much later.
-    pub(crate) fn silent_nodes(&mut self, nodes: &[NodeId], timeout: Duration) -> Result<Vec<NodeId>, ClientError> {
+    #[doc(hidden)]
+    pub fn silent_nodes(&mut self, nodes: &[NodeId], timeout: Duration) -> Result<Vec<NodeId>, ClientError> {
         let mut silent = Vec::new();
         for nodes in nodes.chunks(NODES_AT_ONCE) {
             let answers = self.ask_nodes(nodes.iter().map(|node| (*node, Vec::new())).collect(), timeout);
@@ -287,7 +288,7 @@ impl Logs {
             return Ok(());
         }
         let live = self.sources.iter().filter(|(_, source)| !source.is_exhausted).map(|(id, _)| id.to_string());
-        self.filter = TaskFilter { id_prefixes: live.take(MAX_FINISHING).collect(), ..TaskFilter::default() };
+        self.filter = TaskFilter::default().with_id_prefixes(live.take(MAX_FINISHING).collect());
         self.is_finishing = true;
         // An empty filter would match every task.
         if self.filter.id_prefixes.is_empty() { Ok(()) } else { self.begin_round(None) }
@@ -444,7 +445,7 @@ const MAX_JOINED_BYTES: usize = 32 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::LogStream::{self, Stderr, Stdout};
+    use skep_base::types::workload::LogStream::{self, Stderr, Stdout};
 
     fn source() -> Source {
         Source {
@@ -464,7 +465,7 @@ mod tests {
 
     /// Builds a line, which is partial unless `text` ends with a line break.
     fn line(stream: LogStream, text: &str) -> LogLine {
-        LogLine { is_partial: !text.ends_with('\n'), ..LogLine::new(1, stream, text.trim_end().into()) }
+        LogLine::new(1, stream, text.trim_end().into()).with_is_partial(!text.ends_with('\n'))
     }
 
     #[track_caller]
@@ -493,7 +494,11 @@ mod tests {
             let mut source = source();
             for (read_at_ns, time_ns, next) in [(100, 1, 1), (200, time_ns, next)] {
                 let lines = vec![LogLine::new(time_ns, Stdout, Vec::new())];
-                source.take_page(LogPage { read_at_ns, end, ..LogPage::new(lines, next, true) }, false, &mut 0);
+                source.take_page(
+                    LogPage::new(lines, next, true).with_read_at_ns(read_at_ns).with_end(end),
+                    false,
+                    &mut 0,
+                );
             }
             source.more
         };

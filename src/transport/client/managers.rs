@@ -11,22 +11,22 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use super::{Client, ClientError, Connection, SshTarget, Target, TlsTarget};
-use crate::base::pki;
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::queue::{Received, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::{Hello, QueryKind};
-use crate::base::types::user::{User, UserRole};
-use crate::base::types::{ClusterId, Code, Kind, Lineage, Status};
-use crate::transport::stream::Stream;
+use crate::stream::Stream;
+use skep_base::pki;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::{Hello, QueryKind};
+use skep_base::types::user::{User, UserRole};
+use skep_base::types::{ClusterId, Code, Kind, Lineage, Status};
 
 /// How one manager is reached.
 #[derive(Clone, Debug)]
-pub(crate) enum ManagerAddress {
+pub enum ManagerAddress {
     Ssh(SshTarget),
     Tls(Box<TlsTarget>),
 }
@@ -56,7 +56,8 @@ struct Ranking {
 impl Client {
     /// Connects to one of the managers of `swarm`, and goes on to another whenever that one fails. `ssh` may ask a
     /// person only if there is one manager.
-    pub(crate) fn any(
+    #[doc(hidden)]
+    pub fn any(
         swarm: ClusterId,
         addresses: Vec<ManagerAddress>,
         before_change: fn(),
@@ -77,18 +78,21 @@ impl Client {
     }
 
     /// Whether the manager that answers is one of several, and so says nothing about where the caller is.
-    pub(crate) fn has_several_managers(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_several_managers(&self) -> bool {
         self.target.several().is_some()
     }
 
     /// The place of the connected manager among the addresses that [`Self::any`] was given.
-    pub(crate) fn manager_in_use(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn manager_in_use(&self) -> Option<usize> {
         self.connection.as_ref().map(|connection| connection.manager)
     }
 
     /// The record of the viewer or deployer with whose key the client connects. Such a user is shown no other record, and an
     /// admin is also shown its own.
-    pub(crate) fn restricted_user(&mut self, timeout: Duration) -> Result<Option<User>, ClientError> {
+    #[doc(hidden)]
+    pub fn restricted_user(&mut self, timeout: Duration) -> Result<Option<User>, ClientError> {
         if !matches!(&self.target, Target::Any(managers) if matches!(managers.targets.first(), Some(Target::Tls(_)))) {
             return Ok(None);
         }

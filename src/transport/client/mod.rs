@@ -11,7 +11,7 @@
 //!   [`ClientError::OutcomeUnknown`], which holds what is needed to retry later.
 //! - The revision in a new [`WriteId`] is at most about a second old, however long the client has been idle, so
 //!   managers can deduplicate the write.
-//! - Transient failures ([`Code::is_transient`](crate::base::types::Code::is_transient)) are retried until the timeout.
+//! - Transient failures ([`Code::is_transient`](skep_base::types::Code::is_transient)) are retried until the timeout.
 //!   If the manager reports that it cannot reach a majority, the call fails at once.
 //! - [`Backup`] returns data as it arrives, and signals when the backup is complete.
 //! - [`Session`] ends with its connection, and detects a manager that has gone silent.
@@ -33,11 +33,11 @@ use serde::Serialize;
 
 use self::attempt::Retries;
 use self::target::Target;
-use crate::base::codec::envelope;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::Revision;
-use crate::base::types::access::Principal;
-use crate::base::types::api::{Answer, Call, Hello, WatchRequest};
+use skep_base::codec::envelope;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::Revision;
+use skep_base::types::access::Principal;
+use skep_base::types::api::{Answer, Call, Hello, WatchRequest};
 
 mod assignments;
 mod attempt;
@@ -66,22 +66,22 @@ mod usage;
 mod watch;
 mod write;
 
-pub(crate) use assignments::AssignmentStream;
+pub use assignments::AssignmentStream;
 pub use backup::Backup;
 pub use connection::Connection;
-pub(crate) use connection::connect_control_socket;
+pub use connection::connect_control_socket;
 pub use error::ClientError;
 pub use local::connect_unix;
-pub(crate) use local::connect_unix_from;
+pub use local::connect_unix_from;
 pub use logs::{LogEvent, LogOptions, Logs};
-pub(crate) use managers::ManagerAddress;
+pub use managers::ManagerAddress;
 pub use root::{given_root, own_root};
 pub use session::Session;
-pub(crate) use ssh::SshTarget;
-pub(crate) use ssh_user::{SSH_FAILED, SshStage, SshUser};
-pub(crate) use streams::{Dialer, ask_nodes, of_manager};
+pub use ssh::SshTarget;
+pub use ssh_user::{SSH_FAILED, SshStage, SshUser};
+pub use streams::{Dialer, ask_nodes, of_manager};
 pub use target::TlsTarget;
-pub(crate) use usage::{Figures, GroupFigures, UsageReport, UsageSampler};
+pub use usage::{Figures, GroupFigures, UsageReport, UsageSampler};
 pub use watch::Watch;
 pub use write::{WriteId, Written};
 
@@ -106,12 +106,14 @@ impl Client {
     }
 
     /// As [`Self::local`], with the name and the permissions of `principal`. Only the daemon's own process may do this.
-    pub(crate) fn acting_for(path: &Path, principal: Principal, timeout: Duration) -> Result<Self, ClientError> {
+    #[doc(hidden)]
+    pub fn acting_for(path: &Path, principal: Principal, timeout: Duration) -> Result<Self, ClientError> {
         Self::connect(Target::ActingFor(path.to_owned(), principal), timeout)
     }
 
     /// Connects to the control socket of another machine. `ssh` may ask for a password, which has no timeout.
-    pub(crate) fn ssh(target: SshTarget, timeout: Duration) -> Result<Self, ClientError> {
+    #[doc(hidden)]
+    pub fn ssh(target: SshTarget, timeout: Duration) -> Result<Self, ClientError> {
         let mut connection = Connection::ssh(&target, None)?;
         let target = Target::Ssh(target);
         let hello = target.read_hello(&mut connection, monotonic() + timeout)?;

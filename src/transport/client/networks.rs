@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use super::services::all_pages;
 use super::{Client, ClientError, Retries, Written};
-use crate::base::codec::envelope;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{Call, Filter};
-use crate::base::types::object::{Network, NetworkSpec};
-use crate::base::types::workload::wire::{
+use skep_base::codec::envelope;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{Call, Filter};
+use skep_base::types::object::{Network, NetworkSpec};
+use skep_base::types::workload::wire::{
     AttachmentAction, AttachmentProgress, AttachmentRequest, NodeReport, WorkloadAnswer, WorkloadRead, WorkloadWrite,
 };
-use crate::base::types::{ChangeId, Code, Status};
+use skep_base::types::{ChangeId, Code, Status};
 
 impl Client {
     /// Creates an overlay network. It has its subnet when this returns.
@@ -71,7 +71,8 @@ impl Client {
     }
 
     /// Sends one attachment request. The request is idempotent.
-    pub(crate) fn attachment(
+    #[doc(hidden)]
+    pub fn attachment(
         &mut self,
         request: &AttachmentRequest,
         timeout: Duration,

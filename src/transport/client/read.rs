@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::{Client, ClientError, Retries};
-use crate::base::codec::envelope;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::{Answer, Call, Filter, Query, QueryKind};
-use crate::base::types::workload::overview::{Overview, RaftSample};
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadQuery, WorkloadRead};
-use crate::base::types::{Kind, NodeId, Object};
+use skep_base::codec::envelope;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::{Answer, Call, Filter, Query, QueryKind};
+use skep_base::types::workload::overview::{Overview, RaftSample};
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadQuery, WorkloadRead};
+use skep_base::types::{Kind, NodeId, Object};
 
 impl Client {
     /// Runs a query, retrying transient failures until the timeout.
@@ -76,7 +76,8 @@ impl Client {
     }
 
     /// A summary of this manager's copy of the store, for the status page. It needs no leader, and is not retried.
-    pub(crate) fn overview(&mut self, timeout: Duration) -> Result<Overview, ClientError> {
+    #[doc(hidden)]
+    pub fn overview(&mut self, timeout: Duration) -> Result<Overview, ClientError> {
         match self.query_once(&WorkloadQuery::Read { stale: true, what: WorkloadRead::Overview }, timeout)? {
             WorkloadAnswer::Overview(overview) => Ok(*overview),
             _ => Err(self.unexpected()),
@@ -84,11 +85,8 @@ impl Client {
     }
 
     /// This manager's view of Raft, or that of another manager that it is connected to. It is not retried.
-    pub(crate) fn raft_sample(
-        &mut self,
-        manager: Option<NodeId>,
-        timeout: Duration,
-    ) -> Result<RaftSample, ClientError> {
+    #[doc(hidden)]
+    pub fn raft_sample(&mut self, manager: Option<NodeId>, timeout: Duration) -> Result<RaftSample, ClientError> {
         match self.query_once(&WorkloadQuery::Raft { manager }, timeout)? {
             WorkloadAnswer::Raft(sample) => Ok(*sample),
             _ => Err(self.unexpected()),

@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use super::services::all_pages;
 use super::{Client, ClientError, Written};
-use crate::base::codec::envelope;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::Call;
-use crate::base::types::object::Sensitive;
-use crate::base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
-use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::failover::FailoverSettings;
-use crate::base::types::workload::revision::{DeniedDeploy, DeployStep};
-use crate::base::types::workload::wire::{NodeReport, Page, WorkloadAnswer, WorkloadRead, WorkloadWrite};
-use crate::base::types::{ChangeId, Code, Expect, Revision};
+use skep_base::codec::envelope;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::Call;
+use skep_base::types::object::Sensitive;
+use skep_base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::workload::revision::{DeniedDeploy, DeployStep};
+use skep_base::types::workload::wire::{NodeReport, Page, WorkloadAnswer, WorkloadRead, WorkloadWrite};
+use skep_base::types::{ChangeId, Code, Expect, Revision};
 
 impl Client {
-    pub(crate) fn record<R: Record>(
+    #[doc(hidden)]
+    pub fn record<R: Record>(
         &mut self,
         key: &str,
         stale: bool,
@@ -29,7 +30,8 @@ impl Client {
     }
 
     /// What the swarm adds to new services. A manager that is too old for records adds nothing.
-    pub(crate) fn service_defaults(&mut self, stale: bool, timeout: Duration) -> Result<ServiceDefaults, ClientError> {
+    #[doc(hidden)]
+    pub fn service_defaults(&mut self, stale: bool, timeout: Duration) -> Result<ServiceDefaults, ClientError> {
         match self.record::<ServiceDefaults>(ServiceDefaults::KEY, stale, timeout) {
             Err(error) if error.status().code == Code::Unimplemented => Ok(ServiceDefaults::default()),
             found => Ok(found?.map(|record| record.value).unwrap_or_default()),
@@ -37,11 +39,8 @@ impl Client {
     }
 
     /// Returns the swarm's failover settings. A manager that is too old for them starts no early successors.
-    pub(crate) fn failover_settings(
-        &mut self,
-        stale: bool,
-        timeout: Duration,
-    ) -> Result<FailoverSettings, ClientError> {
+    #[doc(hidden)]
+    pub fn failover_settings(&mut self, stale: bool, timeout: Duration) -> Result<FailoverSettings, ClientError> {
         match self.record::<FailoverSettings>(FailoverSettings::KEY, stale, timeout) {
             Err(error) if error.status().code == Code::Unimplemented => Ok(FailoverSettings::default()),
             found => Ok(found?.map(|record| record.value).unwrap_or_default()),
@@ -49,7 +48,8 @@ impl Client {
     }
 
     /// The records whose keys begin with `prefix`, in order of key.
-    pub(crate) fn records<R: Record>(
+    #[doc(hidden)]
+    pub fn records<R: Record>(
         &mut self,
         prefix: &str,
         stale: bool,
@@ -62,7 +62,8 @@ impl Client {
     }
 
     /// Creates or replaces a record. One that was read lacks its secrets: change it with [`Self::update_record`].
-    pub(crate) fn put_record<R: Record>(
+    #[doc(hidden)]
+    pub fn put_record<R: Record>(
         &mut self,
         record: &R,
         expect: Option<Expect>,
@@ -72,7 +73,8 @@ impl Client {
     }
 
     /// Writes the fields that `change` alters, unless the record was written after it was `read`.
-    pub(crate) fn update_record<R: Record>(
+    #[doc(hidden)]
+    pub fn update_record<R: Record>(
         &mut self,
         mut read: Versioned<R>,
         change: impl FnOnce(&mut R),
@@ -85,7 +87,8 @@ impl Client {
         self.write_record::<R>(key, Some(Expect::Version(read.version)), edit, timeout)
     }
 
-    pub(crate) fn remove_record<R: Record>(
+    #[doc(hidden)]
+    pub fn remove_record<R: Record>(
         &mut self,
         key: &str,
         if_version: Option<Revision>,
@@ -95,7 +98,8 @@ impl Client {
     }
 
     /// Stores a record in the name of the calling node. The call takes less than 32 KiB.
-    pub(crate) fn report_record<R: Record>(&mut self, record: &R, timeout: Duration) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn report_record<R: Record>(&mut self, record: &R, timeout: Duration) -> Result<(), ClientError> {
         self.check_knows_records()?;
         self.read(timeout, |client, deadline| {
             let record = ReportedRecord { kind: R::KIND.to_owned(), json: record.to_json() };
@@ -105,21 +109,24 @@ impl Client {
     }
 
     /// Fails with `Unimplemented` unless all managers know revisions.
-    pub(crate) fn deploy_step(&mut self, stack: &str, step: &DeployStep, timeout: Duration) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn deploy_step(&mut self, stack: &str, step: &DeployStep, timeout: Duration) -> Result<(), ClientError> {
         self.check_knows_records()?;
         let write = WorkloadWrite::Deploy { stack: stack.to_owned(), step: serde_json::json!(step).to_string() };
         self.write_workload(write, None, timeout).map(drop)
     }
 
     /// Has the audit log note that this client has refused a change of a stack, because of the user's role.
-    pub(crate) fn report_denial(&mut self, stack: &str, key: &str, timeout: Duration) {
+    #[doc(hidden)]
+    pub fn report_denial(&mut self, stack: &str, key: &str, timeout: Duration) {
         let step = serde_json::json!(DeniedDeploy { denied_key: key.to_owned() }).to_string();
         // The answer is a denial, and the caller has a more exact one.
         let _ = self.write_workload(WorkloadWrite::Deploy { stack: stack.to_owned(), step }, None, timeout);
     }
 
     /// Makes further clients of the same swarm, on any thread.
-    pub(crate) fn connector(&self) -> impl Fn(Duration) -> Result<Self, ClientError> + Send + use<> {
+    #[doc(hidden)]
+    pub fn connector(&self) -> impl Fn(Duration) -> Result<Self, ClientError> + Send + use<> {
         let target = self.target.clone();
         move |timeout| Self::connect(target.clone(), timeout)
     }

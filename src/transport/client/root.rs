@@ -1,10 +1,10 @@
 //! Builds the request for a root rotation. All random values are generated here, once, so that a retry requests the
 //! same root and tokens.
 
-use crate::base::pki::{self, JoinToken, PkiError, RootCa};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::api::NewRoot;
-use crate::base::types::object::{JoinTokens, Sensitive};
+use skep_base::pki::{self, JoinToken, PkiError, RootCa};
+use skep_base::sys::entropy::Entropy;
+use skep_base::types::api::NewRoot;
+use skep_base::types::object::{JoinTokens, Sensitive};
 
 /// Generates a root CA, with join tokens for it.
 ///
@@ -42,7 +42,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::base::sys::entropy::SeededEntropy;
+    use skep_base::sys::entropy::SeededEntropy;
 
     #[test]
     fn what_a_person_gives_is_sent_without_the_text_around_it() {

@@ -6,20 +6,20 @@
 use std::time::Duration;
 
 use super::{Client, ClientError, Retries, WriteId, Written};
-use crate::base::codec::envelope;
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{Call, Filter};
-use crate::base::types::finding::{self, Judgement};
-use crate::base::types::object::{Sensitive, ServiceSpec};
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::readiness::{self, Readiness};
-use crate::base::types::workload::wire::{
+use skep_base::codec::envelope;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{Call, Filter};
+use skep_base::types::finding::{self, Judgement};
+use skep_base::types::object::{Sensitive, ServiceSpec};
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::readiness::{self, Readiness};
+use skep_base::types::workload::wire::{
     Page, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
-use crate::base::types::workload::{
+use skep_base::types::workload::{
     Convergence, Explanation, Reason, ReasonKind, ServiceSummary, TaskFilter, TaskMove, TaskSummary,
 };
-use crate::base::types::{ObjectId, Revision};
+use skep_base::types::{ObjectId, Revision};
 
 impl Client {
     /// Creates a service. A reference to a secret or config may have the id 0: the leader then finds it by name.
@@ -109,7 +109,8 @@ impl Client {
     }
 
     /// Like [`Self::tasks`], but keeps only the result of `take` for each task.
-    pub(crate) fn tasks_as<T>(
+    #[doc(hidden)]
+    pub fn tasks_as<T>(
         &mut self,
         filter: &TaskFilter,
         stale: bool,
@@ -137,11 +138,8 @@ impl Client {
     }
 
     /// The reasons of [`Self::explain_service`] with their kinds, as the connected manager knows them.
-    pub(crate) fn reasons(
-        &mut self,
-        service: &str,
-        timeout: Duration,
-    ) -> Result<Vec<(ReasonKind, Reason)>, ClientError> {
+    #[doc(hidden)]
+    pub fn reasons(&mut self, service: &str, timeout: Duration) -> Result<Vec<(ReasonKind, Reason)>, ClientError> {
         if self.hello.feature_level < REASONS_LEVEL {
             let reasons = self.explain_service(service, true, timeout)?.reasons;
             return Ok(reasons.into_iter().map(|reason| (sentences::read_reason(&reason.text), reason)).collect());
@@ -153,7 +151,8 @@ impl Client {
     }
 
     /// What a deploy must know of the service's new tasks. `None` if the connected manager is too old to say.
-    pub(crate) fn readiness(&mut self, service: &str, timeout: Duration) -> Result<Option<Readiness>, ClientError> {
+    #[doc(hidden)]
+    pub fn readiness(&mut self, service: &str, timeout: Duration) -> Result<Option<Readiness>, ClientError> {
         if self.hello.feature_level < readiness::LEVEL {
             return Ok(None);
         }
@@ -164,7 +163,8 @@ impl Client {
     }
 
     /// Returns what the connected manager finds in its own copy of the store, or `None` if it is too old to say.
-    pub(crate) fn findings(&mut self, timeout: Duration) -> Result<Option<Judgement>, ClientError> {
+    #[doc(hidden)]
+    pub fn findings(&mut self, timeout: Duration) -> Result<Option<Judgement>, ClientError> {
         if self.hello.feature_level < finding::LEVEL {
             return Ok(None);
         }
@@ -210,12 +210,8 @@ impl Client {
     }
 
     /// Whether a secret has this data. No read returns the data itself.
-    pub(crate) fn secret_equals(
-        &mut self,
-        secret: ObjectId,
-        data: Sensitive,
-        timeout: Duration,
-    ) -> Result<bool, ClientError> {
+    #[doc(hidden)]
+    pub fn secret_equals(&mut self, secret: ObjectId, data: Sensitive, timeout: Duration) -> Result<bool, ClientError> {
         let digest = Sensitive(ring::digest::digest(&ring::digest::SHA256, &data.0).as_ref().to_vec());
         match self.read_workload(WorkloadRead::SecretEquals { secret, digest }, false, timeout)? {
             WorkloadAnswer::Equals(equals) => Ok(equals),
@@ -224,7 +220,8 @@ impl Client {
     }
 
     /// Sends a write under a new id, or retries the write `again`, whose outcome is unknown.
-    pub(crate) fn write_workload(
+    #[doc(hidden)]
+    pub fn write_workload(
         &mut self,
         write: WorkloadWrite,
         again: Option<WriteId>,

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::connection::offset_ms;
 use super::{Client, ClientError};
-use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::base::codec::request::Ping;
-use crate::base::codec::{envelope, request};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::{Call, Hello, SessionItem, SessionRequest};
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::{Code, Status};
+use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use skep_base::codec::request::Ping;
+use skep_base::codec::{envelope, request};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::{Call, Hello, SessionItem, SessionRequest};
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::{Code, Status};
 
 /// A stream of [`SessionItem`]s. It ends with its connection, and the caller then chooses the next manager.
 #[derive(Debug)]
@@ -47,7 +47,8 @@ impl Session {
     }
 
     /// Sets the ping interval to the swarm's heartbeat period, up to the default interval.
-    pub(crate) fn set_heartbeat(&mut self, period: Duration) {
+    #[doc(hidden)]
+    pub fn set_heartbeat(&mut self, period: Duration) {
         if self.period != period.min(PING_INTERVAL) {
             // Restart the idle timer: the last ping may have been sent under a longer interval.
             self.period = period.min(PING_INTERVAL);
@@ -67,12 +68,14 @@ impl Session {
     }
 
     /// Becomes readable when the manager has sent something.
-    pub(crate) fn socket(&self) -> Option<BorrowedFd<'_>> {
+    #[doc(hidden)]
+    pub fn socket(&self) -> Option<BorrowedFd<'_>> {
         self.client.connection.as_ref().map(|connection| connection.socket())
     }
 
     /// Keeps the session alive without waiting, for a caller that wants none of its items.
-    pub(crate) fn discard_items(&mut self, is_readable: bool) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn discard_items(&mut self, is_readable: bool) -> Result<(), ClientError> {
         if is_readable && let Some(connection) = &mut self.client.connection {
             connection.read_available()?;
         }

@@ -17,15 +17,15 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvFlags, recv};
 
 use super::ssh_user::{SSH_FAILED, SshStage, SshUser};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::error::describe;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::{Code, Status};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::describe;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::{Code, Status};
 
 /// `ssh://[USER@]HOST[:PORT][/SOCKET]`.
 #[derive(Clone, Debug)]
-pub(crate) struct SshTarget {
+pub struct SshTarget {
     /// `[USER@]HOST`.
     pub destination: String,
     port: Option<u16>,

@@ -12,11 +12,11 @@ use std::process::{Command, Stdio};
 
 /// The default is the user of this process.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SshUser(Option<Account>);
+pub struct SshUser(Option<Account>);
 
 /// How far an attempt has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SshStage {
+pub enum SshStage {
     /// The machine has not answered.
     Connection,
     /// An answer to a question of `ssh` may help.
@@ -175,7 +175,7 @@ fn has_root_used_ssh() -> bool {
 }
 
 /// The exit code of `ssh` for its own errors.
-pub(crate) const SSH_FAILED: i32 = 255;
+pub const SSH_FAILED: i32 = 255;
 /// They lead to the user's agent, tickets and control sockets.
 const SESSION_VARIABLES: [&str; 3] = ["SSH_AUTH_SOCK", "KRB5CCNAME", "XDG_RUNTIME_DIR"];
 

@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use super::{Client, ClientError};
-use crate::base::types::record;
-use crate::base::types::workload::pushed::ImageSummary;
-use crate::base::types::workload::stream::LEVEL;
-use crate::base::types::workload::volumes::VolumeSummary;
-use crate::base::types::workload::volumes::transfer::{Intent, Plan};
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::record;
+use skep_base::types::workload::pushed::ImageSummary;
+use skep_base::types::workload::stream::LEVEL;
+use skep_base::types::workload::volumes::VolumeSummary;
+use skep_base::types::workload::volumes::transfer::{Intent, Plan};
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 
 impl Client {
-    pub(crate) fn plan_transfer(&mut self, intent: &Intent, timeout: Duration) -> Result<Plan, ClientError> {
+    #[doc(hidden)]
+    pub fn plan_transfer(&mut self, intent: &Intent, timeout: Duration) -> Result<Plan, ClientError> {
         record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)?;
         match self.read_workload(WorkloadRead::PlanTransfer(intent.clone()), false, timeout)? {
             WorkloadAnswer::TransferPlan(json) => {
@@ -22,7 +23,8 @@ impl Client {
     }
 
     /// All claims, in order of name. An older manager has none.
-    pub(crate) fn volumes(&mut self, stale: bool, timeout: Duration) -> Result<Vec<VolumeSummary>, ClientError> {
+    #[doc(hidden)]
+    pub fn volumes(&mut self, stale: bool, timeout: Duration) -> Result<Vec<VolumeSummary>, ClientError> {
         let mut all = Vec::<VolumeSummary>::new();
         while self.hello.feature_level >= LEVEL {
             let after = all.last().map(|volume| volume.claim.name.clone()).unwrap_or_default();
@@ -36,7 +38,8 @@ impl Client {
     }
 
     /// All versions of all pushed images, in order of name and newest first. An older manager has none.
-    pub(crate) fn images(&mut self, stale: bool, timeout: Duration) -> Result<Vec<ImageSummary>, ClientError> {
+    #[doc(hidden)]
+    pub fn images(&mut self, stale: bool, timeout: Duration) -> Result<Vec<ImageSummary>, ClientError> {
         let mut all = Vec::<ImageSummary>::new();
         while self.hello.feature_level >= LEVEL {
             let after = all.last().map(|image| image.name.clone()).unwrap_or_default();
@@ -50,7 +53,8 @@ impl Client {
     }
 
     /// For each reference, the pushed image that it means. An older manager has none.
-    pub(crate) fn find_images(
+    #[doc(hidden)]
+    pub fn find_images(
         &mut self,
         references: Vec<String>,
         timeout: Duration,

@@ -7,28 +7,29 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError, Connection, Target, TlsTarget};
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{Received, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::types::object::Task;
-use crate::base::types::workload::stream::{MachineUsage, Message, Request, TaskAction, TaskUsage, VolumeAction};
-use crate::base::types::workload::survey::{Query, Survey};
-use crate::base::types::workload::volumes::transfer;
-use crate::base::types::{Code, NodeId, Status};
-use crate::transport::stream::{Stream, naming, unexpected};
+use crate::stream::{Stream, naming, unexpected};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::types::object::Task;
+use skep_base::types::workload::stream::{MachineUsage, Message, Request, TaskAction, TaskUsage, VolumeAction};
+use skep_base::types::workload::survey::{Query, Survey};
+use skep_base::types::workload::volumes::transfer;
+use skep_base::types::{Code, NodeId, Status};
 
 /// Opens streams to a client's manager. Any thread may use a clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Dialer(Target);
+pub struct Dialer(Target);
 
 /// For each node that was asked: what its tasks use, or why that is not known.
 pub(crate) type SwarmUsage = BTreeMap<NodeId, Result<Vec<TaskUsage>, String>>;
 
 impl Client {
     /// Leads to this client's manager.
-    pub(crate) fn dialer(&self) -> Dialer {
+    #[doc(hidden)]
+    pub fn dialer(&self) -> Dialer {
         Dialer(self.target.clone())
     }
 }
@@ -179,7 +180,7 @@ fn is_change(request: &Request) -> bool {
 }
 
 /// Calls `ask` for many nodes at once, on threads with this name. Returns an answer or a reason for each node after at most `timeout`.
-pub(crate) fn ask_nodes<T: Send + 'static>(
+pub fn ask_nodes<T: Send + 'static>(
     name: &str,
     nodes: Vec<NodeId>,
     timeout: Duration,
@@ -225,7 +226,7 @@ pub(super) fn receive_json<T: DeserializeOwned>(stream: &Stream) -> Result<T, St
 }
 
 /// For the errors of a stream that a [`Dialer`] has opened.
-pub(crate) fn of_manager(status: Status) -> Status {
+pub fn of_manager(status: Status) -> Status {
     naming("the manager", status)
 }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::managers::Managers;
 use super::{ClientError, Connection, GRACE, SshTarget};
-use crate::base::codec::envelope;
-use crate::base::codec::frame::FrameKind;
-use crate::base::sys::time::Instant;
-use crate::base::types::access::Principal;
-use crate::base::types::api::Hello;
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::{Code, NodeId, Status};
+use skep_base::codec::envelope;
+use skep_base::codec::frame::FrameKind;
+use skep_base::sys::time::Instant;
+use skep_base::types::access::Principal;
+use skep_base::types::api::Hello;
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::{Code, NodeId, Status};
 
 /// A manager on the network.
 #[derive(Clone, Debug)]

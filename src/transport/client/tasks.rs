@@ -4,25 +4,22 @@ use std::time::Duration;
 
 use super::services::all_pages;
 use super::{Client, ClientError};
-use crate::base::types::workload::TaskSummary;
-use crate::base::types::workload::one_off::Step;
-use crate::base::types::workload::wire::{RunningTask, WorkloadAnswer, WorkloadRead, WorkloadWrite};
-use crate::base::types::{ObjectId, record};
+use skep_base::types::workload::TaskSummary;
+use skep_base::types::workload::one_off::Step;
+use skep_base::types::workload::wire::{RunningTask, WorkloadAnswer, WorkloadRead, WorkloadWrite};
+use skep_base::types::{ObjectId, record};
 
 impl Client {
     /// Returns the id of a task that the step creates.
-    pub(crate) fn write_one_off(
-        &mut self,
-        service: &str,
-        step: Step,
-        timeout: Duration,
-    ) -> Result<ObjectId, ClientError> {
+    #[doc(hidden)]
+    pub fn write_one_off(&mut self, service: &str, step: Step, timeout: Duration) -> Result<ObjectId, ClientError> {
         record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)?;
         Ok(self.write_workload(WorkloadWrite::OneOff { service: service.to_owned(), step }, None, timeout)?.id)
     }
 
     /// From the manager's own state. `container` is a name, or at least 12 digits of an id.
-    pub(crate) fn task_of_container(
+    #[doc(hidden)]
+    pub fn task_of_container(
         &mut self,
         container: &str,
         timeout: Duration,

@@ -6,24 +6,24 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::{Client, ClientError};
-use crate::base::types::ObjectId;
-use crate::base::types::workload::stream::TaskUsage;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::stream::TaskUsage;
 
 /// Keeps the last reading, because a share of the processor is the difference of two.
 #[derive(Debug, Default)]
-pub(crate) struct UsageSampler {
+pub struct UsageSampler {
     before: BTreeMap<ObjectId, TaskUsage>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct UsageReport {
+pub struct UsageReport {
     pub tasks: Vec<TaskFigures>,
     /// The names of the nodes that gave no figures, each with the reason.
     pub silent: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct TaskFigures {
+pub struct TaskFigures {
     pub task: ObjectId,
     pub name: String,
     pub service: String,
@@ -34,7 +34,7 @@ pub(crate) struct TaskFigures {
 
 /// Of one task or of several. A figure that no node has given is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Figures {
+pub struct Figures {
     /// 100 is one processor.
     pub cpu_percent: Option<f64>,
     pub memory_bytes: Option<u64>,
@@ -44,7 +44,7 @@ pub(crate) struct Figures {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct GroupFigures {
+pub struct GroupFigures {
     pub tasks: u64,
     /// The tasks whose usage is missing from the sums.
     pub unknown: u64,

@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::connection::SHORTEST_WAIT;
 use super::managers::majority_probe;
 use super::{Client, ClientError, Retries};
-use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::base::codec::{envelope, request};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::{Call, Query, WatchItem, WatchRequest};
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::{Code, Lineage, Revision, Status};
+use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use skep_base::codec::{envelope, request};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::{Call, Query, WatchItem, WatchRequest};
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::{Code, Lineage, Revision, Status};
 
 /// The time that a reconnect attempt gets even if the caller's deadline is sooner.
 const MIN_RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{Client, ClientError, Retries};
-use crate::base::codec::envelope;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::{Answer, Call, Write, WriteRequest};
-use crate::base::types::{ChangeId, Code, ObjectId, Revision, Status};
+use skep_base::codec::envelope;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::{Answer, Call, Write, WriteRequest};
+use skep_base::types::{ChangeId, Code, ObjectId, Revision, Status};
 
 /// The idempotency key of a write. A write is applied at most once, however often it is sent under the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

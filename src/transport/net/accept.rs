@@ -16,13 +16,13 @@ use super::link::{Link, Socket};
 use super::meters::{Class, Malformed};
 use super::run::{HTTP, LISTEN, Net, Timer, UNIX};
 use super::site::UNKNOWN_HOST;
-use crate::base::pki::user::with_successions;
-use crate::base::sys::limits::{allow_open_files, is_kept_back};
-use crate::base::sys::time::Instant;
-use crate::base::types::access::Principal;
-use crate::base::types::error::{Code, Status};
-use crate::base::types::{Caller, NodeId};
-use crate::transport::access::{self, audit};
+use crate::access::{self, audit};
+use skep_base::pki::user::with_successions;
+use skep_base::sys::limits::{allow_open_files, is_kept_back};
+use skep_base::sys::time::Instant;
+use skep_base::types::access::Principal;
+use skep_base::types::error::{Code, Status};
+use skep_base::types::{Caller, NodeId};
 
 /// The most unsent bytes that the kernel may buffer for one connection (`TCP_NOTSENT_LOWAT`).
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
@@ -288,7 +288,7 @@ impl<H: Handler> Net<H> {
             return None;
         }
         let owner = rustix::process::geteuid();
-        match crate::base::sys::credentials::of_peer(socket) {
+        match skep_base::sys::credentials::of_peer(socket) {
             Ok(peer) if peer.uid.is_root() || peer.uid == owner => None,
             Ok(peer) => {
                 let message = format!(

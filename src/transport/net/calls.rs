@@ -10,14 +10,14 @@ use super::meters::Class;
 use super::requests::REPLY_MARGIN;
 use super::run::{Net, Timer};
 use super::wire::Serial;
-use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::base::codec::{envelope, request};
-use crate::base::sys::time::Instant;
-use crate::base::types::NodeId;
-use crate::base::types::access::{PRINCIPAL_LEVEL, Principal};
-use crate::base::types::api::{Call, Forwarded};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::limits::MAX_FRAME_BYTES;
+use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use skep_base::codec::{envelope, request};
+use skep_base::sys::time::Instant;
+use skep_base::types::NodeId;
+use skep_base::types::access::{PRINCIPAL_LEVEL, Principal};
+use skep_base::types::api::{Call, Forwarded};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::limits::MAX_FRAME_BYTES;
 
 /// The most bytes of answers queued on an unauthenticated connection.
 const UNAUTHENTICATED_QUEUE_BYTES: usize = 256 << 10;

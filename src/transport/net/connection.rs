@@ -10,12 +10,12 @@ use super::handler::{ConnectionId, ManagerClaim};
 use super::http::Exchange;
 use super::link::Link;
 use super::meters::Class;
-use crate::base::codec::frame::INITIAL_CREDIT;
-use crate::base::sys::time::Instant;
-use crate::base::types::access::Principal;
-use crate::base::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
-use crate::base::types::{Caller, NodeId};
-use crate::transport::access::audit;
+use crate::access::audit;
+use skep_base::codec::frame::INITIAL_CREDIT;
+use skep_base::sys::time::Instant;
+use skep_base::types::access::Principal;
+use skep_base::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
+use skep_base::types::{Caller, NodeId};
 
 /// The lifecycle stage of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

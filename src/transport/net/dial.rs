@@ -18,12 +18,12 @@ use super::link::{Link, Socket};
 use super::meters::Class;
 use super::peers::{Effect, Failure};
 use super::run::{Net, Wakeup};
-use crate::base::pki;
-use crate::base::sys::lookup;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::{queue, thread};
-use crate::base::types::NodeId;
-use crate::base::types::error::{Code, Status};
+use skep_base::pki;
+use skep_base::sys::lookup;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::{queue, thread};
+use skep_base::types::NodeId;
+use skep_base::types::error::{Code, Status};
 
 /// The most concurrent name lookups. A lookup blocks its thread until the system's resolver returns.
 const LOOKUPS: usize = 16;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::http::{self, Parsed};
 use super::wire::Parser;
-use crate::base::codec::DecodeError;
-use crate::base::codec::frame::Header;
+use skep_base::codec::DecodeError;
+use skep_base::codec::frame::Header;
 
 /// Returns the path of an HTTP GET, `None` if the head is incomplete, or the status code that refuses the request.
 pub fn http_head(head: &[u8]) -> Result<Option<String>, u16> {

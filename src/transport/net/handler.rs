@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 
-use crate::base::pki::user::{Claim, Successions};
-use crate::base::sys::time::Instant;
-use crate::base::types::access::Principal;
-use crate::base::types::api::{Call, Forwarded, Hello};
-use crate::base::types::user::{Rights, UserRef};
-use crate::base::types::{Caller, Code, NodeId, RaftId, Standing, Status};
+use skep_base::pki::user::{Claim, Successions};
+use skep_base::sys::time::Instant;
+use skep_base::types::access::Principal;
+use skep_base::types::api::{Call, Forwarded, Hello};
+use skep_base::types::user::{Rights, UserRef};
+use skep_base::types::{Caller, Code, NodeId, RaftId, Standing, Status};
 
 /// The evidence with which a node claims to be a manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -202,9 +202,9 @@ pub trait Handler: Send {
     /// other loss is reported after 300 ms. If a redial succeeds before that, only [`Handler::reconnected`] is called.
     fn disconnected(&mut self, peer: NodeId, refused: bool, out: &mut Outbox);
     /// A pong arrived. Gives the round-trip time, the peer's clock minus ours, and the peer's own status.
-    fn measured(&mut self, peer: NodeId, rtt_us: u64, clock_offset_ms: i64, ping: crate::base::codec::request::Ping);
+    fn measured(&mut self, peer: NodeId, rtt_us: u64, clock_offset_ms: i64, ping: skep_base::codec::request::Ping);
     /// Returns this node's status for its pings and pongs. The loop fills in `sent_ns` and `wall_ms`.
-    fn ping(&mut self) -> crate::base::codec::request::Ping;
+    fn ping(&mut self) -> skep_base::codec::request::Ping;
     /// Handles messages from other threads, in the order sent.
     fn completed(&mut self, now: Instant, completions: Vec<Self::Completion>, out: &mut Outbox);
     /// Called in every iteration of the socket loop after all input has been delivered. Batched work belongs here.
@@ -233,7 +233,7 @@ pub trait Handler: Send {
 }
 
 /// The refusal of a node that cannot tell who a user is.
-pub(crate) fn serves_no_user() -> Status {
+pub fn serves_no_user() -> Status {
     Status::new(Code::Unavailable, "this manager does not know the swarm's users yet").with_hint("ask another manager")
 }
 

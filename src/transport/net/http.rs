@@ -11,8 +11,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-use crate::base::sys::queue::Sender;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::sys::queue::Sender;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
 
 /// The maximum size of a request head, in bytes.
 const HEAD: usize = 8 << 10;
@@ -20,11 +20,11 @@ const HEAD: usize = 8 << 10;
 const LINES: usize = 64;
 
 /// The queue of status page requests (`/` and `/ui/...`).
-pub(crate) type Pages = Sender<PageRequest>;
+pub type Pages = Sender<PageRequest>;
 
 /// A request for the status page or the metrics, whose head has been read.
 #[derive(Debug)]
-pub(crate) struct PageRequest {
+pub struct PageRequest {
     /// The client's socket, in non-blocking mode.
     pub socket: std::net::TcpStream,
     pub path: String,

@@ -1,6 +1,6 @@
 //! The metrics of the socket loop.
 
-use crate::base::sys::metrics::{Counter, Gauge, Metrics};
+use skep_base::sys::metrics::{Counter, Gauge, Metrics};
 
 /// The kind of caller on a connection. Labels the gauge of open connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

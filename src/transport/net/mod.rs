@@ -123,7 +123,8 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use http::{PageRequest, Pages};
+pub use http::{PageRequest, Pages};
 pub use run::{Config, Credentials, Limits, NetHandle, NetInbox, channel, spawn};
-pub(crate) use session::{Handover, Handovers};
-pub(crate) use site::Site;
+pub use session::Handover;
+pub(crate) use session::Handovers;
+pub use site::Site;

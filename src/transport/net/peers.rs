@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::handler::ConnectionId;
-use crate::base::sys::backoff::{self, Backoff};
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::sys::time::Instant;
-use crate::base::types::NodeId;
+use skep_base::sys::backoff::{self, Backoff};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::sys::time::Instant;
+use skep_base::types::NodeId;
 
 /// How long the redial after a loss may take before the loss is reported.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);

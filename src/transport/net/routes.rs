@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
-use crate::base::types::access::Permission;
-use crate::base::types::api::Call;
-use crate::base::types::error::{Code, Status};
-use crate::base::types::limits::{MAX_CHANGE_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
-use crate::base::types::{Caller, Role};
-use crate::transport::access::{Operation, authorize};
+use crate::access::{Operation, authorize};
+use skep_base::types::access::Permission;
+use skep_base::types::api::Call;
+use skep_base::types::error::{Code, Status};
+use skep_base::types::limits::{MAX_CHANGE_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
+use skep_base::types::{Caller, Role};
 
 /// Where the call is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +126,7 @@ pub(super) fn operation(call: Call) -> Operation {
 }
 
 /// What every call with this number needs. Its body may need more.
-pub(crate) const fn least_permission(call: Call) -> Permission {
+pub const fn least_permission(call: Call) -> Permission {
     match call {
         Call::GetRoot | Call::Issue | Call::CertificateStatus => Permission::Enroll,
         Call::Query | Call::Watch => Permission::View,
@@ -194,7 +194,7 @@ pub const fn name(call: Call) -> &'static str {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::base::types::{ClusterId, NodeId};
+    use skep_base::types::{ClusterId, NodeId};
 
     fn node(role: Role, expired: bool) -> Caller {
         Caller::Node { node_id: NodeId(7), role, cluster_id: ClusterId(1), expired }
@@ -266,7 +266,7 @@ pub(super) mod tests {
         for call in Call::ALL {
             let route = route(call);
             assert!(route.served == Served::Here || route.forwardable, "{call:?}");
-            assert!(route.body_limit < crate::base::types::limits::MAX_FRAME_BYTES, "{call:?}");
+            assert!(route.body_limit < skep_base::types::limits::MAX_FRAME_BYTES, "{call:?}");
             if check(call, &Caller::Anonymous).is_ok() {
                 assert!(route.body_limit < MAX_UNAUTHENTICATED_FRAME_BYTES, "{call:?}");
             }

@@ -20,17 +20,17 @@ use super::handler::{Command, ConnectionId, Handler, Outbox, Reply};
 use super::link::{PLAIN, READ};
 use super::meters::{Class, Meters};
 use super::peers::{Effect, Peers};
-use crate::base::pki::LinkSettings;
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::queue::{self, Full, Receiver, Sender};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::Call;
-use crate::base::types::error::Status;
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::user::{Rights, UserRef};
-use crate::base::types::{ClusterId, NodeId};
-use crate::transport::access::{Operation, audit};
+use crate::access::{Operation, audit};
+use skep_base::pki::LinkSettings;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::queue::{self, Full, Receiver, Sender};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::Call;
+use skep_base::types::error::Status;
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::user::{Rights, UserRef};
+use skep_base::types::{ClusterId, NodeId};
 
 /// The configuration of the socket loop.
 #[derive(Debug)]
@@ -87,7 +87,8 @@ impl Credentials {
 
     /// Whether a handshake with these certificates would still succeed. They are verified only if the settings were
     /// replaced since the call that set `checked`.
-    pub(crate) fn still_trusts(&self, checked: &mut Option<u64>, peer: &[CertificateDer<'_>]) -> bool {
+    #[doc(hidden)]
+    pub fn still_trusts(&self, checked: &mut Option<u64>, peer: &[CertificateDer<'_>]) -> bool {
         let changes = self.changes();
         checked.replace(changes) == Some(changes) || self.settings().check(peer).is_ok()
     }
@@ -277,14 +278,19 @@ impl<C> NetHandle<C> {
 #[derive(Debug)]
 pub struct NetInbox<C> {
     pub(super) poll: Poll,
-    pub(crate) site: super::Site,
+    #[doc(hidden)]
+    pub site: super::Site,
     /// Decodes a call, and says what it needs. The default knows no service, and looks only at the call's number.
-    pub(crate) operations: fn(Call, &[u8]) -> Result<Operation, Status>,
-    pub(crate) witness: crate::transport::access::witness::WitnessSlot,
+    #[doc(hidden)]
+    pub operations: fn(Call, &[u8]) -> Result<Operation, Status>,
+    #[doc(hidden)]
+    pub witness: crate::access::witness::WitnessSlot,
     /// The queue of the thread that completes `/metrics` with what takes too long for this one.
-    pub(crate) scrapes: Option<super::Pages>,
+    #[doc(hidden)]
+    pub scrapes: Option<super::Pages>,
     /// The queue of the thread that serves streams, if the node has one.
-    pub(crate) streams: Option<super::Handovers>,
+    #[doc(hidden)]
+    pub streams: Option<super::Handovers>,
     completions: Receiver<C>,
     urgent: Receiver<(NodeId, Bytes)>,
     appends: Receiver<(NodeId, Bytes)>,

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use super::http::{Pages, is_page};
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Site {
+pub struct Site {
     /// The queue of the status page's thread, if the node has one.
     pub pages: Option<Pages>,
     /// The names that the node has for itself. Here and in `listed_hosts`, a port is ignored.
@@ -45,8 +45,8 @@ pub(super) const UNKNOWN_HOST: &str =
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::sys::metrics::Gauge;
-    use crate::base::sys::queue::bounded;
+    use skep_base::sys::metrics::Gauge;
+    use skep_base::sys::queue::bounded;
 
     #[test]
     fn the_page_needs_a_known_name_the_metrics_only_with_a_list_and_probes_never() {

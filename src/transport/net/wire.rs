@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::base::codec::DecodeError;
-use crate::base::codec::frame::{FrameKind, HEADER, Header};
+use skep_base::codec::DecodeError;
+use skep_base::codec::frame::{FrameKind, HEADER, Header};
 
 /// An incremental frame parser.
 #[derive(Debug, Default)]
@@ -192,7 +192,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::codec::frame;
+    use skep_base::codec::frame;
 
     /// Feeds `bytes` in pieces of the given sizes and gives back the frames.
     fn parse(bytes: &[u8], pieces: &[usize], limit: usize) -> Result<Vec<(Header, Bytes)>, DecodeError> {

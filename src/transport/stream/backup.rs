@@ -4,10 +4,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Stream;
-use crate::base::types::Status;
-use crate::base::types::workload::backup::order::{Event, Reply};
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::base::types::workload::stream::Message;
+use skep_base::types::Status;
+use skep_base::types::workload::backup::order::{Event, Reply};
+use skep_base::types::workload::backup::{Cause, Fault};
+use skep_base::types::workload::stream::Message;
 
 impl Stream {
     pub fn send_event(&self, event: &Event) -> Result<(), Fault> {

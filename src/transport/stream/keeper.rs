@@ -8,10 +8,10 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{KEEP_ALIVE, LOST, Message, Shared, Status, Stream, frame, lock};
-use crate::base::pki;
-use crate::base::sys::socket::PEER_HAS_CLOSED;
-use crate::base::sys::thread;
-use crate::base::sys::time::wall_ms;
+use skep_base::pki;
+use skep_base::sys::socket::PEER_HAS_CLOSED;
+use skep_base::sys::thread;
+use skep_base::sys::time::wall_ms;
 
 pub enum Role {
     Requester,

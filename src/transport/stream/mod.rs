@@ -1,6 +1,6 @@
 //! Streams: connections of their own for everything interactive or bulky, with blocking threads at both ends.
 //!
-//! A stream carries the messages of [`crate::base::types::workload::stream`], each behind its length (u32, little-endian).
+//! A stream carries the messages of [`skep_base::types::workload::stream`], each behind its length (u32, little-endian).
 //! A length of 0 is a keep-alive. One thread may receive while others send. Nothing is queued: a sender blocks while the
 //! receiver does not read, so back-pressure reaches from end to end.
 //!
@@ -26,11 +26,11 @@ use rustls::pki_types::CertificateDer;
 use socket2::Socket;
 pub use transfer::{join_socket, relay};
 
-use crate::base::sys::error::describe;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::socket::shut_down;
-use crate::base::types::workload::stream::{CHUNK_BYTES, Message};
-use crate::base::types::{Code, Status};
+use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::socket::shut_down;
+use skep_base::types::workload::stream::{CHUNK_BYTES, Message};
+use skep_base::types::{Code, Status};
 
 /// One end of a stream. Clones share it, and the last one closes it.
 #[derive(Clone)]

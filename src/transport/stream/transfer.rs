@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::{Stream, naming, unexpected};
-use crate::base::sys::error::describe;
-use crate::base::sys::socket::reset;
-use crate::base::types::workload::stream::Message;
-use crate::base::types::{Code, Status};
+use skep_base::sys::error::describe;
+use skep_base::sys::socket::reset;
+use skep_base::types::workload::stream::Message;
+use skep_base::types::{Code, Status};
 
 /// Passes messages both ways until the requester closes its stream. If the server is lost before, the requester is told
 /// so, with `server_name`.

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use crate::base::types::Status;
+use skep_base::types::Status;
 
 /// Why a worker no longer acts as its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Duplicate {
+pub enum Duplicate {
     /// The other machine was there first.
     Refused,
     /// The other machine took the node over while this one did not answer. The swarm has replaced the tasks that run here.

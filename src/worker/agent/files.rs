@@ -8,7 +8,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::base::sys::files::{self, Disk};
+use skep_base::sys::files::{self, Disk};
 
 /// A node's certificate chain, PEM.
 pub const CHAIN: &str = "node.crt";
@@ -66,7 +66,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::consensus::wal::tests::disk::TestDisk;
+    use skep_base::sys::testing::TestDisk;
 
     const PKI: &str = "/d/pki";
 

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use crate::base::pki::BACKDATED_MS;
-use crate::base::sys::backoff::{self, Backoff};
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::sys::time::Instant;
-use crate::base::types::Role;
+use skep_base::pki::BACKDATED_MS;
+use skep_base::sys::backoff::{self, Backoff};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::sys::time::Instant;
+use skep_base::types::Role;
 
 /// The backoff after the first failure. It doubles with each further failure (swarmkit's `ca/renewer.go`).
 const FIRST_PAUSE: Duration = Duration::from_secs(5);

@@ -27,13 +27,13 @@
 //! Invariants: nothing is used before it is on disk; an accepted certificate is for the requesting key, this node and
 //! this swarm, and chains to a root that is already trusted.
 
-pub(crate) mod duplicate;
+pub mod duplicate;
 pub mod files;
 pub mod machine;
 pub mod outside;
 pub mod own;
 pub mod remotes;
-pub(crate) mod reserve;
+pub mod reserve;
 pub mod run;
 
 pub use outside::{Link, RemoteSwarm};

@@ -7,15 +7,15 @@ use super::duplicate::{Duplicate, REMINDER_PAUSE};
 use super::own::SharedIdentity;
 use super::remotes::Remotes;
 use super::run::{Swarm, SwarmEvent};
-use crate::base::pki;
-use crate::base::sys::entropy::{Entropy, OsEntropy, SeededEntropy};
-use crate::base::sys::queue::{Received, Receiver};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem, SessionRequest};
-use crate::base::types::object::NodeDescription;
-use crate::base::types::session::{MISSED, VOUCH};
-use crate::base::types::{ChangeId, Code, Lineage, NodeId, Revision, Status};
-use crate::transport::client::{Client, ClientError, Session};
+use skep_base::pki;
+use skep_base::sys::entropy::{Entropy, OsEntropy, SeededEntropy};
+use skep_base::sys::queue::{Received, Receiver};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem, SessionRequest};
+use skep_base::types::object::NodeDescription;
+use skep_base::types::session::{MISSED, VOUCH};
+use skep_base::types::{ChangeId, Code, Lineage, NodeId, Revision, Status};
+use skep_transport::client::{Client, ClientError, Session};
 
 /// The timeout for connecting, and for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -71,12 +71,14 @@ impl Link {
     }
 
     /// Why the worker no longer acts as its node, if another machine does. [`LinkState::trouble`] explains it.
-    pub(crate) fn duplicate(&self) -> Option<Duplicate> {
+    #[doc(hidden)]
+    pub fn duplicate(&self) -> Option<Duplicate> {
         self.2.get().copied()
     }
 
     /// Pings and the pauses between attempts follow the swarm's heartbeat period from now on.
-    pub(crate) fn set_heartbeat(&self, period: Duration) {
+    #[doc(hidden)]
+    pub fn set_heartbeat(&self, period: Duration) {
         *self.1.lock().expect("no code panics while it holds this lock") = Some(period);
     }
 
@@ -559,7 +561,7 @@ fn fetch_roots(addr: &str) -> Option<String> {
     let connect = |trust| {
         let config = pki::client_config(None, trust).ok()?;
         let server_name = pki::manager_name();
-        let target = crate::transport::client::TlsTarget {
+        let target = skep_transport::client::TlsTarget {
             addr: addr.to_owned(),
             server_name,
             config,
@@ -598,13 +600,13 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-    use crate::base::codec::envelope;
-    use crate::base::codec::frame::{self, FrameKind};
-    use crate::base::pki::{NodeIdentity, RootCa};
-    use crate::base::sys::metrics::Gauge;
-    use crate::base::sys::queue::{Sender, bounded};
-    use crate::base::types::api::{FEATURE_LEVEL, PROTOCOL};
-    use crate::base::types::{ClusterId, Position, Role};
+    use skep_base::codec::envelope;
+    use skep_base::codec::frame::{self, FrameKind};
+    use skep_base::pki::{NodeIdentity, RootCa};
+    use skep_base::sys::metrics::Gauge;
+    use skep_base::sys::queue::{Sender, bounded};
+    use skep_base::types::api::{FEATURE_LEVEL, PROTOCOL};
+    use skep_base::types::{ClusterId, Position, Role};
 
     const ADDR: &str = "10.0.0.1:4242";
 

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::base::pki::{self, Identity, LinkSettings, NodeIdentity, PkiError, Trust};
-use crate::base::types::api::{CertificateReport, Hello};
-use crate::base::types::{Role, Timestamp};
-use crate::transport::client::TlsTarget;
-use crate::transport::net::Credentials;
+use skep_base::pki::{self, Identity, LinkSettings, NodeIdentity, PkiError, Trust};
+use skep_base::types::api::{CertificateReport, Hello};
+use skep_base::types::{Role, Timestamp};
+use skep_transport::client::TlsTarget;
+use skep_transport::net::Credentials;
 
 /// A node's current certificate, key and trusted roots. Clones share them.
 #[derive(Clone, Debug)]
@@ -188,9 +188,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::base::pki::RootCa;
-    use crate::base::sys::entropy::SeededEntropy;
-    use crate::base::types::{ClusterId, NodeId};
+    use skep_base::pki::RootCa;
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::types::{ClusterId, NodeId};
 
     const DAY_MS: u64 = 86_400_000;
     const NOW_MS: u64 = 20_000 * DAY_MS;

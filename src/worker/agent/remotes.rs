@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::sys::entropy::SeededEntropy;
+use skep_base::sys::entropy::SeededEntropy;
 
 /// The cap on a failure count, so that a manager that failed often is eventually tried again.
 const MAX_FAILURES: u32 = 8;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::files::Disk;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::files::Disk;
 
 /// Creates the reserve in the directory `pki` unless it is complete. If it does not fit, the next write tries again.
 pub fn fill(disk: &dyn Disk, pki: &Path) {

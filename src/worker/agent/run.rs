@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::machine::{Effect, Event, Facts, Machine};
 use super::own::SharedIdentity;
-use crate::base::pki::{self, Identity, NodeIdentity};
-use crate::base::sys::entropy::{Entropy, OsEntropy};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::{Answer, IssueRequest, ReportRequest, SessionItem};
-use crate::base::types::object::{Availability, NodeDescription, Sensitive};
-use crate::base::types::{ChangeId, Code, NodeId, Revision, Status, session};
+use skep_base::pki::{self, Identity, NodeIdentity};
+use skep_base::sys::entropy::{Entropy, OsEntropy};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::{Answer, IssueRequest, ReportRequest, SessionItem};
+use skep_base::types::object::{Availability, NodeDescription, Sensitive};
+use skep_base::types::{ChangeId, Code, NodeId, Revision, Status, session};
 
 /// The agent's interface to the swarm: receives updates and sends requests.
 pub trait Swarm: Send {
@@ -206,7 +206,7 @@ impl<S: Swarm> Runner<S> {
                 {
                     Ok(identity) => {
                         let role = identity.role.name();
-                        let end = crate::base::types::Timestamp(identity.not_after_ms);
+                        let end = skep_base::types::Timestamp(identity.not_after_ms);
                         info!("this node has a new certificate: {role}, valid until {end}");
                         self.agent.own.note(self.machine.renews_at_ms(), Some(String::new()));
                         self.agent.follow.holds(&identity);

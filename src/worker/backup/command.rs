@@ -4,17 +4,17 @@ use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 
 use super::context::Context;
-use crate::base::sys::error::describe;
-use crate::base::sys::time::monotonic;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::backup::order::{Dump, Outcome, Phase};
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message};
-use crate::transport::stream::Stream;
-use crate::worker::oci::job::{Job, send};
-use crate::worker::restic::{FaultError, Repository, SnapshotOptions, Summary};
-use crate::worker::shim::layout::Layout;
+use crate::oci::job::{Job, send};
+use crate::restic::{FaultError, Repository, SnapshotOptions, Summary};
+use crate::shim::layout::Layout;
+use skep_base::sys::error::describe;
+use skep_base::sys::time::monotonic;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::backup::order::{Dump, Outcome, Phase};
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{Cause, Fault};
+use skep_base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message};
+use skep_transport::stream::Stream;
 
 /// Runs the dump command in its task, and saves the output as a snapshot. restic writes no snapshot unless the command
 /// exits with 0, and has written something.

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::backup::order::{Event, Phase, Progress, Reply};
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::transport::stream::Stream;
-use crate::worker::executor::stores::StoreSetup;
-use crate::worker::restic::Restic;
+use crate::executor::stores::StoreSetup;
+use crate::restic::Restic;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::backup::order::{Event, Phase, Progress, Reply};
+use skep_base::types::workload::backup::{Cause, Fault};
+use skep_transport::stream::Stream;
 
 /// What every job needs to do its work and to talk to its requester.
 pub struct Context<'a> {

@@ -39,15 +39,15 @@ use std::time::Duration;
 
 use self::context::{Context, is_lost};
 pub use self::pause::guard as guard_pause;
-use crate::base::sys::error::describe;
-use crate::base::sys::thread;
-use crate::base::types::workload::backup::order::{Event, Job, Order, Outcome};
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::base::types::workload::stream::Message;
-use crate::base::types::{Code, Status};
-use crate::transport::stream::Stream;
-use crate::worker::executor::stores::StoreSetup;
-use crate::worker::restic::{self, Restic};
+use crate::executor::stores::StoreSetup;
+use crate::restic::{self, Restic};
+use skep_base::sys::error::describe;
+use skep_base::sys::thread;
+use skep_base::types::workload::backup::order::{Event, Job, Order, Outcome};
+use skep_base::types::workload::backup::{Cause, Fault};
+use skep_base::types::workload::stream::Message;
+use skep_base::types::{Code, Status};
+use skep_transport::stream::Stream;
 
 /// Serves an order in a helper of the shim, until the requester has closed the stream.
 pub fn serve(order: &Order, stream: &Stream, data_dir: &Path, setup: &StoreSetup) {

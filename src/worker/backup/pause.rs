@@ -22,18 +22,18 @@ use std::{fs, thread};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, WaitOptions};
 
-use crate::base::types::ObjectId;
-use crate::base::types::duration::short_duration;
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::worker::linux::cgroup::Cgroup;
-use crate::worker::linux::freezer::{Freezer, Handle};
-use crate::worker::linux::mark::Mark;
-use crate::worker::linux::procfs::{self, ProcessId, uptime_ms};
-use crate::worker::linux::spawn::{self, Environment};
-use crate::worker::oci::bundle::helper_command;
-use crate::worker::oci::paths::cannot;
-use crate::worker::shim::layout::{Layout, cannot_write};
-use crate::worker::target::{Kind, Target};
+use crate::linux::cgroup::Cgroup;
+use crate::linux::freezer::{Freezer, Handle};
+use crate::linux::mark::Mark;
+use crate::linux::procfs::{self, ProcessId, uptime_ms};
+use crate::linux::spawn::{self, Environment};
+use crate::oci::bundle::helper_command;
+use crate::oci::paths::cannot;
+use crate::shim::layout::{Layout, cannot_write};
+use crate::target::{Kind, Target};
+use skep_base::types::ObjectId;
+use skep_base::types::duration::short_duration;
+use skep_base::types::workload::backup::{Cause, Fault};
 
 /// A pause of the tasks that write to some volumes. Dropping it thaws the tasks.
 pub struct Pause {

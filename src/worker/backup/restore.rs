@@ -9,17 +9,17 @@ use std::path::Path;
 use rustix::fs::FileType;
 
 use super::context::Context;
-use crate::base::sys::error::describe;
-use crate::base::sys::{tree, walk};
-use crate::base::types::Status;
-use crate::base::types::workload::backup::order::{Event, Outcome, Phase, Reply};
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{Cause, Fault, Method};
-use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::transfer::{Staging, Subject};
-use crate::transport::stream::backup::interrupted;
-use crate::transport::stream::unexpected;
-use crate::worker::data::{Staged, replace};
+use crate::data::{Staged, replace};
+use skep_base::sys::error::describe;
+use skep_base::sys::{tree, walk};
+use skep_base::types::Status;
+use skep_base::types::workload::backup::order::{Event, Outcome, Phase, Reply};
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{Cause, Fault, Method};
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::workload::volumes::transfer::{Staging, Subject};
+use skep_transport::stream::backup::interrupted;
+use skep_transport::stream::unexpected;
 
 /// Restores a copy into the volume or path `subject`.
 ///

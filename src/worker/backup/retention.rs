@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::Timestamp;
-use crate::base::types::workload::backup::{Retention, loss};
-use crate::worker::restic::{Contents, Marker, Snapshot};
+use crate::restic::{Contents, Marker, Snapshot};
+use skep_base::types::Timestamp;
+use skep_base::types::workload::backup::{Retention, loss};
 
 /// The ids of the snapshots to remove. The markers are removed first, so that an interruption leaves no marker without
 /// its data.

@@ -6,16 +6,16 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use super::context::Context;
-use crate::base::image::digest::Digest;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::backup::order::{Outcome, Phase, Run};
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{Cause, Fault, Method};
-use crate::base::types::workload::stream::Message;
-use crate::transport::stream::backup::interrupted;
-use crate::transport::stream::{Stream, unexpected};
-use crate::worker::restic::{FaultError, Repository, SnapshotOptions, Summary};
+use crate::restic::{FaultError, Repository, SnapshotOptions, Summary};
+use skep_base::image::digest::Digest;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::backup::order::{Outcome, Phase, Run};
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{Cause, Fault, Method};
+use skep_base::types::workload::stream::Message;
+use skep_transport::stream::backup::interrupted;
+use skep_transport::stream::{Stream, unexpected};
 
 /// Saves the state that arrives on the stream, and the blobs with these `digests`, as one copy of the swarm.
 pub fn save(job: &Context<'_>, run: &Run, digests: &BTreeSet<String>) -> Result<Outcome, Fault> {

@@ -8,14 +8,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::retention::{self, Removal};
-use crate::base::image::digest::Digest;
-use crate::base::types::Timestamp;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::order::{Access, Event, Job, Order, Outcome, Run};
-use crate::base::types::workload::backup::repository::{GoodCopy, Location, Part, RecoveryKey};
-use crate::base::types::workload::backup::{Cause, Fault, Retention};
-use crate::base::types::workload::stream::Message;
-use crate::worker::restic::{self, Contents, Marker, Restic, Snapshot, SnapshotOptions};
+use crate::restic::{self, Contents, Marker, Restic, Snapshot, SnapshotOptions};
+use skep_base::image::digest::Digest;
+use skep_base::types::Timestamp;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::order::{Access, Event, Job, Order, Outcome, Run};
+use skep_base::types::workload::backup::repository::{GoodCopy, Location, Part, RecoveryKey};
+use skep_base::types::workload::backup::{Cause, Fault, Retention};
+use skep_base::types::workload::stream::Message;
 
 const HOUR_MS: u64 = 3_600_000;
 const NOTHING: Retention = Retention { last: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0, yearly: 0 };

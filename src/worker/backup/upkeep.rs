@@ -2,14 +2,14 @@
 
 use super::context::Context;
 use super::retention;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::backup::order::{Outcome, Phase};
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{Cause, Fault, Retention};
-use crate::base::types::workload::stream::{CHUNK_BYTES, Message};
-use crate::transport::stream::backup::interrupted;
-use crate::worker::restic::Marker;
+use crate::restic::Marker;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::backup::order::{Outcome, Phase};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{Cause, Fault, Retention};
+use skep_base::types::workload::stream::{CHUNK_BYTES, Message};
+use skep_transport::stream::backup::interrupted;
 
 /// Runs `Job::Probe`: tests that this node can write to the empty test repository [`Part::probe`]. If `creates` is
 /// true, a missing repository is created first.

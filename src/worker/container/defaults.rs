@@ -3,16 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::base::image::config::ImageConfig;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{ContainerSpec, Driver, Mount, MountKind};
-use crate::base::types::workload::docker_socket::clean;
-use crate::base::types::workload::process::{LOG_DRIVERS, Rotation};
-use crate::base::types::workload::volumes::system::is_reserved;
-use crate::worker::executor::container::{Description, environment};
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::ignored::Ignored;
-use crate::worker::executor::spec::DEFAULT_PATH;
+use crate::executor::container::{Description, environment};
+use crate::executor::health::HealthCheck;
+use crate::executor::ignored::Ignored;
+use crate::executor::spec::DEFAULT_PATH;
+use skep_base::image::config::ImageConfig;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{ContainerSpec, Driver, Mount, MountKind};
+use skep_base::types::workload::docker_socket::clean;
+use skep_base::types::workload::process::{LOG_DRIVERS, Rotation};
+use skep_base::types::workload::volumes::system::is_reserved;
 
 /// `hostname` is the default one.
 pub fn apply(
@@ -116,7 +116,7 @@ const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::HealthConfig;
+    use skep_base::types::object::HealthConfig;
 
     fn owned(words: &[&str]) -> Vec<String> {
         words.iter().map(|word| (*word).to_owned()).collect()

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::details::TaskCause;
-use crate::worker::executor::status::{ContainerEvent, Status};
-use crate::worker::oci::bundle::Plan;
+use crate::executor::status::{ContainerEvent, Status};
+use crate::oci::bundle::Plan;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::details::TaskCause;
 
 #[derive(Default)]
 pub struct Events(VecDeque<ContainerEvent>);

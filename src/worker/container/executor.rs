@@ -13,18 +13,18 @@ use super::resolvers::Resolvers;
 use super::start;
 use super::table::{Entry, Shared, Stage};
 use super::view::ContainerHandle;
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::{DOCKER_EXECUTOR, IngressPort, LogPage, LogPosition};
-use crate::worker::executor::access::Helpers;
-use crate::worker::executor::pool::{Limits, Pool, await_pull};
-use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
-use crate::worker::process::ProcessExecutor;
-use crate::worker::shim::ShimHandle;
+use crate::executor::access::Helpers;
+use crate::executor::pool::{Limits, Pool, await_pull};
+use crate::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
+use crate::process::ProcessExecutor;
+use crate::shim::ShimHandle;
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::{DOCKER_EXECUTOR, IngressPort, LogPage, LogPosition};
 
 /// Runs the tasks whose image is not `host` as containers, with an OCI runtime below the shim.
 pub struct ContainerExecutor {

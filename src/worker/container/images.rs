@@ -4,21 +4,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use crate::base::image::error::PullError;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::monotonic;
-use crate::base::sys::wake::Wake;
-use crate::base::types::object::{ContainerSpec, Sensitive, Task};
-use crate::base::types::workload::image::{self, without_digest};
-use crate::base::types::workload::pushed;
-use crate::transport::manager_slot::ManagerSlot;
-use crate::transport::pushed::Pushed;
-use crate::worker::executor::NodeInfo;
-use crate::worker::executor::pool::{Limits, Pool};
-use crate::worker::image::{LayerJob, Layers, Lease, Store};
-use crate::worker::oci::bundle::IMAGES_DIR;
-use crate::worker::oci::job::Job;
-use crate::worker::shim::ShimHandle;
+use crate::executor::NodeInfo;
+use crate::executor::pool::{Limits, Pool};
+use crate::image::{LayerJob, Layers, Lease, Store};
+use crate::oci::bundle::IMAGES_DIR;
+use crate::oci::job::Job;
+use crate::shim::ShimHandle;
+use skep_base::image::error::PullError;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::monotonic;
+use skep_base::sys::wake::Wake;
+use skep_base::types::object::{ContainerSpec, Sensitive, Task};
+use skep_base::types::workload::image::{self, without_digest};
+use skep_base::types::workload::pushed;
+use skep_transport::manager_slot::ManagerSlot;
+use skep_transport::pushed::Pushed;
 
 pub struct Images {
     pub store: Store,

@@ -7,26 +7,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ipnet::Ipv4Net;
 
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::mutex::lock;
-use crate::base::types::ObjectId;
-use crate::base::types::labels::DNS_SELF;
-use crate::base::types::object::Task;
-use crate::base::types::workload::difference::EndpointChange;
-use crate::base::types::workload::network::{Overlay, overlays_of, parse_address};
-use crate::worker::executor::NodeInfo;
-use crate::worker::executor::container::{Binding, Description};
-use crate::worker::network::dns::RESOLVER;
-use crate::worker::network::driver::{Feed, NetworksClient};
-use crate::worker::network::name_files::{self, NameSettings};
-use crate::worker::network::proxy::is_local;
-use crate::worker::network::resolv_conf::ResolvConf;
-use crate::worker::network::routes;
-use crate::worker::network::sandbox::{addresses, namespace_path};
-use crate::worker::network::state::{Container, NetworkErrors, NetworkState, Sandbox};
-use crate::worker::oci::bundle::{NetworkPlan, Plan};
-use crate::worker::shim::ShimHandle;
-use crate::worker::shim::layout::Layout;
+use crate::executor::NodeInfo;
+use crate::executor::container::{Binding, Description};
+use crate::network::dns::RESOLVER;
+use crate::network::driver::{Feed, NetworksClient};
+use crate::network::name_files::{self, NameSettings};
+use crate::network::proxy::is_local;
+use crate::network::resolv_conf::ResolvConf;
+use crate::network::routes;
+use crate::network::sandbox::{addresses, namespace_path};
+use crate::network::state::{Container, NetworkErrors, NetworkState, Sandbox};
+use crate::oci::bundle::{NetworkPlan, Plan};
+use crate::shim::ShimHandle;
+use crate::shim::layout::Layout;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::mutex::lock;
+use skep_base::types::ObjectId;
+use skep_base::types::labels::DNS_SELF;
+use skep_base::types::object::Task;
+use skep_base::types::workload::difference::EndpointChange;
+use skep_base::types::workload::network::{Overlay, overlays_of, parse_address};
 
 pub struct Networks {
     shim: ShimHandle,
@@ -234,7 +234,7 @@ fn with_spec(mut file: ResolvConf, Description { dns, .. }: &Description) -> Res
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Protocol;
+    use skep_base::types::object::Protocol;
 
     #[test]
     fn task_ports_follow_the_node_and_public_ports_only_leave_a_lost_address() {

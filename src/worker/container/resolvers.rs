@@ -6,9 +6,9 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use super::table::Shared;
-use crate::base::types::ObjectId;
-use crate::worker::network::resolv_conf::ResolvConf;
-use crate::worker::shim::layout::Layout;
+use crate::network::resolv_conf::ResolvConf;
+use crate::shim::layout::Layout;
+use skep_base::types::ObjectId;
 
 #[derive(Debug, Default)]
 pub struct Resolvers {

@@ -9,19 +9,19 @@ use std::time::Duration;
 use super::events::Events;
 use super::images::{Fetch, Images};
 use super::networks::Networks;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::wall_ms;
-use crate::base::sys::wake::Wake;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::details::TaskError;
-use crate::base::types::{ObjectId, Timestamp};
-use crate::worker::executor::choice::{self, BUILTIN};
-use crate::worker::executor::status::{Status, next_timestamp};
-use crate::worker::executor::{Launch, NodeInfo, Reporter};
-use crate::worker::oci::bundle::{Bundle, Plan};
-use crate::worker::oci::runtime;
-use crate::worker::shim::layout::{self, Layout};
-use crate::worker::shim::{Call, ContainerObserver, ShimHandle};
+use crate::executor::choice::{self, BUILTIN};
+use crate::executor::status::{Status, next_timestamp};
+use crate::executor::{Launch, NodeInfo, Reporter};
+use crate::oci::bundle::{Bundle, Plan};
+use crate::oci::runtime;
+use crate::shim::layout::{self, Layout};
+use crate::shim::{Call, ContainerObserver, ShimHandle};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::wall_ms;
+use skep_base::sys::wake::Wake;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::details::TaskError;
+use skep_base::types::{ObjectId, Timestamp};
 
 /// What the executor's threads share.
 pub struct Shared {

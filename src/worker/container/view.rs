@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use super::events;
 use super::table::{Shared, Stage, Table};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{MountKind, TaskState};
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::{LogPage, LogPosition};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::access::Helpers;
-use crate::worker::executor::status::{ContainerEvent, Status};
-use crate::worker::image::Image;
-use crate::worker::oci::bundle::{ANONYMOUS_VOLUMES, Plan};
-use crate::worker::oci::job::Job;
-use crate::worker::oci::volumes::Volumes;
-use crate::worker::shim;
-use crate::worker::shim::layout::Layout;
+use crate::executor::access::Helpers;
+use crate::executor::status::{ContainerEvent, Status};
+use crate::image::Image;
+use crate::oci::bundle::{ANONYMOUS_VOLUMES, Plan};
+use crate::oci::job::Job;
+use crate::oci::volumes::Volumes;
+use crate::shim;
+use crate::shim::layout::Layout;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{MountKind, TaskState};
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::{LogPage, LogPosition};
+use skep_base::types::{NodeId, ObjectId};
 
 /// Leads to the executor once its node has started.
 #[derive(Clone)]

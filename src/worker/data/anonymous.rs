@@ -13,18 +13,18 @@ use std::path::{Path, PathBuf};
 use super::containers::{Container, PROJECT_LABEL};
 use super::paths::is_empty;
 use super::stores::{Backing, Located, Store, StoreKind, Stores};
-use crate::base::sys::files::{RealDisk, replace};
-use crate::base::sys::tree;
-use crate::base::types::object::MountKind;
-use crate::base::types::workload::survey::{Adoption, AnonymousVolume};
-use crate::base::types::workload::volumes::transfer::Settings;
-use crate::worker::executor::container::NODE_ID_LABEL;
-use crate::worker::executor::volumes::STACK_LABEL;
-use crate::worker::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, Plan, VOLUMES_DIR};
-use crate::worker::oci::copy_up::copy_volume;
-use crate::worker::oci::paths::cannot;
-use crate::worker::shim::layout::Layout;
-use crate::worker::shim::{self, Record};
+use crate::executor::container::NODE_ID_LABEL;
+use crate::executor::volumes::STACK_LABEL;
+use crate::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, Plan, VOLUMES_DIR};
+use crate::oci::copy_up::copy_volume;
+use crate::oci::paths::cannot;
+use crate::shim::layout::Layout;
+use crate::shim::{self, Record};
+use skep_base::sys::files::{RealDisk, replace};
+use skep_base::sys::tree;
+use skep_base::types::object::MountKind;
+use skep_base::types::workload::survey::{Adoption, AnonymousVolume};
+use skep_base::types::workload::volumes::transfer::Settings;
 
 /// An anonymous volume on this node.
 pub struct Anonymous<'a> {

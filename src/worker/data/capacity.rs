@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::disks;
-use crate::base::types::workload::stream::{Capacity, MachineUsage, Message};
+use skep_base::types::workload::stream::{Capacity, MachineUsage, Message};
 
 /// Returns the answer to a request for the machine's usage.
 pub fn answer(data_dir: &Path) -> Message {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::base::types::workload::survey::WritingContainer;
-use crate::worker::docker::Engine;
+use crate::docker::Engine;
+use skep_base::types::workload::survey::WritingContainer;
 
 #[derive(Clone, Debug, Default)]
 pub struct Container {

@@ -26,18 +26,18 @@ use serde::{Deserialize, Serialize};
 
 use super::mount_point;
 use super::paths::is_empty;
-use crate::base::image::space::check_space;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::files::{RealDisk, replace};
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::sys::{tree, walk};
-use crate::base::types::record;
-use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::transfer::{COPIES_AS_VOLUME, Replaced};
-use crate::worker::oci::bundle::VOLUMES_DIR;
-use crate::worker::oci::copy_up::copy_volume;
-use crate::worker::oci::volumes::{DATA, disk_usage};
+use crate::oci::bundle::VOLUMES_DIR;
+use crate::oci::copy_up::copy_volume;
+use crate::oci::volumes::{DATA, disk_usage};
+use skep_base::image::space::check_space;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::files::{RealDisk, replace};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::sys::{tree, walk};
+use skep_base::types::record;
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::workload::volumes::transfer::{COPIES_AS_VOLUME, Replaced};
 
 /// Locked access to the copies of one name. No other process changes these copies while this value exists.
 pub struct Copies {

@@ -5,11 +5,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::paths::MountTable;
-use crate::base::types::workload::disk::{Content, Disk, Space};
-use crate::worker::executor::choice::ContainerKind;
-use crate::worker::executor::stores::engine_roots;
-use crate::worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
-use crate::worker::shim::layout::Layout;
+use crate::executor::choice::ContainerKind;
+use crate::executor::stores::engine_roots;
+use crate::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
+use crate::shim::layout::Layout;
+use skep_base::types::workload::disk::{Content, Disk, Space};
 
 /// Directories of the node, each with the kind of content that it has.
 pub type Directories = Vec<(Content, PathBuf)>;

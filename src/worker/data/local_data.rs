@@ -11,16 +11,16 @@ use super::copies::{self, Area, Copies, records_dir};
 use super::paths::{INNER_COPY_PREFIX, Resolved, UNFINISHED_EXCHANGE, is_empty};
 use super::stores::{Backing, Store, StoreKind, Stores};
 use super::unlisted::is_mounted_writable;
-use crate::base::http::encode_path;
-use crate::base::sys::order::Order as _;
-use crate::base::types::workload::survey::WritingContainer;
-use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::paths::link_refusal;
-use crate::base::types::workload::volumes::transfer::{COPIES_AS_VOLUME, CopyDetails, Owners, Settings, Subject};
-use crate::worker::oci::bundle::VOLUMES_DIR;
-use crate::worker::oci::paths::cannot;
-use crate::worker::oci::volumes::{Volumes, usage};
-use crate::worker::shim;
+use crate::oci::bundle::VOLUMES_DIR;
+use crate::oci::paths::cannot;
+use crate::oci::volumes::{Volumes, usage};
+use crate::shim;
+use skep_base::http::encode_path;
+use skep_base::sys::order::Order as _;
+use skep_base::types::workload::survey::WritingContainer;
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::workload::volumes::paths::link_refusal;
+use skep_base::types::workload::volumes::transfer::{COPIES_AS_VOLUME, CopyDetails, Owners, Settings, Subject};
 
 /// All of a node's copies of one volume or path.
 pub struct LocalData<'a> {

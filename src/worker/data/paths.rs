@@ -4,9 +4,9 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use crate::base::types::workload::survey::{Found, SourceKind};
-use crate::base::types::workload::volumes::paths::{has_only_placeholders, has_parent_step, split_managed};
-use crate::worker::oci::paths::cannot;
+use crate::oci::paths::cannot;
+use skep_base::types::workload::survey::{Found, SourceKind};
+use skep_base::types::workload::volumes::paths::{has_only_placeholders, has_parent_step, split_managed};
 
 /// The mount points of this process in the order of mounting, each with the type of its file system.
 pub struct MountTable(Vec<(PathBuf, String)>);

@@ -9,21 +9,21 @@ use serde_json::{Value, json};
 
 use super::containers::{self, Container, ContainerMount, PROJECT_LABEL, labels, text};
 use super::paths::{MountTable, Resolved, is_network_file_system};
-use crate::base::http::encode_path;
-use crate::base::types::object::{Driver, VolumeOptions};
-use crate::base::types::workload::survey::{Found, SourceKind, WritingContainer};
-use crate::base::types::workload::volumes::is_name;
-use crate::base::types::workload::volumes::system::is_bind;
-use crate::base::types::workload::volumes::transfer::Settings;
-use crate::transport::client::connect_unix;
-use crate::worker::docker::{Engine, Records, if_found};
-use crate::worker::executor::choice::ContainerKind;
-use crate::worker::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
-use crate::worker::executor::stores::{Containers, StoreSetup, docker_roots, podman_root, remember_root};
-use crate::worker::executor::volumes::STACK_LABEL;
-use crate::worker::linux::procfs;
-use crate::worker::oci::paths::cannot;
-use crate::worker::oci::volumes::{DATA, Volumes};
+use crate::docker::{Engine, Records, if_found};
+use crate::executor::choice::ContainerKind;
+use crate::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
+use crate::executor::stores::{Containers, StoreSetup, docker_roots, podman_root, remember_root};
+use crate::executor::volumes::STACK_LABEL;
+use crate::linux::procfs;
+use crate::oci::paths::cannot;
+use crate::oci::volumes::{DATA, Volumes};
+use skep_base::http::encode_path;
+use skep_base::types::object::{Driver, VolumeOptions};
+use skep_base::types::workload::survey::{Found, SourceKind, WritingContainer};
+use skep_base::types::workload::volumes::is_name;
+use skep_base::types::workload::volumes::system::is_bind;
+use skep_base::types::workload::volumes::transfer::Settings;
+use skep_transport::client::connect_unix;
 
 /// All stores of one node. Their containers are listed once, when the stores are opened.
 pub struct Stores {

@@ -7,14 +7,14 @@ use super::containers::PROJECT_LABEL;
 use super::paths::MountTable;
 use super::stores::{Backing, Stores};
 use super::{anonymous, copies, unlisted};
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Received, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::types::workload::survey::{Query, Survey};
-use crate::base::types::workload::volumes::path_of;
-use crate::worker::executor::stores::StoreSetup;
-use crate::worker::oci::paths::cannot;
+use crate::executor::stores::StoreSetup;
+use crate::oci::paths::cannot;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::types::workload::survey::{Query, Survey};
+use skep_base::types::workload::volumes::path_of;
 
 /// Answers a query within a fixed time. A thread that hangs is left behind, so the calling process must exit
 /// afterwards.

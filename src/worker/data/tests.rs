@@ -9,9 +9,9 @@ use tempfile::TempDir;
 use super::paths::MountTable;
 use super::stores::{Store, StoreKind};
 use super::*;
-use crate::base::types::workload::survey::{Adoption, Query, SourceKind, Survey};
-use crate::worker::executor::container::DATA_DIR_LABEL;
-use crate::worker::executor::stores::{Containers, StoreSetup};
+use crate::executor::container::DATA_DIR_LABEL;
+use crate::executor::stores::{Containers, StoreSetup};
+use skep_base::types::workload::survey::{Adoption, Query, SourceKind, Survey};
 
 /// A node with built-in containers in `skep/`, and the directory `docker/` of an engine that does not run.
 struct Fixture(TempDir);

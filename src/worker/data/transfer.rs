@@ -14,17 +14,17 @@ use super::copies::{self, Area, Copies, Staged};
 use super::local_data::{LocalData, beside};
 use super::paths::is_empty;
 use super::stores::Stores;
-use crate::base::image::space::check_space;
-use crate::base::sys::error::describe;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::stream::{CHUNK_BYTES, Message};
-use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::transfer::{Action, Inspection, Origin, Retired, Staging, Subject, Summary};
-use crate::base::types::{Code, Status};
-use crate::transport::stream::{Stream, unexpected};
-use crate::worker::executor::stores::StoreSetup;
-use crate::worker::image::{pack_volume, unpack_volume};
-use crate::worker::oci::paths::cannot;
+use crate::executor::stores::StoreSetup;
+use crate::image::{pack_volume, unpack_volume};
+use crate::oci::paths::cannot;
+use skep_base::image::space::check_space;
+use skep_base::sys::error::describe;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::stream::{CHUNK_BYTES, Message};
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::workload::volumes::transfer::{Action, Inspection, Origin, Retired, Staging, Subject, Summary};
+use skep_base::types::{Code, Status};
+use skep_transport::stream::{Stream, unexpected};
 
 /// Serves one action, and returns the last message to send on the stream. It changes the umask, so it needs a process
 /// of its own.

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use super::anonymous::is_generated;
 use super::paths::unescape;
 use super::stores::Stores;
-use crate::base::types::workload::survey::WritingContainer;
-use crate::worker::linux::procfs;
+use crate::linux::procfs;
+use skep_base::types::workload::survey::WritingContainer;
 
 /// A process of a container that no engine lists and that is not a task. It has its own mount namespace and root.
 pub struct Unlisted {

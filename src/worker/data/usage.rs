@@ -17,18 +17,18 @@ use super::containers::text;
 use super::disks::{Directories, measure};
 use super::paths::{MountTable, Resolved};
 use super::stores::Backing;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::queue::{Received, bounded};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::sys::{thread, walk};
-use crate::base::types::object::MountKind;
-use crate::base::types::workload::disk::{Consumer, ConsumerKind, Content, Disk};
-use crate::worker::docker::{Engine, Records};
-use crate::worker::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, WRITABLE};
-use crate::worker::oci::volumes::{DATA, Volumes};
-use crate::worker::shim::Record;
-use crate::worker::shim::layout::Layout;
+use crate::docker::{Engine, Records};
+use crate::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, WRITABLE};
+use crate::oci::volumes::{DATA, Volumes};
+use crate::shim::Record;
+use crate::shim::layout::Layout;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::{thread, walk};
+use skep_base::types::object::MountKind;
+use skep_base::types::workload::disk::{Consumer, ConsumerKind, Content, Disk};
 
 /// Measures the disks that have the node's `own` directories or the tasks' data. If `counts` is set, it also finds what
 /// takes the most space on each disk that is nearly full.

@@ -9,10 +9,10 @@ use super::engine::EngineError;
 use super::record::Record;
 use super::start::{Obstacle, unwritable};
 use super::task::{Next, Order, Step, Task};
-use crate::base::http::encode_path;
-use crate::base::types::object::{ContainerStatus, TaskState};
-use crate::base::types::workload::details::{TaskCause, TaskError};
-use crate::base::types::workload::legacy::sentences;
+use skep_base::http::encode_path;
+use skep_base::types::object::{ContainerStatus, TaskState};
+use skep_base::types::workload::details::{TaskCause, TaskError};
+use skep_base::types::workload::legacy::sentences;
 
 impl Task {
     pub(super) fn attach(&mut self, step: &Step<'_>, container: &str) -> Result<(), Obstacle> {

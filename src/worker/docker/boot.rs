@@ -7,9 +7,9 @@ use rustix::process::{Pid, test_kill_process};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::record::Record;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::ContainerStatus;
-use crate::worker::linux::procfs;
+use crate::linux::procfs;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::ContainerStatus;
 
 /// The present run of the machine.
 #[derive(Clone, Debug)]

@@ -10,9 +10,9 @@ use serde_json::Value;
 
 use super::engine::{Engine, EngineError, if_found, text};
 use super::load;
-use crate::base::http::encode_path;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::Instant;
+use skep_base::http::encode_path;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::Instant;
 
 #[derive(Default)]
 pub struct Collector {

@@ -6,9 +6,9 @@ use super::engine::{Engine, EngineError, text};
 use super::start::Obstacle;
 use super::task::Step;
 use super::warnings;
-use crate::base::http::Query;
-use crate::base::types::workload::details::Notes;
-use crate::worker::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
+use crate::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
+use skep_base::http::Query;
+use skep_base::types::workload::details::Notes;
 
 /// Returns the container's id, and notes the settings that the engine has dropped. May be repeated after an error.
 pub fn container(step: &Step<'_>, name: &str, mut body: Value, notes: &mut Notes) -> Result<String, Obstacle> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::engine::{Engine, EngineError};
 use super::table::Shared;
 use super::view::ExecutorView;
-use crate::base::sys::child::find_program;
-use crate::transport::client::connect_unix;
+use skep_base::sys::child::find_program;
+use skep_transport::client::connect_unix;
 
 /// Where to look for the engine. Clones share what they have found.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, PING_TIMEOUT, if_found};
-use crate::base::http::{Query, Request};
+use skep_base::http::{Query, Request};
 
 /// Why a container has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

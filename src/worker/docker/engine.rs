@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::base::http::{Body, ChunkedWriter, Query, Request, Response, encode_path};
-use crate::base::sys::error::describe;
-use crate::transport::client::connect_unix;
+use skep_base::http::{Body, ChunkedWriter, Query, Request, Response, encode_path};
+use skep_base::sys::error::describe;
+use skep_transport::client::connect_unix;
 
 /// An engine that has answered.
 #[derive(Clone, Debug)]

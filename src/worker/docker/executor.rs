@@ -13,18 +13,18 @@ use super::pull;
 use super::record::Records;
 use super::table::Shared;
 use super::task::{Order, Task};
-use crate::base::sys::thread;
-use crate::base::sys::wake::Wake;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{self, TaskState};
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::{DOCKER_EXECUTOR, IngressPort, LogPage, LogPosition};
-use crate::worker::executor::access::Helpers;
-use crate::worker::executor::choice;
-use crate::worker::executor::stores::{Containers, StoreSetup};
-use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
-use crate::worker::process::ProcessExecutor;
-use crate::worker::shim::ShimHandle;
+use crate::executor::access::Helpers;
+use crate::executor::choice;
+use crate::executor::stores::{Containers, StoreSetup};
+use crate::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
+use crate::process::ProcessExecutor;
+use crate::shim::ShimHandle;
+use skep_base::sys::thread;
+use skep_base::sys::wake::Wake;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{self, TaskState};
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::{DOCKER_EXECUTOR, IngressPort, LogPage, LogPosition};
 
 /// Runs the tasks whose image is not `host` as containers, on the node's Docker or Podman engine.
 ///
@@ -58,19 +58,22 @@ impl DockerExecutor {
         self.with_discovery(Discovery::at(vec![socket.into()]))
     }
 
-    pub(crate) fn with_discovery(mut self, discovery: Discovery) -> Self {
+    #[doc(hidden)]
+    pub fn with_discovery(mut self, discovery: Discovery) -> Self {
         self.discovery = discovery;
         self
     }
 
     /// A mount of `/var/run/docker.sock` leads to this socket, and not to the engine's.
-    pub(crate) fn with_api_socket(mut self, socket: PathBuf) -> Self {
+    #[doc(hidden)]
+    pub fn with_api_socket(mut self, socket: PathBuf) -> Self {
         self.api_socket = Some(socket);
         self
     }
 
     /// The node does not list the executor until an engine has answered.
-    pub(crate) const fn optional(mut self) -> Self {
+    #[doc(hidden)]
+    pub const fn optional(mut self) -> Self {
         self.is_required = false;
         self
     }

@@ -6,10 +6,10 @@ use std::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::engine::{Engine, text};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::wall_ms;
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::status::ContainerEvent;
+use crate::executor::health::HealthCheck;
+use crate::executor::status::ContainerEvent;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::wall_ms;
 
 /// Part of a task's record, so a new field needs a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]

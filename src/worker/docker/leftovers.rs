@@ -9,8 +9,8 @@ use super::discovery::Discovery;
 use super::engine::{Engine, EngineError, if_found, text};
 use super::networks::NETWORK_DATA_DIR_LABEL;
 use super::record::has_records;
-use crate::base::http::{Query, encode_path};
-use crate::worker::executor::container::DATA_DIR_LABEL;
+use crate::executor::container::DATA_DIR_LABEL;
+use skep_base::http::{Query, encode_path};
 
 #[derive(Debug, Default)]
 pub struct Leftovers {

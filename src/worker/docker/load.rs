@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 
 use super::collect;
 use super::engine::{Engine, EngineError, text};
-use crate::base::http::Query;
-use crate::base::image::digest::Digest;
-use crate::base::image::reference::Reference;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::types::object::{ContainerSpec, Task};
-use crate::base::types::workload::pushed;
-use crate::transport::pushed::{Export, Pushed};
+use skep_base::http::Query;
+use skep_base::image::digest::Digest;
+use skep_base::image::reference::Reference;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::types::object::{ContainerSpec, Task};
+use skep_base::types::workload::pushed;
+use skep_transport::pushed::{Export, Pushed};
 
 /// The name of a task's image on the engine.
 pub fn name(task: &Task, spec: &ContainerSpec) -> String {

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use serde_json::Value;
 
 use super::engine::{Engine, EngineError, text};
-use crate::base::sys::mutex::lock;
+use skep_base::sys::mutex::lock;
 
 /// The options that are added, by the driver that a spec names and by whether it has `max-file`.
 #[derive(Default)]

@@ -15,13 +15,13 @@ use super::start::api_inodes;
 use super::table::{Entry, Shared};
 use super::task::{Order, Task};
 use super::{collect, ending};
-use crate::base::http::{Query, Request};
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::base::types::object::TaskState;
-use crate::worker::executor::container::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
-use crate::worker::shim::{self, Call};
+use crate::executor::container::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
+use crate::shim::{self, Call};
+use skep_base::http::{Query, Request};
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
+use skep_base::types::object::TaskState;
 
 pub struct Monitor {
     shared: Arc<Shared>,

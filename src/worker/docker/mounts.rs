@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use super::engine::{Engine, text};
 use super::spec::{Setting, drop_empty};
-use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, VolumeOptions};
-use crate::base::types::workload::docker_socket::is_read_only;
-use crate::worker::executor::Launch;
-use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
-use crate::worker::shim;
+use crate::executor::Launch;
+use crate::executor::container::{is_docker_socket, tmpfs_options};
+use crate::shim;
+use skep_base::types::object::{BindOptions, Mount, MountKind, MountPropagation, VolumeOptions};
+use skep_base::types::workload::docker_socket::is_read_only;
 
 /// The three fields of `HostConfig` that hold mounts. Each can express something that the others cannot.
 #[derive(Debug, Default)]

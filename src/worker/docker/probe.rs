@@ -9,13 +9,13 @@ use super::engine::{Engine, EngineError, PING_TIMEOUT, text};
 use super::health::CheckResult;
 use super::record::Record;
 use super::task::Step;
-use crate::base::http::{Frame, Request};
-use crate::base::sys::queue::Latest;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::ObjectId;
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::health::one_line;
-use crate::worker::shim::{Call, ContainerProcess, ShimHandle};
+use crate::executor::health::HealthCheck;
+use crate::executor::health::one_line;
+use crate::shim::{Call, ContainerProcess, ShimHandle};
+use skep_base::http::{Frame, Request};
+use skep_base::sys::queue::Latest;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::ObjectId;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {

@@ -11,19 +11,19 @@ use serde_json::Value;
 use super::engine::{Engine, EngineError, if_found, text};
 use super::load;
 use super::table::Shared;
-use crate::base::http::{Query, Request, encode_path};
-use crate::base::image::emulation::emulated;
-use crate::base::image::login::is_for_registry;
-use crate::base::image::platform::Platform;
-use crate::base::image::reference::Reference;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::{ContainerSpec, Sensitive, Task};
-use crate::base::types::workload::{image, pushed};
-use crate::base::types::{ObjectId, base64};
-use crate::transport::manager_slot::ManagerSlot;
-use crate::transport::pushed::Pushed;
-use crate::worker::executor::pool::{Limits, Pool, await_pull};
+use crate::executor::pool::{Limits, Pool, await_pull};
+use skep_base::http::{Query, Request, encode_path};
+use skep_base::image::emulation::emulated;
+use skep_base::image::login::is_for_registry;
+use skep_base::image::platform::Platform;
+use skep_base::image::reference::Reference;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::object::{ContainerSpec, Sensitive, Task};
+use skep_base::types::workload::{image, pushed};
+use skep_base::types::{ObjectId, base64};
+use skep_transport::manager_slot::ManagerSlot;
+use skep_transport::pushed::Pushed;
 
 pub struct Pulls {
     pub pool: Pool,

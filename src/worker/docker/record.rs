@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 use super::boot::Boot;
 use super::health::ContainerHealth;
 use super::networks::Member;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::choice::STATE_FILE;
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::status::{Status, next_timestamp};
+use crate::executor::choice::STATE_FILE;
+use crate::executor::health::HealthCheck;
+use crate::executor::status::{Status, next_timestamp};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::{NodeId, ObjectId};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

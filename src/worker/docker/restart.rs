@@ -4,10 +4,10 @@
 
 use super::engine::EngineError;
 use super::task::{Order, Step, Task};
-use crate::base::http::{Query, encode_path};
-use crate::base::types::Timestamp;
-use crate::base::types::object::TaskState;
-use crate::worker::executor::Launch;
+use crate::executor::Launch;
+use skep_base::http::{Query, encode_path};
+use skep_base::types::Timestamp;
+use skep_base::types::object::TaskState;
 
 impl Task {
     /// Takes a request to restart, unless the task has restarted since it was made. Returns whether it did.

@@ -8,15 +8,15 @@ use serde_json::{Map, Value, json};
 use super::engine::Engine;
 use super::mounts;
 use super::networks::Plan;
-use crate::base::image::config::ImageConfig;
-use crate::base::types::object::{Apparmor, ContainerSpec, Privileges, Seccomp, Task};
-use crate::base::types::workload::devices::{Device, HostAccess};
-use crate::base::types::workload::host_ports::protocol_name;
-use crate::base::types::workload::network::HOST_NETWORK;
-use crate::worker::executor::container::{self, Binding, Description};
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::{Launch, NodeInfo};
-use crate::worker::shim::Reservation;
+use crate::executor::container::{self, Binding, Description};
+use crate::executor::health::HealthCheck;
+use crate::executor::{Launch, NodeInfo};
+use crate::shim::Reservation;
+use skep_base::image::config::ImageConfig;
+use skep_base::types::object::{Apparmor, ContainerSpec, Privileges, Seccomp, Task};
+use skep_base::types::workload::devices::{Device, HostAccess};
+use skep_base::types::workload::host_ports::protocol_name;
+use skep_base::types::workload::network::HOST_NETWORK;
 
 /// What the node has prepared for a container.
 pub struct Setting<'a> {

@@ -15,21 +15,21 @@ use super::pull::Progress;
 use super::spec::{self, Setting};
 use super::task::{Next, Order, Step, Task};
 use super::{create, load, volumes, warnings};
-use crate::base::http::encode_path;
-use crate::base::sys::error::describe;
-use crate::base::types::labels::{DNS_SELF, DRAIN, KEEPS_UNHEALTHY};
-use crate::base::types::object::{
+use crate::executor::choice::ContainerKind;
+use crate::executor::container::{self, is_docker_socket};
+use crate::executor::spec::FileSpec;
+use crate::executor::stop::{DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN};
+use crate::executor::{Launch, NodeInfo, read_only_socket};
+use crate::shim::{self, Answer, ApiTarget, Call, Needs, Reservation};
+use skep_base::http::encode_path;
+use skep_base::sys::error::describe;
+use skep_base::types::labels::{DNS_SELF, DRAIN, KEEPS_UNHEALTHY};
+use skep_base::types::object::{
     self, ContainerSpec, Driver, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
 };
-use crate::base::types::workload::details::{Notes, TaskCause, TaskError};
-use crate::base::types::workload::network::HOST_NETWORK;
-use crate::base::types::workload::{docker_socket, image, pushed};
-use crate::worker::executor::choice::ContainerKind;
-use crate::worker::executor::container::{self, is_docker_socket};
-use crate::worker::executor::spec::FileSpec;
-use crate::worker::executor::stop::{DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN};
-use crate::worker::executor::{Launch, NodeInfo, read_only_socket};
-use crate::worker::shim::{self, Answer, ApiTarget, Call, Needs, Reservation};
+use skep_base::types::workload::details::{Notes, TaskCause, TaskError};
+use skep_base::types::workload::network::HOST_NETWORK;
+use skep_base::types::workload::{docker_socket, image, pushed};
 
 /// Why a task does not start now.
 #[derive(Debug)]

@@ -14,15 +14,15 @@ use super::networks::Networks;
 use super::pull::Pulls;
 use super::record::{Record, Records};
 use super::task::{Next, Order, Step, Task};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::base::types::object::TaskState;
-use crate::worker::executor::pool::{Limits, Pool};
-use crate::worker::executor::{Launch, NodeInfo, Reporter};
-use crate::worker::linux::freezer::Freezer;
-use crate::worker::shim::layout::Layout;
-use crate::worker::shim::{Call, ShimHandle};
+use crate::executor::pool::{Limits, Pool};
+use crate::executor::{Launch, NodeInfo, Reporter};
+use crate::linux::freezer::Freezer;
+use crate::shim::layout::Layout;
+use crate::shim::{Call, ShimHandle};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
+use skep_base::types::object::TaskState;
 
 /// What the executor's threads share.
 pub struct Shared {

@@ -12,20 +12,20 @@ use super::pull::Pull;
 use super::record::Record;
 use super::start::api_inodes;
 use super::table::Shared;
-use crate::base::sys::queue::Latest;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::object::{ContainerStatus, TaskState};
-use crate::base::types::workload::details::{TaskCause, TaskError};
-use crate::base::types::workload::legacy::sentences::{self, FINISHED, STARTED};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::Launch;
-use crate::worker::executor::health::{Health, LEFT_RUNNING, WAITING_FOR_HEALTH};
-use crate::worker::executor::stop::{
+use crate::executor::Launch;
+use crate::executor::health::{Health, LEFT_RUNNING, WAITING_FOR_HEALTH};
+use crate::executor::stop::{
     DEFAULT_DRAIN_LIMIT, DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN, drain_limit, drain_pause, quiet_at,
 };
-use crate::worker::linux::cgroup::{Cgroup, KILL_POLL};
-use crate::worker::linux::freezer;
-use crate::worker::shim::{Answer, Call, ContainerProcess, Reservation};
+use crate::linux::cgroup::{Cgroup, KILL_POLL};
+use crate::linux::freezer;
+use crate::shim::{Answer, Call, ContainerProcess, Reservation};
+use skep_base::sys::queue::Latest;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::object::{ContainerStatus, TaskState};
+use skep_base::types::workload::details::{TaskCause, TaskError};
+use skep_base::types::workload::legacy::sentences::{self, FINISHED, STARTED};
+use skep_base::types::{NodeId, ObjectId};
 
 pub struct Task {
     pub id: ObjectId,

@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use super::health::{ContainerHealth, HealthStatus};
 use super::table::Shared;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::network::{Overlay, parse_address};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::status::ContainerEvent;
+use crate::executor::status::ContainerEvent;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::network::{Overlay, parse_address};
+use skep_base::types::{NodeId, ObjectId};
 
 /// A handle to the node's executor.
 #[derive(Clone)]

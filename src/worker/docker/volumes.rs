@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, if_found, text};
 use super::start::Obstacle;
-use crate::base::http::encode_path;
-use crate::base::types::object::{ContainerSpec, Driver, MountKind, Task, VolumeOptions};
-use crate::base::types::workload::volumes::check_not_vanished;
-use crate::worker::executor::NodeInfo;
-use crate::worker::executor::container::DATA_DIR_LABEL;
-use crate::worker::executor::stores::{check_other_store, remember_root};
-use crate::worker::executor::volumes::{STACK_LABEL, difference};
-use crate::worker::oci::volumes::Volumes;
+use crate::executor::NodeInfo;
+use crate::executor::container::DATA_DIR_LABEL;
+use crate::executor::stores::{check_other_store, remember_root};
+use crate::executor::volumes::{STACK_LABEL, difference};
+use crate::oci::volumes::Volumes;
+use skep_base::http::encode_path;
+use skep_base::types::object::{ContainerSpec, Driver, MountKind, Task, VolumeOptions};
+use skep_base::types::workload::volumes::check_not_vanished;
 
 /// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
 pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> Result<Vec<String>, Obstacle> {

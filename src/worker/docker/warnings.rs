@@ -4,11 +4,11 @@ use serde_json::Value;
 
 use super::mounts::as_bind;
 use super::spec::Setting;
-use crate::base::types::object::{ContainerSpec, MountKind, Task};
-use crate::base::types::workload::details::Notes;
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::network::HOST_NETWORK;
-use crate::worker::executor::ignored::Ignored;
+use crate::executor::ignored::Ignored;
+use skep_base::types::object::{ContainerSpec, MountKind, Task};
+use skep_base::types::workload::details::Notes;
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::network::HOST_NETWORK;
 
 /// `has_health_check`: the spec or the image has a command for it.
 pub fn of_spec(task: &Task, spec: &ContainerSpec, setting: &Setting<'_>, has_health_check: bool) -> Vec<String> {

@@ -18,13 +18,15 @@ pub enum ContainerKind {
 
 impl ContainerKind {
     /// `None` before the first container.
-    pub(crate) fn load(data_dir: &Path) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn load(data_dir: &Path) -> Option<Self> {
         let name = fs::read_link(data_dir.join(CHOICE_FILE)).ok()?;
         [Self::Engine, Self::Builtin].into_iter().find(|kind| name == Path::new(kind.name()))
     }
 
     /// The name is the target of a symbolic link, which no loss of power leaves empty.
-    pub(crate) fn save(self, data_dir: &Path) {
+    #[doc(hidden)]
+    pub fn save(self, data_dir: &Path) {
         let saved = Self::load(data_dir);
         if saved != Some(self) {
             // After a failure the next container tries again.

@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 use super::spec::{Limits, resource_variables};
 use super::stop::DEFAULT_STOP_GRACE_MS;
 use super::{Launch, NodeInfo};
-use crate::base::types::labels::FIREWALL;
-use crate::base::types::object::{
+use skep_base::types::labels::FIREWALL;
+use skep_base::types::object::{
     ContainerSpec, DnsConfig, Driver, Isolation, Mount, MountKind, PortConfig, Privileges, Protocol, PublishMode, Task,
     TmpfsOptions, Ulimit,
 };
-use crate::base::types::workload::devices::HostAccess;
-use crate::base::types::workload::docker_socket::USUAL_PATHS;
-use crate::base::types::workload::host_ports::Port;
+use skep_base::types::workload::devices::HostAccess;
+use skep_base::types::workload::docker_socket::USUAL_PATHS;
+use skep_base::types::workload::host_ports::Port;
 
 /// What a task asks of its container, before the defaults of the image apply. It holds no secret data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -5,12 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::NodeId;
+use skep_base::types::NodeId;
 
 /// The default is the behaviour of version 0.1.0, whose daemons and files state none of this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Exposure {
+pub struct Exposure {
     /// The addresses of published ports; `::` is every IPv4 and IPv6 address. Without any, ingress ports and processes use
     /// the node's own address, and the host ports of containers every address.
     pub publish_ips: Vec<IpAddr>,
@@ -95,7 +95,7 @@ impl Exposure {
 }
 
 /// The addresses without repetitions, and without those that a wildcard among them includes.
-pub(crate) fn without_covered(ips: Vec<IpAddr>) -> Vec<IpAddr> {
+pub fn without_covered(ips: Vec<IpAddr>) -> Vec<IpAddr> {
     let mut kept: Vec<IpAddr> = Vec::new();
     for ip in ips.into_iter().map(|ip| ip.to_canonical()) {
         if !kept.iter().any(|other| covers(*other, ip)) {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::time::Instant;
-use crate::base::types::object::HealthConfig;
+use skep_base::sys::time::Instant;
+use skep_base::types::object::HealthConfig;
 
 /// A health check with Docker's defaults filled in.
 #[derive(Clone, Debug, Serialize, Deserialize)]

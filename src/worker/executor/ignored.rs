@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::{NodeInfo, container};
-use crate::base::types::object::{ContainerSpec, HealthConfig, MountKind, Task};
+use skep_base::types::object::{ContainerSpec, HealthConfig, MountKind, Task};
 
 /// A sentence for each setting.
 #[derive(Debug, Default)]

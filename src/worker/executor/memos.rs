@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Mutex, OnceLock};
 
-use crate::base::sys::mutex::lock;
-use crate::base::sys::wake::Wake;
-use crate::base::types::object::Sensitive;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::wake::Wake;
+use skep_base::types::object::Sensitive;
 
 #[derive(Debug, Default)]
 pub struct MemoSlot {

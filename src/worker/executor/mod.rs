@@ -2,7 +2,7 @@
 //!
 //! The node's task manager tells an [`Executor`] to start, stop and remove tasks. The executor tells a [`Reporter`] what
 //! became of them. skep brings an executor for processes; an embedding program can add its own with
-//! [`Options`](crate::Options).
+//! `skep::Options`.
 //!
 //! Not here: when a task starts or stops (`tasks`), and the process that is the parent of tasks (`shim`).
 //!
@@ -17,34 +17,34 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::time::Instant;
-use crate::base::sys::wake::Wake;
-use crate::base::types::object::{FileTarget, PortConfig, Sensitive, Task, TaskState, TaskStatus};
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::workload::{IngressPort, LogPage, LogPosition, ProxyCounts};
-use crate::base::types::{NodeId, ObjectId, Timestamp};
-use crate::transport::manager_slot::ManagerSlot;
+use skep_base::sys::time::Instant;
+use skep_base::sys::wake::Wake;
+use skep_base::types::object::{FileTarget, PortConfig, Sensitive, Task, TaskState, TaskStatus};
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::{IngressPort, LogPage, LogPosition, ProxyCounts};
+use skep_base::types::{NodeId, ObjectId, Timestamp};
+use skep_transport::manager_slot::ManagerSlot;
 
 pub(crate) mod access;
-pub(crate) mod choice;
-pub(crate) mod container;
+pub mod choice;
+pub mod container;
 mod exposure;
-pub(crate) mod health;
+pub mod health;
 pub(crate) mod ignored;
 pub(crate) mod memos;
 pub(crate) mod permits;
 pub(crate) mod pool;
 pub(crate) mod read_only_socket;
-pub(crate) mod spec;
-pub(crate) mod status;
+pub mod spec;
+pub mod status;
 pub(crate) mod stop;
-pub(crate) mod stores;
+pub mod stores;
 pub(crate) mod volumes;
 
-pub(crate) use exposure::{Exposure, RoutePorts, without_covered};
+pub use exposure::{Exposure, RoutePorts, without_covered};
 
-/// Runs the tasks whose [`TaskSpec::executor`](crate::base::types::object::TaskSpec::executor) is its name.
+/// Runs the tasks whose [`TaskSpec::executor`](skep_base::types::object::TaskSpec::executor) is its name.
 pub trait Executor: Send + Sync {
     /// `process` for the image `host`, `docker` for other images, or the kind of a generic runtime.
     fn name(&self) -> &str;
@@ -147,6 +147,14 @@ pub struct NodeInfo {
     pub(crate) manager: ManagerSlot,
 }
 
+impl NodeInfo {
+    /// Describes a node that has no way to a manager yet.
+    #[doc(hidden)]
+    pub fn new(id: NodeId, hostname: String, data_dir: PathBuf, listen_ip: IpAddr, exposure: Exposure) -> Self {
+        Self { id, hostname, data_dir, listen_ip, exposure, manager: ManagerSlot::default() }
+    }
+}
+
 /// A task with all that it needs to start.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -158,12 +166,13 @@ pub struct Launch {
     /// Its configs, in the order of the spec. They may contain secrets.
     pub configs: Vec<TaskFile>,
     /// Set if the task has crashed, and is to run again in place. Only skep's own executors get such a request.
-    pub(crate) restart: Option<Restart>,
+    #[doc(hidden)]
+    pub restart: Option<Restart>,
 }
 
 /// The request to run an ended task again. It names the end that it follows, so repeating it starts nothing twice.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Restart {
+pub struct Restart {
     /// The timestamp of the task's terminal status.
     pub ended_at: Timestamp,
     /// The ports that the task had. It gets them again, because no manager can tell the proxies of others.
@@ -192,7 +201,7 @@ pub struct TaskFile {
     pub target: FileTarget,
     /// Its contents.
     pub data: Arc<Sensitive>,
-    /// The data is an [`Archive`](crate::base::types::workload::archive::Archive) of what belongs at the target.
+    /// The data is an [`Archive`](skep_base::types::workload::archive::Archive) of what belongs at the target.
     pub(crate) is_archive: bool,
 }
 
@@ -211,7 +220,7 @@ pub struct Reporter {
 
 /// What an executor has reported since the task manager last looked.
 #[derive(Debug, Default)]
-pub(crate) struct Reports {
+pub struct Reports {
     /// `Ok`: the executor is ready, and `statuses` names all its tasks. `Err`: why it is not ready.
     pub readiness: Option<Result<(), String>>,
     /// With an `Err` in `readiness`: the node does not list the executor at all.

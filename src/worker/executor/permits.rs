@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::Instant;
-use crate::base::sys::wake::Wake;
-use crate::base::types::ObjectId;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::Instant;
+use skep_base::sys::wake::Wake;
+use skep_base::types::ObjectId;
 
 #[derive(Debug, Default)]
 pub struct Permits {

@@ -9,9 +9,9 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
 
 /// Callers bound the queue: a task has at most one job in each pool. Clones share the threads.
 #[derive(Clone)]

@@ -10,9 +10,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::volumes::check_device;
-use crate::base::types::object::{ContainerSpec, Driver, MountKind, Task};
-use crate::base::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, node_path};
-use crate::base::types::workload::volumes::system::is_bind;
+use skep_base::types::object::{ContainerSpec, Driver, MountKind, Task};
+use skep_base::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, node_path};
+use skep_base::types::workload::volumes::system::is_bind;
 
 /// The spec, with the usual path as the source of each mount of a socket. Without the label it is unchanged.
 ///

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::TaskFile;
-use crate::base::types::object::{FileTarget, GenericResource, ResourceRequirements, Sensitive, Task};
+use skep_base::types::object::{FileTarget, GenericResource, ResourceRequirements, Sensitive, Task};
 
 /// A secret or a config.
 #[derive(Clone, Debug, Serialize, Deserialize)]

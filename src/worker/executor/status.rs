@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
-use crate::base::types::workload::details::{TaskCause, TaskDetails, TaskError};
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::status::DetailedStatus;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
+use skep_base::types::workload::details::{TaskCause, TaskDetails, TaskError};
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::status::DetailedStatus;
 
 /// A [`DetailedStatus`] that can be read from JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

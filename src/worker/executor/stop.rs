@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
+use skep_base::sys::time::Instant;
 
 /// The longest wait for connections. Only a requested stop may exceed the default: the connections of an unhealthy task may
 /// hang, and would delay its replacement.

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::Task;
-use crate::base::types::workload::volumes::{EXISTING_LABEL, is_name};
+use skep_base::types::object::Task;
+use skep_base::types::workload::volumes::{EXISTING_LABEL, is_name};
 
 /// Goes to a helper of the shim with each job on volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +141,7 @@ const DOCKER: [(&str, &str); 2] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{ContainerSpec, Mount, MountKind, Runtime};
+    use skep_base::types::object::{ContainerSpec, Mount, MountKind, Runtime};
 
     #[test]
     fn a_volume_in_the_other_store_rejects_a_pinned_task_and_warns_another() {

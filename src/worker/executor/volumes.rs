@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::workload::volumes::system::is_bind;
+use skep_base::types::workload::volumes::system::is_bind;
 
 /// A node has no directory that a relative device could mean.
 pub fn check_device(options: &BTreeMap<String, String>) -> Result<(), String> {

@@ -12,19 +12,19 @@ use rustix::termios::{LocalModes, tcgetattr};
 
 use super::engine::Exec;
 use super::exec::{Control, Pipe, attend, copy_output, stays_open};
-use crate::base::types::ObjectId;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::stream::{Message, WindowSize};
-use crate::transport::stream::Stream;
-use crate::worker::docker::Records;
-use crate::worker::linux::procfs::{self, ProcessId};
-use crate::worker::linux::spawn;
-use crate::worker::oci::attach::{Offer, Streams};
-use crate::worker::oci::bundle::Bundle;
-use crate::worker::oci::paths::cannot;
-use crate::worker::oci::terminal::receive_master;
-use crate::worker::shim::Record;
-use crate::worker::shim::layout::Layout;
+use crate::docker::Records;
+use crate::linux::procfs::{self, ProcessId};
+use crate::linux::spawn;
+use crate::oci::attach::{Offer, Streams};
+use crate::oci::bundle::Bundle;
+use crate::oci::paths::cannot;
+use crate::oci::terminal::receive_master;
+use crate::shim::Record;
+use crate::shim::layout::Layout;
+use skep_base::types::ObjectId;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::stream::{Message, WindowSize};
+use skep_transport::stream::Stream;
 
 /// Returns the last message of the stream.
 pub fn serve(task: ObjectId, terminal: Option<WindowSize>, stream: &Stream) -> Result<Message, String> {
@@ -197,7 +197,7 @@ fn wait<T>(mut look: impl FnMut() -> Result<Option<T>, String>) -> Result<T, Str
 fn not_attached(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse | io::ErrorKind::AlreadyExists => NOT_WAITING.to_owned(),
-        _ => format!("cannot attach to the task: {}", crate::base::sys::error::describe(error)),
+        _ => format!("cannot attach to the task: {}", skep_base::sys::error::describe(error)),
     }
 }
 

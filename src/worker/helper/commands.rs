@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::base::sys::child;
-use crate::base::sys::error::describe;
-use crate::base::sys::time::monotonic;
+use skep_base::sys::child;
+use skep_base::sys::error::describe;
+use skep_base::sys::time::monotonic;
 
 /// Runs `skep doctor` for `skep doctor --all`. It is the command itself, so that it finds what an operator on the node
 /// would. Returns the command's JSON. The paths are absolute.

@@ -15,12 +15,12 @@ use std::time::Duration;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::base::sys::error::describe;
-use crate::base::types::ObjectId;
-use crate::base::types::object::Protocol;
-use crate::worker::linux::usage::shares_network;
-use crate::worker::oci::job::send;
-use crate::worker::target::{Kind, Target};
+use crate::linux::usage::shares_network;
+use crate::oci::job::send;
+use crate::target::{Kind, Target};
+use skep_base::sys::error::describe;
+use skep_base::types::ObjectId;
+use skep_base::types::object::Protocol;
 
 pub fn answer(daemon: &UnixStream, task: ObjectId, port: u16) -> io::Result<()> {
     let socket = Target::find(task).and_then(|target| connect(&target, port));

@@ -14,14 +14,14 @@ use crossbeam_channel::{SendTimeoutError, bounded};
 use serde_json::{Value, json};
 
 use super::exec::{Control, attend, kill_session, signal_group};
-use crate::base::http::{self, Frame};
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::time::monotonic;
-use crate::base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message, WindowSize};
-use crate::transport::stream::Stream;
-use crate::worker::docker::Engine;
-use crate::worker::linux::procfs::ProcessId;
-use crate::worker::target::{Target, member_of};
+use crate::docker::Engine;
+use crate::linux::procfs::ProcessId;
+use crate::target::{Target, member_of};
+use skep_base::http::{self, Frame};
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::time::monotonic;
+use skep_base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message, WindowSize};
+use skep_transport::stream::Stream;
 
 /// Returns the last message of the stream.
 pub fn exec(socket: &Path, target: &Target, spec: &ExecSpec, stream: &Stream) -> Result<Message, String> {

@@ -9,15 +9,15 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::Pid;
 
-use crate::base::sys::thread;
-use crate::base::types::workload::stream::{CHUNK_BYTES, Message, WindowSize};
-use crate::transport::stream::Stream;
-use crate::worker::linux::mark::Mark;
-use crate::worker::linux::procfs::{self, ProcessId};
-use crate::worker::linux::spawn;
-use crate::worker::oci::exec::{Program, resize, wait};
-use crate::worker::oci::paths::cannot;
-use crate::worker::target::{Kind, Target};
+use crate::linux::mark::Mark;
+use crate::linux::procfs::{self, ProcessId};
+use crate::linux::spawn;
+use crate::oci::exec::{Program, resize, wait};
+use crate::oci::paths::cannot;
+use crate::target::{Kind, Target};
+use skep_base::sys::thread;
+use skep_base::types::workload::stream::{CHUNK_BYTES, Message, WindowSize};
+use skep_transport::stream::Stream;
 
 /// What a client can do to a program. A program may have closed its input or ended, so nothing here fails.
 pub trait Control: Send + 'static {

@@ -31,22 +31,22 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::base::sys::error::describe;
-use crate::base::types::workload::stream::{ExecSpec, Message};
-use crate::base::types::{Code, ObjectId, Status};
-use crate::transport::stream::Stream;
-use crate::worker::linux::spawn;
-use crate::worker::oci::bundle::{ERROR, IMAGES_DIR, OWN_BINARY};
-use crate::worker::oci::job::{DISK_FULL, Job, receive, send};
-use crate::worker::oci::paths::cannot;
-use crate::worker::oci::volumes::Volumes;
-use crate::worker::oci::{launch, runtime, terminal};
-use crate::worker::shim::keeper;
-use crate::worker::shim::layout::Layout;
-use crate::worker::target::{Kind, Target};
-use crate::worker::{backup, data, image, oci};
+use crate::linux::spawn;
+use crate::oci::bundle::{ERROR, IMAGES_DIR, OWN_BINARY};
+use crate::oci::job::{DISK_FULL, Job, receive, send};
+use crate::oci::paths::cannot;
+use crate::oci::volumes::Volumes;
+use crate::oci::{launch, runtime, terminal};
+use crate::shim::keeper;
+use crate::shim::layout::Layout;
+use crate::target::{Kind, Target};
+use crate::{backup, data, image, oci};
+use skep_base::sys::error::describe;
+use skep_base::types::workload::stream::{ExecSpec, Message};
+use skep_base::types::{Code, ObjectId, Status};
+use skep_transport::stream::Stream;
 
-/// The whole of a helper process. `arguments` follow [`HELPER_ARGUMENT`](crate::worker::oci::bundle::HELPER_ARGUMENT).
+/// The whole of a helper process. `arguments` follow [`HELPER_ARGUMENT`](crate::oci::bundle::HELPER_ARGUMENT).
 pub fn main(arguments: &[OsString]) -> ExitCode {
     // It would be `exe` otherwise.
     let _ = rustix::thread::set_name(c"skep-helper");
@@ -143,7 +143,9 @@ fn answer() -> io::Result<()> {
             send(&connection, &commands::doctor(Path::new(OWN_BINARY), &data_dir, &socket))
         }
         Job::AdmitNodes => send(&connection, &commands::admit_nodes(Path::new(OWN_BINARY))),
-        Job::TestPaths(own, test) => send(&connection, &Ok::<_, String>(test.run(own))),
+        Job::TestPaths(own, test) => {
+            send(&connection, &Ok::<_, String>(crate::network::paths::exchange::run(&test, own)))
+        }
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
     }
 }

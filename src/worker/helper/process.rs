@@ -9,14 +9,14 @@ use rustix::fs::{Mode, OFlags};
 use rustix::process::Pid;
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 
-use crate::base::types::ObjectId;
-use crate::base::types::workload::stream::{ExecSpec, WindowSize};
-use crate::worker::linux::spawn::{Environment, spawn_attached};
-use crate::worker::linux::user::{Accounts, Credentials};
-use crate::worker::oci::exec::{Program, resize};
-use crate::worker::oci::paths::cannot;
-use crate::worker::shim::Record;
-use crate::worker::shim::layout::Layout;
+use crate::linux::spawn::{Environment, spawn_attached};
+use crate::linux::user::{Accounts, Credentials};
+use crate::oci::exec::{Program, resize};
+use crate::oci::paths::cannot;
+use crate::shim::Record;
+use crate::shim::layout::Layout;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::stream::{ExecSpec, WindowSize};
 
 pub fn start(task: ObjectId, record: &Record, spec: &ExecSpec) -> Result<Program, String> {
     let saved = record.environment(&Layout::current().task(task));

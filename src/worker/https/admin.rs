@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 
 use super::config::{CERTIFICATE_LIST, path};
 use super::table::Position;
-use crate::transport::client::connect_unix;
+use skep_transport::client::connect_unix;
 
 /// A connection to HAProxy's admin socket. During a graceful stop, HAProxy accepts no new admin connections, but an
 /// open connection keeps working. An open connection also keeps the stopping process from exiting.

@@ -15,16 +15,16 @@ use rustix::fs::{MemfdFlags, SealFlags};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, WaitOptions};
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::error::describe;
-use crate::base::sys::limits::allow_open_files;
-use crate::base::sys::mutex::lock;
-use crate::base::types::object::Ulimit;
-use crate::worker::executor::spec::DEFAULT_PATH;
-use crate::worker::linux::cgroup::Cgroup;
-use crate::worker::linux::procfs::{self, ProcessId};
-use crate::worker::linux::spawn::{self, Environment};
-use crate::worker::linux::user::{self, Credentials};
-use crate::worker::network::files;
+use crate::executor::spec::DEFAULT_PATH;
+use crate::linux::cgroup::Cgroup;
+use crate::linux::procfs::{self, ProcessId};
+use crate::linux::spawn::{self, Environment};
+use crate::linux::user::{self, Credentials};
+use crate::network::files;
+use skep_base::sys::error::describe;
+use skep_base::sys::limits::allow_open_files;
+use skep_base::sys::mutex::lock;
+use skep_base::types::object::Ulimit;
 
 /// A running program. Dropping the value kills the process, and deletes the file that records it.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 use super::protocol::{Request, Response};
-use crate::transport::client::connect_unix;
+use skep_transport::client::connect_unix;
 
 /// Sends requests to the shim's proxy. Each call uses a new connection.
 #[derive(Clone, Debug)]

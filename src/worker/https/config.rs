@@ -6,9 +6,9 @@ use std::os::fd::RawFd;
 
 use super::front;
 use super::sites::{MAPS, Map, RouteConfigs};
-use crate::base::types::workload::https::entry::EntryConfig;
-use crate::base::types::workload::https::{HEALTH_PATH, HTTPS_PORT};
-use crate::worker::linux::spawn::FIRST_PASSED;
+use crate::linux::spawn::FIRST_PASSED;
+use skep_base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::{HEALTH_PATH, HTTPS_PORT};
 
 /// The limits of this node, and the features of its HAProxy.
 #[derive(Clone, Copy, Debug)]

@@ -18,13 +18,13 @@ use super::protocol::Plan;
 use super::sites::RouteConfigs;
 use super::table::Table;
 use super::{config, handshakes, log, ports};
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::error::describe;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
-use crate::worker::linux::net::in_namespace;
-use crate::worker::linux::procfs::uptime_ms;
+use crate::linux::net::in_namespace;
+use crate::linux::procfs::uptime_ms;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::error::describe;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault};
 
 /// All running processes of HAProxy, and the sockets that they share.
 #[derive(Default)]

@@ -6,7 +6,7 @@
 //! The admin has said that TLS ends in front, so a request of a trusted proxy counts as HTTPS unless its
 //! `X-Forwarded-Proto` says otherwise. A balancer that ends TLS without reading HTTP cannot send that header.
 
-use crate::base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::entry::EntryConfig;
 
 /// Returns the frontend's rules that set `txn.sender`, which says who has sent the request. The log has its value.
 /// The rules must run before the headers of untrusted senders are deleted.

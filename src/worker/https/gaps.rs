@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::protocol::Server;
 use super::sites::{RouteConfig, RouteConfigs};
-use crate::base::types::workload::https::LONGEST_GAP_MS;
-use crate::base::types::workload::https::route::Outlook;
+use skep_base::types::workload::https::LONGEST_GAP_MS;
+use skep_base::types::workload::https::route::Outlook;
 
 /// Remembers which routes have a working task, and on which routes requests wait for a task.
 #[derive(Default, Serialize, Deserialize)]
@@ -80,9 +80,9 @@ fn next_phase(phase: Option<Phase>, route: &RouteConfig, is_answered: bool, now_
 mod tests {
     use super::Outlook::{Replacing, Starting, Unchanged};
     use super::*;
-    use crate::base::types::ObjectId;
-    use crate::worker::https::protocol::Site;
-    use crate::worker::https::sites;
+    use crate::https::protocol::Site;
+    use crate::https::sites;
+    use skep_base::types::ObjectId;
 
     /// The second, the outlook, the servers, those of them that answer, and whether requests are held.
     type Moment<'a> = (u64, Outlook, &'a [u16], &'a [u16], bool);

@@ -21,9 +21,9 @@ use super::program::ProgramFile;
 use super::protocol::Server;
 use super::sites::{MAPS, RouteConfigs};
 use super::table::Table;
-use crate::base::sys::error::describe;
-use crate::base::types::workload::https::LONGEST_HOLD_MS;
-use crate::worker::linux::procfs::uptime_ms;
+use crate::linux::procfs::uptime_ms;
+use skep_base::sys::error::describe;
+use skep_base::types::workload::https::LONGEST_HOLD_MS;
 
 /// One process of HAProxy.
 pub struct Generation {

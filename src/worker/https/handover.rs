@@ -20,10 +20,10 @@ use super::generation::{Generation, GenerationState};
 use super::log::Log;
 use super::proxy::{EntryProxy, Received};
 use super::{child, config, ports};
-use crate::base::sys::mutex::lock;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::https::entry::BackendFault;
-use crate::worker::linux::procfs::uptime_ms;
+use crate::linux::procfs::uptime_ms;
+use skep_base::sys::mutex::lock;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::https::entry::BackendFault;
 
 /// The state that the next binary gets. The type is generic so that it can be written from references, and read into
 /// owned values.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::keys::{Keys, Listing, PLACEHOLDER_DIGEST};
 use super::sites::{RouteConfigs, is_host};
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::entry::EntryConfig;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::entry::EntryConfig;
 
 /// Returns the lines of HAProxy's list of certificates.
 pub fn listings(keys: &Keys, routes: &RouteConfigs, config: &EntryConfig, now: Timestamp) -> BTreeSet<Listing> {
@@ -71,9 +71,9 @@ fn prefer_http2(listings: BTreeSet<Listing>, routes: &RouteConfigs) -> BTreeSet<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::https::route::{Scheme, Target};
-    use crate::worker::https::sites::routes;
-    use crate::worker::https::tests::{certificate, site};
+    use crate::https::sites::routes;
+    use crate::https::tests::{certificate, site};
+    use skep_base::types::workload::https::route::{Scheme, Target};
 
     #[test]
     fn an_ordered_host_gets_a_dummy_certificate_only_while_it_has_no_other() {

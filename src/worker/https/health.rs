@@ -9,10 +9,10 @@ use super::admin::Requests;
 use super::log::Observations;
 use super::probe::{Probe, ProbeFailure};
 use super::protocol::{Server, Site};
-use crate::base::sys::order::Order as _;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::https::entry::{BackendFault, ProbeResult, Probes};
-use crate::base::types::workload::https::route::{Scheme, Target};
+use skep_base::sys::order::Order as _;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::https::entry::{BackendFault, ProbeResult, Probes};
+use skep_base::types::workload::https::route::{Scheme, Target};
 
 /// The health of all servers in the plan.
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::sites::consists_of;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{Certificate, Source};
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::{Certificate, Source};
 
 /// The certificates that the daemon has sent, and whether HAProxy has accepted or refused each.
 #[derive(Default, Serialize, Deserialize)]

@@ -20,12 +20,12 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::login;
 use super::loops::{Exchange, Loops, Sender};
 use super::protocol::Site;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::time::wall_ms;
-use crate::base::sys::wake::Wake;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::https::entry::{AccessLine, AccessPage, LATENCY_BOUNDS_MS, Traffic};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::time::wall_ms;
+use skep_base::sys::wake::Wake;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::https::entry::{AccessLine, AccessPage, LATENCY_BOUNDS_MS, Traffic};
 
 /// The request counters and the access log of an entry node.
 #[derive(Default, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use super::protocol::Server;
 use super::text::{consists_of, delete_spellings, word};
-use crate::base::types::workload::https::route::{HttpRoute, Login, Scheme};
+use skep_base::types::workload::https::route::{HttpRoute, Login, Scheme};
 
 /// Returns the key of the map's entry that lists the tasks of a service at this port.
 pub fn endpoint(service: &str, port: u16, scheme: Scheme) -> String {

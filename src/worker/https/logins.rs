@@ -15,8 +15,8 @@ use super::log::Observations;
 use super::login;
 use super::protocol::{Server, Site};
 use super::visit::Visit;
-use crate::base::types::workload::https::entry::LoginFault;
-use crate::base::types::workload::https::route::Login;
+use skep_base::types::workload::https::entry::LoginFault;
+use skep_base::types::workload::https::route::Login;
 
 /// The state of the login of each route that has one, by the route's address.
 #[derive(Default)]
@@ -217,8 +217,8 @@ const MAX_FAULTS: usize = 64;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::ObjectId;
-    use crate::base::types::workload::https::route::HttpRoute;
+    use skep_base::types::ObjectId;
+    use skep_base::types::workload::https::route::HttpRoute;
 
     const SITE: &str = "a.test";
 

@@ -14,8 +14,8 @@ use std::net::IpAddr;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::protocol::Site;
-use crate::base::types::workload::https::entry::StuckProxy;
-use crate::base::types::workload::https::status::is_public;
+use skep_base::types::workload::https::entry::StuckProxy;
+use skep_base::types::workload::https::status::is_public;
 
 /// What the requests have shown about proxies in front.
 #[derive(Default)]
@@ -206,7 +206,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::base::types::workload::https::route::HttpRoute;
+    use skep_base::types::workload::https::route::HttpRoute;
 
     const PUBLIC: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 7));
     const PRIVATE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7));

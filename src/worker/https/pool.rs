@@ -5,9 +5,9 @@ use std::path::Path;
 
 use crossbeam_channel::{Receiver, Sender};
 
-use crate::base::sys::thread;
-use crate::base::sys::wake::Wake;
-use crate::worker::linux::net::in_namespace;
+use crate::linux::net::in_namespace;
+use skep_base::sys::thread;
+use skep_base::sys::wake::Wake;
 
 /// Runs at most one job at a time for each key `K`. A job yields an `R`.
 pub struct Pool<K, R> {

@@ -7,13 +7,13 @@ use std::{fs, io};
 use socket2::Socket;
 
 use super::protocol::Plan;
-use crate::base::sys::error::describe;
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::Protocol;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
-use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
-use crate::worker::linux::procfs;
-use crate::worker::network::proxy::listener;
+use crate::linux::procfs;
+use crate::network::proxy::listener;
+use skep_base::sys::error::describe;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::Protocol;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault};
+use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
 
 /// Returns the addresses of the listeners. An address that a wildcard address covers gets no listener of its own.
 pub fn addresses(plan: &Plan) -> BTreeSet<SocketAddr> {
@@ -107,7 +107,7 @@ const LISTENING: &str = "0A";
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::https::FloatingIp;
+    use skep_base::types::workload::https::FloatingIp;
 
     #[test]
     fn the_floating_address_gets_listeners_unless_others_cover_it() {

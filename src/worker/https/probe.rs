@@ -4,7 +4,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::base::types::workload::https::route::Scheme;
+use skep_base::types::workload::https::route::Scheme;
 
 /// Describes one test of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::config::Capacity;
 use super::options::Abilities;
-use crate::base::sys::child::find_program;
-use crate::base::sys::limits::allow_open_files;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
-use crate::worker::linux::{programs, user};
+use crate::linux::{programs, user};
+use skep_base::sys::child::find_program;
+use skep_base::sys::limits::allow_open_files;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault};
 
 /// An installed HAProxy that is fit for use.
 #[derive(Clone, Debug)]

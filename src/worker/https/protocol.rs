@@ -7,10 +7,10 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::entry::{AccessPage, EntryConfig, EntryReport, Traffic};
-use crate::base::types::workload::https::route::{BasicUser, HttpRoute, Outlook, ProbePath};
-use crate::base::types::{NodeId, ObjectId, Revision};
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::https::entry::{AccessPage, EntryConfig, EntryReport, Traffic};
+use skep_base::types::workload::https::route::{BasicUser, HttpRoute, Outlook, ProbePath};
+use skep_base::types::{NodeId, ObjectId, Revision};
 
 /// A request from the daemon to the shim.
 #[derive(Debug, Serialize, Deserialize)]

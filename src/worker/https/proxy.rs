@@ -23,15 +23,15 @@ use super::program::{Program, ProgramFile};
 use super::protocol::{Plan, Request, Response, Server, Status};
 use super::sites::{self, Map, RouteConfigs};
 use super::visit::{Visit, VisitOutcome};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::wall_ms;
-use crate::base::sys::wake::Wake;
-use crate::base::types::api::FEATURE_LEVEL;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
-use crate::base::types::{ObjectId, Revision, Timestamp};
-use crate::worker::linux::heap;
-use crate::worker::linux::procfs::uptime_ms;
-use crate::worker::network::routing::Routing;
+use crate::linux::heap;
+use crate::linux::procfs::uptime_ms;
+use crate::network::routing::Routing;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::wall_ms;
+use skep_base::sys::wake::Wake;
+use skep_base::types::api::FEATURE_LEVEL;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
+use skep_base::types::{ObjectId, Revision, Timestamp};
 
 /// The shim's side of an entry node. The daemon's side is `tasks::entry::EntryThread`.
 pub struct EntryProxy {

@@ -15,11 +15,11 @@ use zeroize::Zeroizing;
 use super::handover;
 use super::log::Log;
 use super::proxy::{EntryProxy, SHUTDOWN_MS};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::wake::Wake;
-use crate::base::sys::{credentials, thread};
-use crate::worker::linux::heap;
-use crate::worker::network::routing::Routing;
+use crate::linux::heap;
+use crate::network::routing::Routing;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::wake::Wake;
+use skep_base::sys::{credentials, thread};
 
 /// The handle of the thread. Its descriptor becomes readable when [`Self::maintain`] has work.
 pub struct Https(Arc<ThreadState>);

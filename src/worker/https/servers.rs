@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use super::protocol::{Plan, Server};
-use crate::base::types::ObjectId;
-use crate::base::types::workload::https::route::{HttpRoute, Target};
-use crate::base::types::workload::{Backend, tunnel};
-use crate::worker::network::routing::Routing;
+use crate::network::routing::Routing;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::https::route::{HttpRoute, Target};
+use skep_base::types::workload::{Backend, tunnel};
 
 /// Changes the servers and the outlook of each site, and returns whether anything has changed.
 pub fn update(plan: &mut Plan, routing: &Routing) -> bool {
@@ -119,10 +119,10 @@ fn covers(wide: &HttpRoute, narrow: &HttpRoute) -> bool {
 mod tests {
     use super::super::protocol::Site;
     use super::*;
-    use crate::base::types::object::Sensitive;
-    use crate::base::types::workload::https::route::{Scheme, ServiceRoutes};
-    use crate::base::types::workload::wire::Assignment;
-    use crate::base::types::{NodeId, Revision};
+    use skep_base::types::object::Sensitive;
+    use skep_base::types::workload::https::route::{Scheme, ServiceRoutes};
+    use skep_base::types::workload::wire::Assignment;
+    use skep_base::types::{NodeId, Revision};
 
     fn route() -> HttpRoute {
         HttpRoute { host: "shop.test".to_owned(), ..HttpRoute::default() }
@@ -136,8 +136,7 @@ mod tests {
     /// Each task runs on the node of its own number, and the address of node 2 is unknown.
     fn check(routes: Vec<HttpRoute>, listed_tasks: &[u128]) -> Vec<u128> {
         let address: SocketAddr = "192.0.2.1:20000".parse().unwrap();
-        let backend =
-            |task: &u128| Backend { task: ObjectId(*task), node: NodeId(*task), host: String::new(), port: 20_000 };
+        let backend = |task: &u128| Backend::new(ObjectId(*task), NodeId(*task), String::new(), 20_000);
         let backends = [(80, listed_tasks.iter().map(backend).collect())].into();
         let listed = ServiceRoutes { routes, backends, service_name: "green".to_owned(), ..ServiceRoutes::default() };
         let json = Some(Sensitive(serde_json::to_vec(&listed).unwrap()));

@@ -14,7 +14,7 @@ use super::options::{self, Abilities, COMPRESS_SCRIPT, Compression};
 use super::protocol::{Server, Site};
 pub use super::text::consists_of;
 use super::text::{constant, hex, section_lines, word};
-use crate::base::types::workload::https::route::{Outlook, Scheme, Target};
+use skep_base::types::workload::https::route::{Outlook, Scheme, Target};
 
 /// The configuration of each route, by the route's address, such as `shop.example.com/api`.
 pub type RouteConfigs = BTreeMap<String, RouteConfig>;

@@ -15,8 +15,8 @@ use super::protocol::Server;
 use super::sites::{self, Map, MapEntries, RouteConfig, RouteConfigs, Shape};
 use super::slots::{Changes, Slot, Slots};
 use super::waiting::Waiting;
-use crate::base::sys::order::Order as _;
-use crate::base::types::workload::https::entry::EntryConfig;
+use skep_base::sys::order::Order as _;
+use skep_base::types::workload::https::entry::EntryConfig;
 
 /// The shim's model of the backends and maps that one HAProxy process has loaded.
 #[derive(Clone, Default, Serialize, Deserialize)]

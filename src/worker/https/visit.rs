@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::probe;
 use super::protocol::Site;
 use super::sites::{is_host, is_path};
-use crate::base::outbound::tls;
-use crate::base::sys::time::monotonic;
-use crate::base::types::workload::https::route::{HttpRoute, Login, ProbePath, Scheme, Target};
+use skep_base::outbound::tls;
+use skep_base::sys::time::monotonic;
+use skep_base::types::workload::https::route::{HttpRoute, Login, ProbePath, Scheme, Target};
 
 /// A test request for a page of a route. The entry node sends it regularly, to learn whether the route works.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

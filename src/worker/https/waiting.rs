@@ -13,7 +13,7 @@ use super::config::map_path;
 use super::protocol::Server;
 use super::sites::Map;
 use super::slots::{Changes, Slots};
-use crate::base::types::workload::https::LONGEST_GAP_MS;
+use skep_base::types::workload::https::LONGEST_GAP_MS;
 
 /// A second HAProxy backend of a route, in which requests wait while the route has no task.
 #[derive(Clone, Serialize, Deserialize)]

@@ -12,12 +12,12 @@ use std::time::Duration;
 use super::job::LayerJob;
 use super::layout;
 use super::store::{State, Store, Usage};
-use crate::base::image::digest::Digest;
-use crate::base::image::space;
-use crate::base::sys::error::describe;
-use crate::base::sys::files::entries;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
+use skep_base::image::digest::Digest;
+use skep_base::image::space;
+use skep_base::sys::error::describe;
+use skep_base::sys::files::entries;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
 
 impl Store {
     /// Deletes images that have neither a lease nor an id in `in_use`: those unused for a week, more while the disk is low,

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use ureq::http::Method;
 
-use crate::base::image::digest::Hasher;
-use crate::base::image::error::{PullError, cannot};
-use crate::base::image::manifest::Descriptor;
-use crate::base::image::registry::{FIRST_PAUSE, Patience, Registry};
-use crate::base::image::source::{Source, check_digest};
-use crate::base::image::space::{SPACE_CHECK_BYTES, check_space};
-use crate::base::image::transport::{header, unreachable};
-use crate::base::sys::backoff::Backoff;
+use skep_base::image::digest::Hasher;
+use skep_base::image::error::{PullError, cannot};
+use skep_base::image::manifest::Descriptor;
+use skep_base::image::registry::{FIRST_PAUSE, Patience, Registry};
+use skep_base::image::source::{Source, check_digest};
+use skep_base::image::space::{SPACE_CHECK_BYTES, check_space};
+use skep_base::image::transport::{header, unreachable};
+use skep_base::sys::backoff::Backoff;
 
 /// On success the file is the blob. `size_bytes` follows the file's size, for progress.
 pub fn download(source: &Source, blob: &Descriptor, path: &Path, size_bytes: &AtomicU64) -> Result<(), PullError> {

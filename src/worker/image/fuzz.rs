@@ -5,15 +5,15 @@ use std::io::{BufReader, Read as _, Seek as _, Write as _};
 use std::path::Component;
 
 use super::layer;
-use crate::base::image::archive::Archive;
-use crate::base::image::config::ImageConfig;
-use crate::base::image::digest::Digest;
-use crate::base::image::manifest::{self, ConfigBlob, Manifest};
-use crate::base::image::platform::Platform;
-use crate::base::image::reference::Reference;
-use crate::base::image::saved::Saved;
-use crate::base::image::{challenge, transport};
-use crate::worker::executor::health::HealthCheck;
+use crate::executor::health::HealthCheck;
+use skep_base::image::archive::Archive;
+use skep_base::image::config::ImageConfig;
+use skep_base::image::digest::Digest;
+use skep_base::image::manifest::{self, ConfigBlob, Manifest};
+use skep_base::image::platform::Platform;
+use skep_base::image::reference::Reference;
+use skep_base::image::saved::Saved;
+use skep_base::image::{challenge, transport};
 
 /// Reads `text` as a name, a challenge and a redirect. Both forms of a name mean what the name does.
 pub fn text(text: &str) {

@@ -13,14 +13,14 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::{layer, layout};
-use crate::base::image::archive::invalid;
-use crate::base::image::compression::decompressed;
-use crate::base::image::digest::{Digest, Hasher, chain_id};
-use crate::base::image::error::{PullError, is_full};
-use crate::base::image::manifest::MAX_LAYER_BYTES;
-use crate::base::sys::error::describe;
-use crate::base::sys::files::entries;
-use crate::base::sys::tree;
+use skep_base::image::archive::invalid;
+use skep_base::image::compression::decompressed;
+use skep_base::image::digest::{Digest, Hasher, chain_id};
+use skep_base::image::error::{PullError, is_full};
+use skep_base::image::manifest::MAX_LAYER_BYTES;
+use skep_base::sys::error::describe;
+use skep_base::sys::files::entries;
+use skep_base::sys::tree;
 
 /// Has [`run_job`] called in a process with all capabilities, and waits for its result.
 pub trait Layers: Send + Sync {

@@ -17,8 +17,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::base::image::digest::Digest;
-use crate::base::sys::time::wall_ms;
+use skep_base::image::digest::Digest;
+use skep_base::sys::time::wall_ms;
 
 pub const RECORDS: &str = "records";
 pub const NAMES: &str = "names.json";

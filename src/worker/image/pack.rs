@@ -17,10 +17,10 @@ use rustix::io::Errno;
 use tar::{EntryType, Header};
 
 use super::layer::at_path;
-use crate::base::image::archive::{BLOCK_BYTES, MAX_PATH_BYTES, MAX_REGIONS, invalid};
-use crate::base::sys::walk::{Step, Walker, path_in_proc};
-use crate::base::types::workload::stream::CHUNK_BYTES;
-use crate::base::types::workload::volumes::transfer::Summary;
+use skep_base::image::archive::{BLOCK_BYTES, MAX_PATH_BYTES, MAX_REGIONS, invalid};
+use skep_base::sys::walk::{Step, Walker, path_in_proc};
+use skep_base::types::workload::stream::CHUNK_BYTES;
+use skep_base::types::workload::volumes::transfer::Summary;
 
 /// A directory becomes `./` and what is below it, and a single file the entry `file_name`. Sockets are left out. The
 /// summary has no digest.

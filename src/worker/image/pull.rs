@@ -18,18 +18,18 @@ use super::download::download;
 use super::job::{LayerJob, unpack_error};
 use super::layout;
 use super::store::{Image, Lease, State, Store, Usage};
-use crate::base::image::digest::{Digest, chain_id};
-use crate::base::image::error::{PullError, cannot};
-use crate::base::image::manifest::{ConfigBlob, Descriptor};
-use crate::base::image::platform::Platform;
-use crate::base::image::reference::Reference;
-use crate::base::image::registry::Patience;
-use crate::base::image::source::{Chosen, KeptManifests, Source};
-use crate::base::image::space;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::monotonic;
-use crate::base::types::object::Sensitive;
-use crate::transport::pushed::Pushed;
+use skep_base::image::digest::{Digest, chain_id};
+use skep_base::image::error::{PullError, cannot};
+use skep_base::image::manifest::{ConfigBlob, Descriptor};
+use skep_base::image::platform::Platform;
+use skep_base::image::reference::Reference;
+use skep_base::image::registry::Patience;
+use skep_base::image::source::{Chosen, KeptManifests, Source};
+use skep_base::image::space;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::monotonic;
+use skep_base::types::object::Sensitive;
+use skep_transport::pushed::Pushed;
 
 impl Store {
     /// Asks the registry what `name` stands for, and fetches what the store lacks of it.

@@ -13,16 +13,16 @@ use serde::{Deserialize, Serialize};
 
 use super::job::Layers;
 use super::layout;
-use crate::base::image::config::ImageConfig;
-use crate::base::image::digest::Digest;
-use crate::base::image::platform::Platform;
-use crate::base::image::reference::Reference;
-use crate::base::image::settings::SettingsDirs;
-use crate::base::image::source::KeptManifests;
-use crate::base::sys::error::describe;
-use crate::base::sys::files::{RealDisk, replace};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::image::config::ImageConfig;
+use skep_base::image::digest::Digest;
+use skep_base::image::platform::Platform;
+use skep_base::image::reference::Reference;
+use skep_base::image::settings::SettingsDirs;
+use skep_base::image::source::KeptManifests;
+use skep_base::sys::error::describe;
+use skep_base::sys::files::{RealDisk, replace};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {

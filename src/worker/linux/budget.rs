@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::base::sys::limits::allow_open_files;
+use skep_base::sys::limits::allow_open_files;
 
 #[derive(Clone, Debug)]
 pub struct Budget {

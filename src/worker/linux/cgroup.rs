@@ -17,13 +17,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::procfs;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::error::describe;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::details::Notes;
-use crate::base::types::workload::legacy::sentences;
-use crate::worker::executor::spec::Limits;
+use crate::executor::spec::Limits;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::describe;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::details::Notes;
+use skep_base::types::workload::legacy::sentences;
 
 /// The kills for memory in a running task are read so often. Each rise is a write to the swarm's log.
 pub const KILL_POLL: Duration = Duration::from_secs(5);

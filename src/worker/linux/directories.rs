@@ -11,10 +11,10 @@ use rustix::mount::{MountFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
 
 use super::user::Credentials;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::error::describe;
-use crate::base::sys::tree;
-use crate::worker::executor::spec::FileSpec;
+use crate::executor::spec::FileSpec;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::describe;
+use skep_base::sys::tree;
 
 /// The names are random, because other users can write to the parent directories.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

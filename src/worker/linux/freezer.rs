@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::procfs::{self, ProcessId};
 use super::{cgroup, spawn, usage};
-use crate::base::types::ObjectId;
+use skep_base::types::ObjectId;
 
 /// The note at this path.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ use std::path::Path;
 use rustix::process::{Resource, Rlimit, setrlimit};
 
 use super::procfs::{self, ProcessId};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark(u64);

@@ -15,8 +15,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::programs::run;
-use crate::base::sys::links;
-use crate::base::sys::netlink::{Netlink, text_attribute};
+use skep_base::sys::links;
+use skep_base::sys::netlink::{Netlink, text_attribute};
 
 /// Where `ip netns` keeps namespaces.
 pub const NAMESPACE_DIR: &str = "/var/run/netns";

@@ -8,7 +8,7 @@ use std::{fs, io};
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::ObjectId;
+use skep_base::types::ObjectId;
 
 /// Names a process within one boot. A pid alone may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

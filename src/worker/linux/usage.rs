@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::procfs;
-use crate::base::types::workload::stream::Usage;
+use skep_base::types::workload::stream::Usage;
 
 /// `pid` is the task's first process. The names of the task's own cgroups contain `cgroup_name`.
 pub fn of_task(pid: i32, cgroup_name: &str) -> Usage {

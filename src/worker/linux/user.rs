@@ -10,8 +10,8 @@ use rustix::process::{Gid, Uid, getegid, geteuid};
 use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::credentials::NOBODY;
-use crate::base::sys::lookup;
+use skep_base::sys::credentials::NOBODY;
+use skep_base::sys::lookup;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
@@ -92,7 +92,7 @@ impl Accounts {
                 "cannot run as user {spec:?}: uid {PROXY} is kept for the proxy, which holds the keys of sites"
             ));
         }
-        if uid == crate::base::sys::confined::LEGO_USER && !self.is_image {
+        if uid == skep_base::sys::confined::LEGO_USER && !self.is_image {
             return Err(format!(
                 "cannot run as user {spec:?}: uid {uid} is kept for lego, which holds DNS credentials"
             ));

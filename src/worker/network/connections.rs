@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::base::sys::netlink::Netlink;
-use crate::base::sys::queue::Latest;
-use crate::base::sys::thread;
-use crate::base::sys::time::Instant;
+use skep_base::sys::netlink::Netlink;
+use skep_base::sys::queue::Latest;
+use skep_base::sys::thread;
+use skep_base::sys::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct ConnectionScanner {
@@ -118,7 +118,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::base::sys::time::monotonic;
+    use skep_base::sys::time::monotonic;
 
     #[test]
     fn a_port_is_open_from_the_handshake_until_the_server_closes() {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
 
 use super::resolv_conf::ResolvConf;
-use crate::base::types::object::DnsConfig;
+use skep_base::types::object::DnsConfig;
 
 /// `None` where the engine follows the host's `/etc/resolv.conf`. It is kept in a file, so a new field needs a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

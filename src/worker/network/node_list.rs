@@ -7,8 +7,8 @@ use std::{fs, io};
 use serde::{Deserialize, Serialize};
 
 use super::files::{self, StateFiles};
-use crate::base::types::NodeId;
-use crate::base::types::workload::node_list::NodeList;
+use skep_base::types::NodeId;
+use skep_base::types::workload::node_list::NodeList;
 
 /// The list as the managers have last sent it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,9 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::time::Instant;
-use crate::base::types::object::{PortConfig, Protocol, PublishMode};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::time::Instant;
+use skep_base::types::object::{PortConfig, Protocol, PublishMode};
 
 /// The node's ports that tasks have, or had until recently.
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ const REUSE_DELAY: Duration = Duration::from_secs(600);
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::addresses::DEFAULT_TASK_PORTS;
+    use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;
 
     fn port(protocol: Protocol, target_port: u32, publish_mode: PublishMode, published_port: u32) -> PortConfig {
         PortConfig { name: String::new(), protocol, target_port, published_port, publish_mode }

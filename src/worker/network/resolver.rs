@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::sys::lookup;
-use crate::base::sys::queue::Latest;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::Backend;
-use crate::base::types::workload::addresses::is_relative;
-use crate::worker::executor::Exposure;
+use crate::executor::Exposure;
+use skep_base::sys::lookup;
+use skep_base::sys::queue::Latest;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::Backend;
+use skep_base::types::workload::addresses::is_relative;
 
 /// `None` for a name that did not resolve.
 type Addresses = BTreeMap<String, Option<IpAddr>>;

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::tunnel::{Fault, Peer, Report, TunnelSettings};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::container::Binding;
+use crate::executor::container::Binding;
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::tunnel::{Fault, Peer, Report, TunnelSettings};
+use skep_base::types::{NodeId, ObjectId};
 
 /// What the shim must build and serve. A new field needs a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

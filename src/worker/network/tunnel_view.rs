@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::TunnelState;
-use crate::base::types::NodeId;
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::tunnel::{Encryption, OVERHEAD_BYTES, PATH_MTUS, Peer, TunnelSettings};
-use crate::base::types::workload::{Backend, IngressPort};
+use skep_base::types::NodeId;
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::tunnel::{Encryption, OVERHEAD_BYTES, PATH_MTUS, Peer, TunnelSettings};
+use skep_base::types::workload::{Backend, IngressPort};
 
 #[derive(Clone, Debug, Default)]
 pub struct TunnelView {
@@ -43,7 +43,7 @@ impl TunnelView {
     }
 
     pub fn ingress_ports<'a>(&self, ports: impl Iterator<Item = &'a IngressPort>) -> Vec<IngressPort> {
-        ports.map(|port| IngressPort { encryption: self.encryption(), ..port.clone() }).collect()
+        ports.map(|port| port.clone().with_encryption(self.encryption())).collect()
     }
 
     /// Only the nodes that share traffic with this one are its peers.
@@ -94,13 +94,12 @@ impl TunnelView {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::ObjectId;
-    use crate::base::types::workload::tunnel::End;
+    use skep_base::types::ObjectId;
+    use skep_base::types::workload::tunnel::End;
 
     /// Returns the peers and the former keys of node 1, while it has a backend on each of these nodes.
     fn check(view: &mut TunnelView, nodes: &[u128]) -> (Vec<u128>, Vec<String>) {
-        let backend =
-            |node: &u128| Backend { task: ObjectId(*node), node: NodeId(*node), host: String::new(), port: 80 };
+        let backend = |node: &u128| Backend::new(ObjectId(*node), NodeId(*node), String::new(), 80);
         let backends: Vec<Backend> = nodes.iter().map(backend).collect();
         let mut state = view.state(NodeId(1), std::iter::empty(), backends.iter()).unwrap();
         view.keep_former_peers(&mut state);

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::base::sys::child::find_program;
-use crate::worker::linux::programs;
+use crate::linux::programs;
+use skep_base::sys::child::find_program;
 
 /// Whether the kernel has AppArmor, and the program that loads a profile is missing.
 pub fn lacks_parser() -> bool {

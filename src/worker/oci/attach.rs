@@ -17,7 +17,7 @@ use rustix::net::{
 
 use super::config::{ConsoleSize, Process};
 use super::terminal;
-use crate::base::types::workload::stream::WindowSize;
+use skep_base::types::workload::stream::WindowSize;
 
 /// The helper's side. Its working directory is the bundle.
 pub struct Offer {

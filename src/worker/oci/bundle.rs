@@ -20,11 +20,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::image::digest::Digest;
-use crate::base::types::ObjectId;
-use crate::base::types::object::NetworkAttachment;
-use crate::worker::executor::container::{Binding, Description};
-use crate::worker::executor::health::HealthCheck;
+use crate::executor::container::{Binding, Description};
+use crate::executor::health::HealthCheck;
+use skep_base::image::digest::Digest;
+use skep_base::types::ObjectId;
+use skep_base::types::object::NetworkAttachment;
 
 /// All that a container is built from. It is stored, so a new field needs a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]

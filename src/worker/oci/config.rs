@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::seccomp::Profile;
-use crate::base::types::workload::devices::HostAccess;
-use crate::worker::linux::user;
+use crate::linux::user;
+use skep_base::types::workload::devices::HostAccess;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]

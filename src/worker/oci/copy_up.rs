@@ -15,9 +15,9 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, SeekFrom, Timespec, Times
 use rustix::io::Errno;
 
 use super::paths::{open_below, path_of};
-use crate::base::image::space::check_space;
-use crate::base::sys::tree;
-use crate::worker::linux::spawn::close;
+use crate::linux::spawn::close;
+use skep_base::image::space::check_space;
+use skep_base::sys::tree;
 
 /// Gives an empty volume the files, the owner and the mode of the image's directory `source`.
 ///

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::config::Device;
 use super::paths::cannot;
-use crate::base::types::workload::devices;
+use skep_base::types::workload::devices;
 
 /// A source may be a link to a device, or a directory of devices.
 pub fn resolve(wanted: &devices::Device) -> Result<Vec<Device>, String> {

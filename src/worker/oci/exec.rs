@@ -20,10 +20,10 @@ use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_STATE, run
 use super::config::{ConsoleSize, Process};
 use super::paths::cannot;
 use super::{apparmor, launch, terminal};
-use crate::base::types::workload::stream::{ExecSpec, WindowSize};
-use crate::worker::executor::container::environment;
-use crate::worker::linux::mark::Mark;
-use crate::worker::linux::spawn;
+use crate::executor::container::environment;
+use crate::linux::mark::Mark;
+use crate::linux::spawn;
+use skep_base::types::workload::stream::{ExecSpec, WindowSize};
 
 /// A child of this process in a session of its own.
 pub struct Program {

@@ -17,9 +17,9 @@ use std::path::Path;
 
 use super::bundle::{Bundle, RUNTIME_STATE};
 use super::seccomp::Profile;
-use crate::base::image::digest::{Digest, Hasher};
-use crate::base::types::{ObjectId, base64};
-use crate::worker::linux::procfs::boot_id;
+use crate::linux::procfs::boot_id;
+use skep_base::image::digest::{Digest, Hasher};
+use skep_base::types::{ObjectId, base64};
 
 /// Takes a compiled filter in base64 (crun(1), since 0.18).
 pub const ANNOTATION: &str = "run.oci.seccomp_bpf_data";

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::bundle::WAITING;
-use crate::base::sys::time::monotonic;
+use skep_base::sys::time::monotonic;
 
 /// For a launcher in the host's mount namespace. `source` is the path that the container will bind.
 pub fn wait_for(source: &Path) -> Result<(), String> {

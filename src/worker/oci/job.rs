@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::workload::backup::order::Order;
-use crate::base::types::workload::path_test::PathTest;
-use crate::base::types::workload::stream::{ExecSpec, WindowSize};
-use crate::base::types::workload::survey::{Adoption, Query};
-use crate::base::types::workload::volumes::transfer::Action;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::stores::StoreSetup;
-use crate::worker::image::LayerJob;
+use crate::executor::stores::StoreSetup;
+use crate::image::LayerJob;
+use skep_base::types::workload::backup::order::Order;
+use skep_base::types::workload::path_test::PathTest;
+use skep_base::types::workload::stream::{ExecSpec, WindowSize};
+use skep_base::types::workload::survey::{Adoption, Query};
+use skep_base::types::workload::volumes::transfer::Action;
+use skep_base::types::{NodeId, ObjectId};
 
 /// The task of a job is a process or a container of either kind, unless it says otherwise.
 #[derive(Debug, Serialize, Deserialize)]

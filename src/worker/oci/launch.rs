@@ -17,12 +17,12 @@ use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, R
 use super::paths::{cannot, read_below};
 use super::seccomp::Profile;
 use super::{apparmor, attach, capabilities, devices, filters, mounts, runtime, targets, terminal};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
-use crate::base::types::workload::devices::HostAccess;
-use crate::worker::executor::container::Description;
-use crate::worker::linux::procfs::kernel_version;
-use crate::worker::linux::user::Accounts;
+use crate::executor::container::Description;
+use crate::linux::procfs::kernel_version;
+use crate::linux::user::Accounts;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
+use skep_base::types::workload::devices::HostAccess;
 
 /// The container inherits this process's standard output and standard error.
 pub fn run(cgroup: &Path) -> Result<Infallible, String> {

@@ -19,12 +19,12 @@ use super::copy_up::copy_up;
 use super::paths::{cannot, create_below, open_below, open_without_links, path_of};
 use super::volumes::{self, Volumes};
 use super::{config, fstab, targets};
-use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
-use crate::base::types::workload::volumes::paths::split_managed;
-use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
-use crate::worker::image::layer_dir;
-use crate::worker::linux::procfs::kernel_version;
-use crate::worker::linux::{spawn, user};
+use crate::executor::container::{is_docker_socket, tmpfs_options};
+use crate::image::layer_dir;
+use crate::linux::procfs::kernel_version;
+use crate::linux::{spawn, user};
+use skep_base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
+use skep_base::types::workload::volumes::paths::split_managed;
 
 /// Enters a new mount namespace, mounts [`ROOTFS`] there, and returns the runtime's form of `mounts`.
 pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, String> {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FsWord, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags};
 use rustix::io::Errno;
 
-use crate::base::sys::error::describe;
+use skep_base::sys::error::describe;
 
 /// Resolves `path` as if `root` were `/`. The descriptor only names the file, so no device or FIFO is opened.
 pub fn open_below(root: &Path, path: &Path) -> io::Result<OwnedFd> {

@@ -13,9 +13,9 @@ use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeF
 use super::bundle::{Bundle, CONFIG, ROOTFS, RUNTIME_STATE};
 use super::config::{self, Config, Linux, Mount, Process, Root};
 use super::paths::cannot;
-use crate::base::sys::child::find_program;
-use crate::worker::linux::procfs::kernel_version;
-use crate::worker::linux::spawn;
+use crate::linux::procfs::kernel_version;
+use crate::linux::spawn;
+use skep_base::sys::child::find_program;
 
 /// The runtime that is tried first.
 pub fn installed() -> Option<PathBuf> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::syscalls::{BY_CAPABILITY, ORDINARY};
-use crate::worker::linux::procfs::version;
+use crate::linux::procfs::version;
 
 /// Read in Docker's format, and written in the runtime's, which lacks the conditions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -9,8 +9,8 @@ use std::path::{Component, Path, PathBuf};
 
 use super::config::Mount;
 use super::paths::cannot;
-use crate::base::types::workload::docker_socket::clean;
-use crate::base::types::workload::volumes::system::is_reserved;
+use skep_base::types::workload::docker_socket::clean;
+use skep_base::types::workload::volumes::system::is_reserved;
 
 /// Replaces each destination by where it leads. `mounts` are in the order in which the runtime mounts them.
 pub(super) fn settle(root: &Path, mounts: &mut [Mount]) -> Result<(), String> {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
 use super::bundle::{Bundle, HELPER_ARGUMENT, OWN_BINARY, PID, RELAY};
-use crate::worker::linux::{cgroup, procfs};
+use crate::linux::{cgroup, procfs};
 
 /// Starts the relay from a launcher, and returns the path of its socket. The shim reaps it.
 pub fn start_relay() -> io::Result<&'static str> {

@@ -20,13 +20,13 @@ use serde::{Deserialize, Serialize};
 
 use super::bundle::VOLUMES_DIR;
 use super::paths::cannot;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::lookup;
-use crate::base::sys::time::wall_ms;
-use crate::base::sys::{tree, walk};
-use crate::base::types::object::VolumeOptions;
-use crate::base::types::workload::volumes::is_name;
-use crate::worker::executor::volumes::{check_device, difference};
+use crate::executor::volumes::{check_device, difference};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::lookup;
+use skep_base::sys::time::wall_ms;
+use skep_base::sys::{tree, walk};
+use skep_base::types::object::VolumeOptions;
+use skep_base::types::workload::volumes::is_name;
 
 /// The file of a volume. A new field needs a default.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -257,7 +257,7 @@ const FLAGS: [(&str, MountFlags); 12] = [
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Driver;
+    use skep_base::types::object::Driver;
 
     #[test]
     fn the_server_of_a_network_file_system_becomes_an_address() {

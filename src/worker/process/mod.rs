@@ -6,12 +6,12 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use crate::base::types::ObjectId;
-use crate::base::types::workload::addresses::DEFAULT_TASK_PORTS;
-use crate::base::types::workload::{IngressPort, LogPage, LogPosition, PROCESS_EXECUTOR};
-use crate::worker::executor::access::Helpers;
-use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
-use crate::worker::shim::ShimHandle;
+use crate::executor::access::Helpers;
+use crate::executor::{Detach, Executor, Launch, NodeInfo, Reporter, RoutePorts};
+use crate::shim::ShimHandle;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;
+use skep_base::types::workload::{IngressPort, LogPage, LogPosition, PROCESS_EXECUTOR};
 
 /// Runs the tasks whose image is `host` as processes on the node, through a shim that outlives the node.
 #[derive(Debug)]
@@ -39,7 +39,8 @@ impl ProcessExecutor {
         self
     }
 
-    pub(crate) fn shim(&self) -> ShimHandle {
+    #[doc(hidden)]
+    pub fn shim(&self) -> ShimHandle {
         self.shim.clone()
     }
 }

@@ -8,9 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::workload::backup::Fault;
-use crate::base::types::workload::backup::repository::GoodCopy;
+use skep_base::sys::order::Order as _;
+use skep_base::types::workload::backup::Fault;
+use skep_base::types::workload::backup::repository::GoodCopy;
 
 /// The snapshots of one repository, divided into data and markers.
 #[derive(Clone, Debug, Default)]

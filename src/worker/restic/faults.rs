@@ -7,8 +7,8 @@ use regex_lite::Regex;
 use serde_json::Value;
 
 use super::render::text;
-use crate::base::types::workload::backup::repository::{Location, Part};
-use crate::base::types::workload::backup::{Cause, Fault};
+use skep_base::types::workload::backup::repository::{Location, Part};
+use skep_base::types::workload::backup::{Cause, Fault};
 
 /// Carries a fault through an [`std::io::Error`].
 #[derive(Debug, thiserror::Error)]

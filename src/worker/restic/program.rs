@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use super::render::{go_settings, with_proxies};
 use super::scratch::Scratch;
-use crate::base::sys::child::find_program;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::backup::order::Access;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::worker::executor::spec::DEFAULT_PATH;
-use crate::worker::linux::programs;
-use crate::worker::linux::user::Accounts;
+use crate::executor::spec::DEFAULT_PATH;
+use crate::linux::programs;
+use crate::linux::user::Accounts;
+use skep_base::sys::child::find_program;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::backup::order::Access;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{Cause, Fault};
 
 /// The restic program, set up with the credentials and limits of one job.
 pub struct Restic {

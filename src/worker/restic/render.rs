@@ -5,9 +5,9 @@ use std::path::Path;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::repository::{Location, Part};
-use crate::base::types::workload::backup::{Cause, Fault};
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::repository::{Location, Part};
+use skep_base::types::workload::backup::{Cause, Fault};
 
 /// Returns the address of a part's repository, which lies one level below the user's address. restic's
 /// `doc/030_preparing_a_new_repo.rst` describes the form of address for each backend.

@@ -17,12 +17,12 @@ use super::locks::{self, Lock};
 use super::program::Restic;
 use super::run::{self, Activity, Call, Ended, Kind, PipeThread, cannot_run};
 use super::{render, scratch};
-use crate::base::sys::error::describe;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{Cause, Fault};
+use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{Cause, Fault};
 
 /// A handle for the repository of one part. The repository may not exist yet.
 pub struct Repository<'a> {

@@ -17,16 +17,16 @@ use serde_json::Value;
 
 use super::program::Restic;
 use super::{faults, render};
-use crate::base::sys::error::describe;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::worker::linux::cgroup::Cgroup;
-use crate::worker::linux::programs::dependent;
-use crate::worker::linux::spawn;
+use crate::linux::cgroup::Cgroup;
+use crate::linux::programs::dependent;
+use crate::linux::spawn;
+use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{Cause, Fault};
 
 /// Describes one run of restic.
 #[derive(Default)]

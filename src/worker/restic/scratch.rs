@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::base::image::space::{check_space, is_low_on_space};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::time::monotonic;
-use crate::base::sys::tree;
-use crate::base::types::workload::backup::repository::Part;
+use skep_base::image::space::{check_space, is_low_on_space};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::time::monotonic;
+use skep_base::sys::tree;
+use skep_base::types::workload::backup::repository::Part;
 
 /// The directories that one job gives to restic. Dropping it deletes the job's own directory.
 #[derive(Debug, Default)]

@@ -6,10 +6,10 @@ use std::process::Command;
 
 use super::locks::{Lock, may_unlock};
 use super::{Restic, SnapshotOptions, contents, faults, program, render};
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::Cause;
-use crate::base::types::workload::backup::order::Access;
-use crate::base::types::workload::backup::repository::{Location, Part};
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::Cause;
+use skep_base::types::workload::backup::order::Access;
+use skep_base::types::workload::backup::repository::{Location, Part};
 
 fn location(address: &str, variables: &[(&str, &str)]) -> Location {
     let environment = variables.iter().map(|(name, value)| ((*name).to_owned(), Sensitive(value.as_bytes().to_vec())));

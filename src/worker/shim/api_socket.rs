@@ -21,13 +21,13 @@ use socket2::SockRef;
 
 use super::calls::ApiTarget;
 use super::layout::Layout;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::docker_socket::{READ_ONLY_MARK, Relayed};
-use crate::transport::client::connect_unix_from;
-use crate::worker::linux::budget::Shares;
-use crate::worker::linux::cgroup;
+use crate::linux::budget::Shares;
+use crate::linux::cgroup;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::docker_socket::{READ_ONLY_MARK, Relayed};
+use skep_transport::client::connect_unix_from;
 
 #[derive(Debug)]
 pub struct ApiSocket {
@@ -85,8 +85,7 @@ fn accept(listener: &UnixListener, daemon: &Arc<ApiTarget>, shares: &Shares<Stri
     loop {
         let served = listener.accept().and_then(|(mut client, _)| {
             // A container that the shim cannot see has the pid 0.
-            let pid =
-                crate::base::sys::credentials::of_peer(&client).ok().and_then(|peer| peer.pid).map_or(0, i32::from);
+            let pid = skep_base::sys::credentials::of_peer(&client).ok().and_then(|peer| peer.pid).map_or(0, i32::from);
             let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
             let container = container_of(&cgroups, &own_cgroups);
             let Some(permit) = shares.take(cgroups) else {
@@ -173,7 +172,7 @@ mod tests {
 
     #[test]
     fn the_daemon_is_told_the_outermost_container_below_the_shim() {
-        let task = crate::base::types::ObjectId(77);
+        let task = skep_base::types::ObjectId(77);
         let id = "a".repeat(64);
         let outer = "b".repeat(64);
         for (cgroups, expected) in [

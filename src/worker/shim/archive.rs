@@ -7,8 +7,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use crate::base::types::workload::archive::{Archive, Contents};
-use crate::worker::executor::spec::FileSpec;
+use crate::executor::spec::FileSpec;
+use skep_base::types::workload::archive::{Archive, Contents};
 
 /// The owner in the file's target is what root in the container is on the node.
 pub fn unpack(root: &Path, FileSpec { target, data, .. }: &FileSpec) -> io::Result<()> {

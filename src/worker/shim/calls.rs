@@ -7,11 +7,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::queue::Sender;
-use crate::base::types::ObjectId;
-use crate::base::types::object::PortConfig;
-use crate::worker::executor::container::Binding;
-use crate::worker::executor::spec::FileSpec;
+use crate::executor::container::Binding;
+use crate::executor::spec::FileSpec;
+use skep_base::sys::queue::Sender;
+use skep_base::types::ObjectId;
+use skep_base::types::object::PortConfig;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -160,9 +160,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::base::sys::metrics::Gauge;
-    use crate::base::sys::queue::{Received, bounded};
-    use crate::base::sys::time::monotonic;
+    use skep_base::sys::metrics::Gauge;
+    use skep_base::sys::queue::{Received, bounded};
+    use skep_base::sys::time::monotonic;
 
     #[test]
     fn calls_on_a_closed_link_fail_at_once() {

@@ -23,29 +23,29 @@ use super::lock::Lock;
 use super::logs;
 use super::protocol::{Connection, Event, Request, ShimSettings, VERSION};
 use super::spec::{ContainerSpec, ProcessSpec};
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::error::describe;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Received, bounded};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::monotonic;
-use crate::base::sys::wake::Wake;
-use crate::base::types::ObjectId;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::difference::BackendChange;
-use crate::base::types::workload::{IngressPort, LogPage, LogPosition};
-use crate::transport::client::connect_unix;
-use crate::worker::executor::access::Helpers;
-use crate::worker::executor::status::Status;
-use crate::worker::executor::stores::StoreSlot;
-use crate::worker::executor::{Detach, Launch, NodeInfo, Reporter, RoutePorts};
-use crate::worker::linux::user;
-use crate::worker::network::state::Peers;
-use crate::worker::oci::job::{self, Job};
+use crate::executor::access::Helpers;
+use crate::executor::status::Status;
+use crate::executor::stores::StoreSlot;
+use crate::executor::{Detach, Launch, NodeInfo, Reporter, RoutePorts};
+use crate::linux::user;
+use crate::network::state::Peers;
+use crate::oci::job::{self, Job};
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::error::describe;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::monotonic;
+use skep_base::sys::wake::Wake;
+use skep_base::types::ObjectId;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::difference::BackendChange;
+use skep_base::types::workload::{IngressPort, LogPage, LogPosition};
+use skep_transport::client::connect_unix;
 
 /// The way to a node's shim, once its executor is attached. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ShimHandle {
+pub struct ShimHandle {
     attached: Arc<OnceLock<Attached>>,
     /// The public executors hold this handle, and were released as `UnwindSafe`. The observer's state is behind locks.
     containers: Arc<AssertUnwindSafe<OnceLock<Weak<dyn ContainerObserver>>>>,
@@ -154,7 +154,7 @@ impl ShimHandle {
     }
 
     /// To be called before [`Self::attach`].
-    pub fn observe_containers(&self, observer: Weak<dyn ContainerObserver>) {
+    pub(crate) fn observe_containers(&self, observer: Weak<dyn ContainerObserver>) {
         self.containers.get_or_init(|| observer);
     }
 
@@ -636,7 +636,7 @@ impl Link {
 
 /// Why the process executor is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ShimFailure {
+pub enum ShimFailure {
     /// The shim runs, but does not answer.
     Hung,
     /// No shim can be started or reached.
@@ -646,7 +646,7 @@ pub(crate) enum ShimFailure {
 impl ShimFailure {
     /// Reads the reason that a daemon has left in its data directory. That file holds only a sentence, and a released
     /// daemon may have written it, so the words of [`HUNG`] never change.
-    pub(crate) fn of_reason(reason: &str) -> Self {
+    pub fn of_reason(reason: &str) -> Self {
         if reason.starts_with(HUNG) { Self::Hung } else { Self::Other }
     }
 }

@@ -17,16 +17,16 @@ use super::calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation
 use super::layout::Layout;
 use super::protocol::ShimSettings;
 use super::record::{Origin, Record};
-use crate::base::sys::error::describe;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::base::types::object::PortConfig;
-use crate::worker::executor::container::Binding;
-use crate::worker::executor::spec::FileSpec;
-use crate::worker::linux::budget::{Budget, Shares};
-use crate::worker::linux::{directories, spawn};
-use crate::worker::network::connections::ConnectionScanner;
-use crate::worker::network::ports::TaskPorts;
+use crate::executor::container::Binding;
+use crate::executor::spec::FileSpec;
+use crate::linux::budget::{Budget, Shares};
+use crate::linux::{directories, spawn};
+use crate::network::connections::ConnectionScanner;
+use crate::network::ports::TaskPorts;
+use skep_base::sys::error::describe;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
+use skep_base::types::object::PortConfig;
 
 #[derive(Debug)]
 pub struct Containers {

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use super::layout::Layout;
 use super::protocol::{Connection, Request};
-use crate::base::sys::time::monotonic;
-use crate::transport::client::connect_unix;
-use crate::worker::network::proxy;
+use crate::network::proxy;
+use skep_base::sys::time::monotonic;
+use skep_transport::client::connect_unix;
 
 /// Returns when the daemon can bind `listeners`, as far as its shim is concerned. The caller holds the lock of the data
 /// directory. A failure shows when the daemon binds.
-pub(crate) fn reclaim(data_dir: &Path, listeners: &[(String, SocketAddr)]) {
+pub fn reclaim(data_dir: &Path, listeners: &[(String, SocketAddr)]) {
     let layout = Layout::of(data_dir);
     let published = proxy::saved_tcp_ports(&layout.ingress_ports());
     let is_taken = |address: &SocketAddr| {

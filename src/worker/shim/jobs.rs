@@ -10,12 +10,12 @@ use std::path::Path;
 
 use rustix::process::{Pid, WaitOptions};
 
-use crate::base::sys::{credentials, thread};
-use crate::worker::linux::budget::Pool;
-use crate::worker::linux::cgroup::Cgroup;
-use crate::worker::linux::spawn::{self, Environment};
-use crate::worker::oci::bundle::helper_command;
-use crate::worker::oci::paths::cannot;
+use crate::linux::budget::Pool;
+use crate::linux::cgroup::Cgroup;
+use crate::linux::spawn::{self, Environment};
+use crate::oci::bundle::helper_command;
+use crate::oci::paths::cannot;
+use skep_base::sys::{credentials, thread};
 
 #[derive(Debug)]
 pub struct Jobs {

@@ -21,14 +21,14 @@ use crossbeam_channel::{Receiver, Sender};
 use serde::{Deserialize, Serialize};
 
 use super::logs;
-use crate::base::sys::error::describe;
-use crate::base::sys::thread;
-use crate::base::sys::time::Instant;
-use crate::base::types::object::Task;
-use crate::base::types::workload::process::JOURNALD;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::workload::{LogLine, LogStream};
-use crate::worker::executor::ignored::Ignored;
+use crate::executor::ignored::Ignored;
+use skep_base::sys::error::describe;
+use skep_base::sys::thread;
+use skep_base::sys::time::Instant;
+use skep_base::types::object::Task;
+use skep_base::types::workload::process::JOURNALD;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::{LogLine, LogStream};
 
 /// The fields that each of a task's lines has in the journal, by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -322,7 +322,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Driver;
+    use skep_base::types::object::Driver;
 
     /// Returns the fields of a process in the stack `shop`, and the settings that have no effect.
     fn fields(driver: &str, tag: Option<&str>) -> (Option<JournalFields>, String) {

@@ -23,12 +23,12 @@ use std::process::{Command, ExitCode, ExitStatus};
 use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions};
 
 use super::record::{Exit, Record};
-use crate::base::sys::error::describe;
-use crate::worker::linux::pid_file::{self, Role, Slot};
-use crate::worker::linux::procfs::{self, ProcessId};
-use crate::worker::linux::{cgroup, spawn};
-use crate::worker::oci::bundle::{Bundle, ERROR, HELPER_ARGUMENT, OWN_BINARY, PID, helper_command};
-use crate::worker::oci::job::DISK_FULL;
+use crate::linux::pid_file::{self, Role, Slot};
+use crate::linux::procfs::{self, ProcessId};
+use crate::linux::{cgroup, spawn};
+use crate::oci::bundle::{Bundle, ERROR, HELPER_ARGUMENT, OWN_BINARY, PID, helper_command};
+use crate::oci::job::DISK_FULL;
+use skep_base::sys::error::describe;
 
 /// Writes the keeper's files to the task's directory, and returns the command of the launcher. `argv` is the program of a process
 /// task, or the launcher of a container.

@@ -5,12 +5,12 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::base::sys::error::describe;
-use crate::base::types::ObjectId;
-use crate::worker::linux::directories;
-use crate::worker::linux::freezer::Freezer;
-use crate::worker::network::files::StateFiles;
-use crate::worker::oci::bundle::Bundle;
+use crate::linux::directories;
+use crate::linux::freezer::Freezer;
+use crate::network::files::StateFiles;
+use crate::oci::bundle::Bundle;
+use skep_base::sys::error::describe;
+use skep_base::types::ObjectId;
 
 /// The files of a shim.
 #[derive(Clone, Debug)]

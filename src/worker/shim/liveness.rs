@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
+use skep_base::sys::time::Instant;
 
 /// Counts checks and not time, so that a daemon that was frozen together with its shim does not blame the shim.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::worker::linux::procfs;
+use crate::linux::procfs;
 
 #[derive(Debug)]
 pub struct Lock {

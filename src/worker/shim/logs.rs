@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
 
-use crate::base::types::workload::process::Rotation;
-use crate::base::types::workload::{LogLine, LogPage, LogPosition, LogStream};
-use crate::worker::linux::budget::set_aside;
+use crate::linux::budget::set_aside;
+use skep_base::types::workload::process::Rotation;
+use skep_base::types::workload::{LogLine, LogPage, LogPosition, LogStream};
 
 /// Appends one record in the format of the files.
 pub fn encode(batch: &mut Vec<u8>, time: &str, stream: LogStream, text: &[u8], is_partial: bool) {
@@ -30,7 +30,7 @@ fn decode(line: &[u8]) -> Option<LogLine> {
     let time_ns = str::from_utf8(fields.next()?).ok()?.parse().ok()?;
     let kind = fields.next()?;
     let stream = if kind.starts_with(b"o") { LogStream::Stdout } else { LogStream::Stderr };
-    Some(LogLine { is_partial: kind.ends_with(b"+"), ..LogLine::new(time_ns, stream, fields.next()?.to_vec()) })
+    Some(LogLine::new(time_ns, stream, fields.next()?.to_vec()).with_is_partial(kind.ends_with(b"+")))
 }
 
 /// Returns the lines in a series of records.
@@ -123,6 +123,7 @@ pub fn read(dir: &Path, from: LogPosition, limit_bytes: usize) -> io::Result<Log
         LogPosition::Start { tail: Some(count), since_ns } => (tail_offset(dir, &starts, count)?, since_ns),
         LogPosition::Start { tail: None, since_ns } => (0, since_ns),
         LogPosition::Resume(offset) => (offset, 0),
+        _ => unreachable!("all crates of skep have one version, which has no other position"),
     };
     let mut page = LogPage::new(Vec::new(), next, false);
     let mut bytes = 0;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::pki::{self, NodeIdentity, PrivateKey, Trust};
-use crate::base::types::api::Hello;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::instance::Instance;
-use crate::base::types::{Lineage, NodeId, Status};
-use crate::transport::client::{Client, ClientError, TlsTarget};
+use skep_base::pki::{self, NodeIdentity, PrivateKey, Trust};
+use skep_base::types::api::Hello;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::instance::Instance;
+use skep_base::types::{Lineage, NodeId, Status};
+use skep_transport::client::{Client, ClientError, TlsTarget};
 
 /// It holds the node's private key, so it is kept only in memory. A new field needs a default.
 #[derive(Debug, Serialize, Deserialize)]

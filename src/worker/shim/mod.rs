@@ -105,12 +105,13 @@ mod task;
 mod volumes;
 
 pub use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
-pub(crate) use client::{ContainerObserver, ShimFailure, ShimHandle};
-pub(crate) use containers::assigned_ports;
-pub(crate) use daemon_ports::reclaim as reclaim_ports;
+pub use client::ShimFailure;
+pub(crate) use client::{ContainerObserver, ShimHandle};
+pub use containers::assigned_ports;
+pub use daemon_ports::reclaim as reclaim_ports;
 pub(crate) use journal::JournalFields;
-pub(crate) use manager_access::ManagerAccess;
-pub(crate) use record::Record;
+pub use manager_access::ManagerAccess;
+pub use record::Record;
 pub use server::{ServeOptions, serve, stop};
 pub use spec::ContainerSpec;
 pub(crate) use volumes::processes_with_volume;

@@ -16,12 +16,12 @@ use rustix::fs::{CWD, FileType, Mode, OFlags};
 
 use super::journal::{Feed, JournalFields};
 use super::logs::{self, LogWriter};
-use crate::base::sys::error::describe;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::process::Rotation;
-use crate::base::types::workload::{LogLine, LogStream};
-use crate::worker::linux::budget::set_aside;
-use crate::worker::linux::user::Credentials;
+use crate::linux::budget::set_aside;
+use crate::linux::user::Credentials;
+use skep_base::sys::error::describe;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::process::Rotation;
+use skep_base::types::workload::{LogLine, LogStream};
 
 #[derive(Debug)]
 pub struct Output {
@@ -273,7 +273,7 @@ mod tests {
         std::fs::rename(&moved, &task).unwrap();
         print("789\n", 0);
         print("kept too\n", 2);
-        let page = logs::read(&task, crate::base::types::workload::LogPosition::Resume(0), 1000).unwrap();
+        let page = logs::read(&task, skep_base::types::workload::LogPosition::Resume(0), 1000).unwrap();
         let lines: Vec<_> = page.lines.iter().map(|it| (str::from_utf8(&it.text).unwrap(), it.is_partial)).collect();
         let begun = "skep: output is dropped from here on: No such file or directory";
         let ended = "skep: 10 B of output were dropped";

@@ -5,10 +5,10 @@
 use std::path::Path;
 
 use super::client::ShimHandle;
-use crate::base::types::object::{MountKind, Task};
-use crate::base::types::workload::survey::{Query, Survey};
-use crate::base::types::workload::volumes::paths::{self, Absence, ExpectedPaths};
-use crate::worker::oci::job::Job;
+use crate::oci::job::Job;
+use skep_base::types::object::{MountKind, Task};
+use skep_base::types::workload::survey::{Query, Survey};
+use skep_base::types::workload::volumes::paths::{self, Absence, ExpectedPaths};
 
 impl ShimHandle {
     /// Refuses a claimed path that has vanished, and a managed path with a link.

@@ -20,17 +20,17 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use super::spec::ProcessSpec;
 use super::volumes::{self, Source};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::details::TaskCause;
-use crate::worker::executor::permits::uptime;
-use crate::worker::executor::status::Status;
-use crate::worker::linux::budget::{self, Claim};
-use crate::worker::linux::user::{Accounts, Credentials};
-use crate::worker::oci::paths::cannot;
+use crate::executor::permits::uptime;
+use crate::executor::status::Status;
+use crate::linux::budget::{self, Claim};
+use crate::linux::user::{Accounts, Credentials};
+use crate::oci::paths::cannot;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::details::TaskCause;
 
 /// A process that can be started without waiting.
 #[derive(Debug)]

@@ -14,17 +14,17 @@ use super::pending::Ready;
 use super::protocol::ShimSettings;
 use super::record::Record;
 use super::volumes;
-use crate::base::sys::time::monotonic;
-use crate::base::types::ObjectId;
-use crate::worker::executor::spec::DEFAULT_PATH;
-use crate::worker::linux::cgroup::Cgroup;
-use crate::worker::linux::directories::{self, CONFIGS, Directories, SECRETS};
-use crate::worker::linux::pid_file::{Role, Slot};
-use crate::worker::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
-use crate::worker::linux::spawn::{self, Environment, Loan, Spawning, Trace};
-use crate::worker::linux::user::Credentials;
-use crate::worker::network::ports::TaskPorts;
-use crate::worker::oci::bundle::ANONYMOUS_VOLUMES;
+use crate::executor::spec::DEFAULT_PATH;
+use crate::linux::cgroup::Cgroup;
+use crate::linux::directories::{self, CONFIGS, Directories, SECRETS};
+use crate::linux::pid_file::{Role, Slot};
+use crate::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
+use crate::linux::spawn::{self, Environment, Loan, Spawning, Trace};
+use crate::linux::user::Credentials;
+use crate::network::ports::TaskPorts;
+use crate::oci::bundle::ANONYMOUS_VOLUMES;
+use skep_base::sys::time::monotonic;
+use skep_base::types::ObjectId;
 
 /// The child that the shim has started for a process task.
 pub enum Child {

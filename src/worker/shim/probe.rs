@@ -4,14 +4,14 @@ use std::io::{self, PipeReader, Read as _};
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use crate::base::sys::error::describe;
-use crate::base::sys::time::Instant;
-use crate::worker::executor::health::{HealthCheck, one_line};
-use crate::worker::linux::cgroup::Cgroup;
-use crate::worker::linux::mark::{self, Mark};
-use crate::worker::linux::pid_file::{self, Role};
-use crate::worker::linux::procfs::{self, ProcessId};
-use crate::worker::linux::spawn::{self, Environment, Spawning, Trace};
+use crate::executor::health::{HealthCheck, one_line};
+use crate::linux::cgroup::Cgroup;
+use crate::linux::mark::{self, Mark};
+use crate::linux::pid_file::{self, Role};
+use crate::linux::procfs::{self, ProcessId};
+use crate::linux::spawn::{self, Environment, Spawning, Trace};
+use skep_base::sys::error::describe;
+use skep_base::sys::time::Instant;
 
 #[derive(Debug)]
 pub struct Probe {

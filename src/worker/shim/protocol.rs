@@ -16,13 +16,13 @@ use zeroize::Zeroize as _;
 
 use super::calls::{Answer, Call};
 use super::spec::{ContainerSpec, ProcessSpec};
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::difference::BackendChange;
-use crate::base::types::workload::{IngressPort, ProxyCounts};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::status::Status;
-use crate::worker::executor::{Exposure, RoutePorts};
-use crate::worker::network::state::Peers;
+use crate::executor::status::Status;
+use crate::executor::{Exposure, RoutePorts};
+use crate::network::state::Peers;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::difference::BackendChange;
+use skep_base::types::workload::{IngressPort, ProxyCounts};
+use skep_base::types::{NodeId, ObjectId};
 
 pub const VERSION: u32 = 1;
 

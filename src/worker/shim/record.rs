@@ -16,17 +16,17 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::journal::JournalFields;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{ContainerStatus, TaskState};
-use crate::base::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::process::{Rotation, signal_name};
-use crate::worker::executor::health::{HealthCheck, WAITING_FOR_HEALTH};
-use crate::worker::executor::status::{Status, next_timestamp};
-use crate::worker::linux::cgroup::Cgroup;
-use crate::worker::linux::directories::Directories;
-use crate::worker::linux::procfs::{self, ProcessId};
-use crate::worker::linux::spawn::Environment;
+use crate::executor::health::{HealthCheck, WAITING_FOR_HEALTH};
+use crate::executor::status::{Status, next_timestamp};
+use crate::linux::cgroup::Cgroup;
+use crate::linux::directories::Directories;
+use crate::linux::procfs::{self, ProcessId};
+use crate::linux::spawn::Environment;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::{ContainerStatus, TaskState};
+use skep_base::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::process::{Rotation, signal_name};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

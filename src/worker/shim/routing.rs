@@ -15,17 +15,17 @@ use rustix::event::PollFlags;
 
 use super::manager_access::ManagerAccess;
 use super::protocol::ShimSettings;
-use crate::base::sys::backoff::{self, Backoff};
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::queue::Latest;
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::sys::wake::Wake;
-use crate::base::types::object::Sensitive;
-use crate::base::types::{Code, NodeId, Status};
-use crate::transport::client::{AssignmentStream, ClientError};
-use crate::worker::network::resolver::Resolver;
-use crate::worker::network::routing::Routing;
+use crate::network::resolver::Resolver;
+use crate::network::routing::Routing;
+use skep_base::sys::backoff::{self, Backoff};
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::queue::Latest;
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::sys::wake::Wake;
+use skep_base::types::object::Sensitive;
+use skep_base::types::{Code, NodeId, Status};
+use skep_transport::client::{AssignmentStream, ClientError};
 
 /// The handle of the thread. Dropping it ends the thread.
 pub struct RoutingThread(Arc<Shared>);

@@ -27,19 +27,19 @@ use super::protocol::{Connection, Event, Request, ShimSettings, VERSION};
 use super::record::StopCause;
 use super::routing::RoutingThread;
 use super::supervisor::Supervisor;
-use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::ProxyCounts;
-use crate::worker::https::Https;
-use crate::worker::linux::budget::{Budget, Claim, Pool};
-use crate::worker::linux::guard::Guard;
-use crate::worker::linux::{cgroup, procfs, spawn, user};
-use crate::worker::network::dns::{Handover, Inherited};
-use crate::worker::network::driver::Networks;
-use crate::worker::network::firewall::Firewall;
-use crate::worker::network::peers::Report;
-use crate::worker::network::proxy::Proxy;
+use crate::https::Https;
+use crate::linux::budget::{Budget, Claim, Pool};
+use crate::linux::guard::Guard;
+use crate::linux::{cgroup, procfs, spawn, user};
+use crate::network::dns::{Handover, Inherited};
+use crate::network::driver::Networks;
+use crate::network::firewall::Firewall;
+use crate::network::peers::Report;
+use crate::network::proxy::Proxy;
+use skep_base::sys::limits::{allow_open_files, forbid_core_dumps};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::ProxyCounts;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ServeOptions {
@@ -430,8 +430,7 @@ impl Server {
 
     fn accept(&mut self) {
         while let Some((stream, _)) = self.listener.as_ref().and_then(|listener| listener.accept().ok()) {
-            if !crate::base::sys::credentials::of_peer(&stream).is_ok_and(|peer| peer.uid == rustix::process::geteuid())
-            {
+            if !skep_base::sys::credentials::of_peer(&stream).is_ok_and(|peer| peer.uid == rustix::process::geteuid()) {
                 warn!("refused a connection from another user");
                 continue;
             }

@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::journal::JournalFields;
-use crate::base::types::ObjectId;
-use crate::base::types::labels::{DRAIN, KEEPS_UNHEALTHY};
-use crate::base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
-use crate::base::types::workload::details::Notes;
-use crate::base::types::workload::process::{Rotation, signal_number};
-use crate::base::types::workload::volumes::check_not_vanished;
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::ignored::Ignored;
-use crate::worker::executor::spec::{DEFAULT_PATH, FileSpec, Limits, resource_variables};
-use crate::worker::executor::stop::DEFAULT_STOP_GRACE_MS;
-use crate::worker::executor::stores::{check_other_store, docker_roots, podman_root};
-use crate::worker::executor::{Launch, NodeInfo, Restart, TaskFile};
-use crate::worker::linux::procfs::TASK_ID_VARIABLE;
-use crate::worker::oci::bundle::{Plan, helper_command};
-use crate::worker::oci::volumes::Volumes;
+use crate::executor::health::HealthCheck;
+use crate::executor::ignored::Ignored;
+use crate::executor::spec::{DEFAULT_PATH, FileSpec, Limits, resource_variables};
+use crate::executor::stop::DEFAULT_STOP_GRACE_MS;
+use crate::executor::stores::{check_other_store, docker_roots, podman_root};
+use crate::executor::{Launch, NodeInfo, Restart, TaskFile};
+use crate::linux::procfs::TASK_ID_VARIABLE;
+use crate::oci::bundle::{Plan, helper_command};
+use crate::oci::volumes::Volumes;
+use skep_base::types::ObjectId;
+use skep_base::types::labels::{DRAIN, KEEPS_UNHEALTHY};
+use skep_base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
+use skep_base::types::workload::details::Notes;
+use skep_base::types::workload::process::{Rotation, signal_number};
+use skep_base::types::workload::volumes::check_not_vanished;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ProcessSpec {
@@ -179,14 +179,14 @@ fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::GenericResource;
+    use skep_base::types::object::GenericResource;
 
     #[test]
     fn the_spec_overrides_the_path_but_not_the_identity_of_the_task() {
         let named = |value: &str| GenericResource::Named { kind: "gpu".to_owned(), value: value.to_owned() };
         let task = Task { slot: 3, assigned_generic_resources: vec![named("a"), named("b")], ..Task::default() };
         let node = NodeInfo {
-            id: crate::base::types::NodeId(1),
+            id: skep_base::types::NodeId(1),
             hostname: "n1".to_owned(),
             data_dir: "/data".into(),
             listen_ip: [127, 0, 0, 9].into(),

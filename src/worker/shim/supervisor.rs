@@ -15,16 +15,16 @@ use super::record::{Exit, Origin, StopCause};
 use super::spec::{ContainerSpec, ProcessSpec};
 use super::task::{Context, Task};
 use super::{prepare, probe};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::{ObjectId, Timestamp};
-use crate::worker::executor::status::Status;
-use crate::worker::https::child;
-use crate::worker::linux::budget::Pool;
-use crate::worker::linux::{directories, procfs, spawn};
-use crate::worker::network::connections::ConnectionScanner;
-use crate::worker::network::departures::Departures;
-use crate::worker::network::ports::TaskPorts;
-use crate::worker::network::tunnel;
+use crate::executor::status::Status;
+use crate::https::child;
+use crate::linux::budget::Pool;
+use crate::linux::{directories, procfs, spawn};
+use crate::network::connections::ConnectionScanner;
+use crate::network::departures::Departures;
+use crate::network::ports::TaskPorts;
+use crate::network::tunnel;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::{ObjectId, Timestamp};
 
 /// Lower tokens belong to the server.
 const PENDING: Token = Token(7);

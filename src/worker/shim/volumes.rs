@@ -12,11 +12,11 @@ use rustix::mount::MountFlags;
 
 use super::layout::Layout;
 use super::record::Record;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{Mount, MountKind};
-use crate::worker::linux::user::Credentials;
-use crate::worker::oci::paths::cannot;
-use crate::worker::oci::volumes::{DATA, Volumes};
+use crate::linux::user::Credentials;
+use crate::oci::paths::cannot;
+use crate::oci::volumes::{DATA, Volumes};
+use skep_base::types::ObjectId;
+use skep_base::types::object::{Mount, MountKind};
 
 /// A volume that exists, and how a process gets it.
 #[derive(Debug)]

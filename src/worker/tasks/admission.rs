@@ -9,15 +9,15 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use super::reach;
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::types::NodeId;
-use crate::base::types::workload::node_list::NodeList;
-use crate::worker::executor::NodeInfo;
-use crate::worker::executor::access::Helpers;
-use crate::worker::network::node_list::SavedList;
-use crate::worker::shim::layout::Layout;
+use crate::executor::NodeInfo;
+use crate::executor::access::Helpers;
+use crate::network::node_list::SavedList;
+use crate::shim::layout::Layout;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::types::NodeId;
+use skep_base::types::workload::node_list::NodeList;
 
 /// Dropping it ends its thread.
 pub struct Admission {

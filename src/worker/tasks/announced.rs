@@ -6,9 +6,9 @@
 use std::fs;
 use std::path::Path;
 
-use crate::base::types::ObjectId;
-use crate::worker::linux::procfs::boot_id;
-use crate::worker::shim::layout::Layout;
+use crate::linux::procfs::boot_id;
+use crate::shim::layout::Layout;
+use skep_base::types::ObjectId;
 
 /// The file is in the shim's directory, so that it is deleted with the records.
 pub struct Announced(Layout);

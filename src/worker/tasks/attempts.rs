@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
-use crate::base::types::object::{RestartCondition, TaskState};
-use crate::base::types::workload::restart::Terms;
+use skep_base::sys::time::Instant;
+use skep_base::types::object::{RestartCondition, TaskState};
+use skep_base::types::workload::restart::Terms;
 
 /// The restarts in place of one task.
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ const LONGEST_DELAY: Duration = Duration::from_secs(10 * 365 * 86_400);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::RestartPolicy;
+    use skep_base::types::object::RestartPolicy;
 
     fn at(seconds: u64) -> Instant {
         Instant::default() + Duration::from_secs(seconds)

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::reach;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::worker::executor::access::Helpers;
+use crate::executor::access::Helpers;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
 
 /// Dropping it ends its thread.
 #[derive(Debug, Default)]

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::Weak;
 
 use super::reach;
-use crate::base::types::{Code, Status};
-use crate::worker::executor::Executor;
-use crate::worker::helper::commands;
+use crate::executor::Executor;
+use crate::helper::commands;
+use skep_base::types::{Code, Status};
 
 #[derive(Clone, Debug, Default)]
 pub struct Doctor {

@@ -10,23 +10,23 @@ use std::time::Duration;
 
 use super::https_view::EntryView;
 use super::reach;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::error::describe;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::wake::Wake;
-use crate::base::types::workload::Backend;
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, ProbeResult};
-use crate::base::types::workload::https::route::{HttpRoute, ServiceRoutes};
-use crate::base::types::workload::tunnel::{self, Encryption};
-use crate::worker::executor::NodeInfo;
-use crate::worker::executor::access::Helpers;
-use crate::worker::https::client::ShimClient;
-use crate::worker::https::protocol::{Plan, Request, Response, Server, Site, Status};
-use crate::worker::network::overlay::names::tunnel_path;
-use crate::worker::network::resolver::Resolver;
-use crate::worker::shim::layout::Layout;
+use crate::executor::NodeInfo;
+use crate::executor::access::Helpers;
+use crate::https::client::ShimClient;
+use crate::https::protocol::{Plan, Request, Response, Server, Site, Status};
+use crate::network::overlay::names::tunnel_path;
+use crate::network::resolver::Resolver;
+use crate::shim::layout::Layout;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::wake::Wake;
+use skep_base::types::workload::Backend;
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, ProbeResult};
+use skep_base::types::workload::https::route::{HttpRoute, ServiceRoutes};
+use skep_base::types::workload::tunnel::{self, Encryption};
 
 /// The task manager's handle of the thread. The shim's side is `https::proxy::EntryProxy`.
 #[derive(Debug)]

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::LogPosition;
+use skep_base::sys::time::Instant;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::LogPosition;
 
 #[derive(Debug, Default)]
 pub struct Followers {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::types::object::{Protocol, Sensitive};
-use crate::base::types::workload::https::entry::EntryConfig;
-use crate::base::types::workload::https::route::ServiceRoutes;
-use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::workload::{Backend, IngressPort};
-use crate::base::types::{NodeId, ObjectId, Revision};
+use skep_base::types::object::{Protocol, Sensitive};
+use skep_base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::route::ServiceRoutes;
+use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::workload::{Backend, IngressPort};
+use skep_base::types::{NodeId, ObjectId, Revision};
 
 /// The routes and backends that the dispatcher has sent to this node.
 #[derive(Debug, Default)]
@@ -116,13 +116,8 @@ impl HttpsView {
     /// Returns an inlet for each task of this node that entry nodes reach through the tunnel. The shim's proxy takes an
     /// inlet as an ingress port with the number 0.
     pub fn inlets(&self, node: NodeId, encryption: Encryption) -> Vec<IngressPort> {
-        let inlet = |(service, backend): (ObjectId, &Backend)| IngressPort {
-            service,
-            protocol: Protocol::Tcp,
-            published_port: 0,
-            proxy_protocol: None,
-            backends: vec![backend.clone()],
-            encryption,
+        let inlet = |(service, backend): (ObjectId, &Backend)| {
+            IngressPort::new(service, Protocol::Tcp, 0, vec![backend.clone()]).with_encryption(encryption)
         };
         if encryption == Encryption::Off {
             return Vec::new();
@@ -145,11 +140,8 @@ mod tests {
 
     /// Each task is given with its node, and listens on the port of its own number.
     fn set_tasks(view: &mut HttpsView, tasks: &[(u16, u128)]) {
-        let backend = |&(port, node): &(u16, u128)| Backend {
-            task: ObjectId(port.into()),
-            node: NodeId(node),
-            host: "192.0.2.1".to_owned(),
-            port,
+        let backend = |&(port, node): &(u16, u128)| {
+            Backend::new(ObjectId(port.into()), NodeId(node), "192.0.2.1".to_owned(), port)
         };
         let routes =
             ServiceRoutes { backends: [(80, tasks.iter().map(backend).collect())].into(), ..Default::default() };

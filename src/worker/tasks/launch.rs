@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::template::{Context, NodeFields};
-use crate::base::types::ObjectId;
-use crate::base::types::labels::SECRET_ARCHIVES;
-use crate::base::types::object::{ContainerSpec, FileTarget, Runtime, Sensitive, Task};
-use crate::base::types::workload::{archive, docker_socket};
-use crate::worker::executor::{Launch, TaskFile};
+use crate::executor::{Launch, TaskFile};
+use skep_base::template::{Context, NodeFields};
+use skep_base::types::ObjectId;
+use skep_base::types::labels::SECRET_ARCHIVES;
+use skep_base::types::object::{ContainerSpec, FileTarget, Runtime, Sensitive, Task};
+use skep_base::types::workload::{archive, docker_socket};
 
 /// A secret or config that the node holds.
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ const SECRET: &str = "secret";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{ConfigReference, SecretReference};
+    use skep_base::types::object::{ConfigReference, SecretReference};
 
     /// The config of a task in `slot` that has the secret `t1`.
     fn config(slot: u64, template: &str) -> Result<String, String> {

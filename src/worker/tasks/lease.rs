@@ -11,8 +11,8 @@
 
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
-use crate::base::types::session::LEASE;
+use skep_base::sys::time::Instant;
+use skep_base::types::session::LEASE;
 
 /// What to send. The number comes back with the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::base::http::{Body, Request, Response};
-use crate::base::sys::error::describe;
-use crate::base::types::workload::docker_socket::LOCAL_ONLY_HEADER;
-use crate::transport::client::connect_unix;
-use crate::transport::manager_slot::CONNECT_TIMEOUT;
+use skep_base::http::{Body, Request, Response};
+use skep_base::sys::error::describe;
+use skep_base::types::workload::docker_socket::LOCAL_ONLY_HEADER;
+use skep_transport::client::connect_unix;
+use skep_transport::manager_slot::CONNECT_TIMEOUT;
 
 /// `None` if there is no such object, or the node has no containers.
 pub fn call(socket: &Path, method: &str, target: &str) -> Result<Option<Value>, String> {

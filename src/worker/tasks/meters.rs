@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::base::sys::metrics::{Counter, Gauge, Metrics};
-use crate::base::sys::time::Instant;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::ProxyCounts;
+use skep_base::sys::metrics::{Counter, Gauge, Metrics};
+use skep_base::sys::time::Instant;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::ProxyCounts;
 
 /// The names of these metrics begin with one of these.
 pub const METRIC_PREFIXES: [&str; 2] = ["skep_node_", "skep_proxy_"];

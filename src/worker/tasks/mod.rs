@@ -44,10 +44,8 @@ mod tunnel;
 mod volumes;
 
 pub use doctor::Doctor;
-#[cfg(test)]
 pub use https_view::EntryView;
 pub use lease::LeaseRequest;
-#[cfg(test)]
 pub use machine::PullKey;
 pub use machine::{Effect, Machine};
 pub use meters::METRIC_PREFIXES;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::base::types::ObjectId;
-use crate::base::types::workload::difference::{EndpointChange, OtherBase};
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::tunnel::Encryption;
-use crate::worker::network::tunnel_view::TunnelView;
+use crate::network::tunnel_view::TunnelView;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::difference::{EndpointChange, OtherBase};
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::tunnel::Encryption;
 
 #[derive(Debug, Default)]
 pub struct OverlayView {

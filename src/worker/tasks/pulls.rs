@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use super::machine::PullKey;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::wake::Wake;
-use crate::base::types::object::Task;
-use crate::base::types::workload::pull::PullState;
-use crate::worker::executor::Executor;
+use crate::executor::Executor;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::wake::Wake;
+use skep_base::types::object::Task;
+use skep_base::types::workload::pull::PullState;
 
 /// The latest state of each pull, until it is taken. A pull whose entry is gone gives up.
 #[derive(Default)]

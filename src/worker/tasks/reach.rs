@@ -12,21 +12,21 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::base::sys::error::describe;
-use crate::base::types::workload::backup::order::Order;
-use crate::base::types::workload::disk::Disk;
-use crate::base::types::workload::path_test::{PathReport, PathTest};
-use crate::base::types::workload::stream::{ExecSpec, Usage, WindowSize};
-use crate::base::types::workload::survey::{Adoption, Query, Survey};
-use crate::base::types::workload::volumes::transfer::Action;
-use crate::base::types::{NodeId, ObjectId};
-use crate::transport::stream::Stream;
-use crate::worker::executor::access::Helpers;
-use crate::worker::helper;
-use crate::worker::oci::job::{self, Job};
-use crate::worker::restic;
+use crate::executor::access::Helpers;
+use crate::helper;
+use crate::oci::job::{self, Job};
+use crate::restic;
+use skep_base::sys::error::describe;
+use skep_base::types::workload::backup::order::Order;
+use skep_base::types::workload::disk::Disk;
+use skep_base::types::workload::path_test::{PathReport, PathTest};
+use skep_base::types::workload::stream::{ExecSpec, Usage, WindowSize};
+use skep_base::types::workload::survey::{Adoption, Query, Survey};
+use skep_base::types::workload::volumes::transfer::Action;
+use skep_base::types::{NodeId, ObjectId};
+use skep_transport::stream::Stream;
 
-/// The stream goes on as [`TaskAction::Exec`](crate::base::types::workload::stream::TaskAction::Exec) says.
+/// The stream goes on as [`TaskAction::Exec`](skep_base::types::workload::stream::TaskAction::Exec) says.
 pub fn exec(helpers: &Helpers, task: ObjectId, spec: ExecSpec) -> Result<Stream, String> {
     Ok(Stream::new(open(helpers, &Job::Exec(task, spec), None)?, None, Vec::new()))
 }
@@ -100,7 +100,7 @@ pub fn admit_nodes(helpers: &Helpers) -> Result<Vec<String>, String> {
 pub fn test_paths(helpers: Option<&Helpers>, own: NodeId, test: PathTest) -> PathReport {
     let job = Job::TestPaths(own, test.clone());
     let of_helper = helpers.and_then(|helpers| open(helpers, &job, Some(TIMEOUT)).and_then(answer).ok());
-    of_helper.unwrap_or_else(|| test.run(own))
+    of_helper.unwrap_or_else(|| crate::network::paths::exchange::run(&test, own))
 }
 
 pub fn connect(helpers: &Helpers, task: ObjectId, port: u16) -> Result<TcpStream, String> {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::ObjectId;
-use crate::base::types::object::Sensitive;
-use crate::base::types::record::{AssignedRecord, Record};
+use skep_base::types::ObjectId;
+use skep_base::types::object::Sensitive;
+use skep_base::types::record::{AssignedRecord, Record};
 
 #[derive(Debug, Default)]
 pub struct Records {

@@ -18,32 +18,32 @@ use super::meters::Meters;
 use super::pulls::Pulls;
 use super::streams::{StreamOptions, Streams};
 use super::tunnel::Tunnel;
-use crate::base::sys::backoff::{self, Backoff};
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{Full, Receiver, Sender, bounded};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::sys::wake::Wake;
-use crate::base::template::NodeFields;
-use crate::base::types::object::{NodeDescription, Sensitive, TaskState};
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::facts::NodeFacts;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::workload::instance::Instance;
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
-use crate::base::types::workload::{LogPage, LogPosition, log_details};
-use crate::base::types::{Code, Lineage, ObjectId, Status};
-use crate::transport::client::{AssignmentStream, Client, ClientError};
-use crate::worker::executor::access::Helpers;
-use crate::worker::executor::permits::uptime;
-use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
-use crate::worker::linux::freezer::Freezer;
-use crate::worker::oci::runtime;
-use crate::worker::shim::ManagerAccess;
-use crate::worker::shim::layout::Layout;
+use crate::executor::access::Helpers;
+use crate::executor::permits::uptime;
+use crate::executor::{Detach, Executor, NodeInfo, Reporter};
+use crate::linux::freezer::Freezer;
+use crate::oci::runtime;
+use crate::shim::ManagerAccess;
+use crate::shim::layout::Layout;
+use skep_base::sys::backoff::{self, Backoff};
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{Full, Receiver, Sender, bounded};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::sys::wake::Wake;
+use skep_base::template::NodeFields;
+use skep_base::types::object::{NodeDescription, Sensitive, TaskState};
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::facts::NodeFacts;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::instance::Instance;
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
+use skep_base::types::workload::{LogPage, LogPosition, log_details};
+use skep_base::types::{Code, Lineage, ObjectId, Status};
+use skep_transport::client::{AssignmentStream, Client, ClientError};
 
 /// The way to the manager that serves this node now.
 pub trait Connector: Send {
@@ -654,8 +654,8 @@ fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
             executor.as_ref().map_or_else(|| Ok(LogPage::default()), |executor| executor.logs(*id, *from, share));
         let page =
             page.map_err(|error| Status::new(Code::Internal, format!("the log of task {id} cannot be read: {error}")))?;
-        bytes += crate::base::codec::envelope::encoded_len(&page);
-        pages.push((*id, LogPage { read_at_ns: (wall_ms() + 1).saturating_mul(1_000_000), ..page }));
+        bytes += skep_base::codec::envelope::encoded_len(&page);
+        pages.push((*id, page.with_read_at_ns((wall_ms() + 1).saturating_mul(1_000_000))));
         if bytes >= LOG_ANSWER_BYTES {
             break;
         }

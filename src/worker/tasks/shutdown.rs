@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
-use crate::base::types::workload::wire::ShutdownState;
+use skep_base::sys::time::Instant;
+use skep_base::types::workload::wire::ShutdownState;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Shutdown {

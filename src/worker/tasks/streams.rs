@@ -8,32 +8,32 @@ use std::time::Duration;
 use super::doctor::Doctor;
 use super::volumes::NodeVolumes;
 use super::{local_api, reach};
-use crate::base::http::Query;
-use crate::base::sys::metrics::{Gauge, Metrics};
-use crate::base::sys::queue::{Receiver, Sender, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::sys::wake::Wake;
-use crate::base::types::workload::backup::order::Order;
-use crate::base::types::workload::https::entry::AccessPage;
-use crate::base::types::workload::stream::{
+use crate::backup;
+use crate::data::capacity;
+use crate::executor::NodeInfo;
+use crate::executor::access::Helpers;
+use crate::https::client::ShimClient;
+use crate::https::protocol;
+use crate::linux::budget::Pool;
+use crate::shim::layout::Layout;
+use skep_base::http::Query;
+use skep_base::sys::metrics::{Gauge, Metrics};
+use skep_base::sys::queue::{Receiver, Sender, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::sys::wake::Wake;
+use skep_base::types::workload::backup::order::Order;
+use skep_base::types::workload::https::entry::AccessPage;
+use skep_base::types::workload::stream::{
     AccessQuery, EntryAction, MAX_ACCESS_LINES, Message, Request, TaskAction, TaskUsage, VolumeAction,
 };
-use crate::base::types::workload::survey::{Adoption, Survey};
-use crate::base::types::workload::wire::NodeCall;
-use crate::base::types::{Code, ObjectId, Status};
-use crate::transport::access::audit::quoted;
-use crate::transport::client::Dialer;
-use crate::transport::manager_slot::{CONNECT_TIMEOUT, ManagerSlot};
-use crate::transport::stream::{Stream, join_socket, relay, unexpected};
-use crate::worker::backup;
-use crate::worker::data::capacity;
-use crate::worker::executor::NodeInfo;
-use crate::worker::executor::access::Helpers;
-use crate::worker::https::client::ShimClient;
-use crate::worker::https::protocol;
-use crate::worker::linux::budget::Pool;
-use crate::worker::shim::layout::Layout;
+use skep_base::types::workload::survey::{Adoption, Survey};
+use skep_base::types::workload::wire::NodeCall;
+use skep_base::types::{Code, ObjectId, Status};
+use skep_transport::access::audit::quoted;
+use skep_transport::client::Dialer;
+use skep_transport::manager_slot::{CONNECT_TIMEOUT, ManagerSlot};
+use skep_transport::stream::{Stream, join_socket, relay, unexpected};
 
 #[derive(Clone, Debug, Default)]
 pub struct StreamOptions {

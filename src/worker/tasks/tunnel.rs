@@ -7,16 +7,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::reach;
-use crate::base::sys::error::describe;
-use crate::base::sys::metrics::{Gauge, Metrics};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::wake::Wake;
-use crate::base::types::workload::tunnel::{DEFAULT_PORT, Fault, Report};
-use crate::worker::executor::access::Helpers;
-use crate::worker::network::driver::NetworksClient;
-use crate::worker::network::state::{TunnelState, TunnelStatus};
-use crate::worker::shim::layout::Layout;
+use crate::executor::access::Helpers;
+use crate::network::driver::NetworksClient;
+use crate::network::state::{TunnelState, TunnelStatus};
+use crate::shim::layout::Layout;
+use skep_base::sys::error::describe;
+use skep_base::sys::metrics::{Gauge, Metrics};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::wake::Wake;
+use skep_base::types::workload::tunnel::{DEFAULT_PORT, Fault, Report};
 
 #[derive(Debug)]
 pub struct Tunnel {

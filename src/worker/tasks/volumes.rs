@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use super::{local_api, reach};
-use crate::base::http::encode_path;
-use crate::base::types::workload::image::own_digests;
-use crate::base::types::workload::survey::{Query, Survey};
-use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::system::volume_targets;
-use crate::worker::executor::access::Helpers;
-use crate::worker::oci::volumes::Volumes;
-use crate::worker::shim;
+use crate::executor::access::Helpers;
+use crate::oci::volumes::Volumes;
+use crate::shim;
+use skep_base::http::encode_path;
+use skep_base::types::workload::image::own_digests;
+use skep_base::types::workload::survey::{Query, Survey};
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::workload::volumes::system::volume_targets;
 
 pub struct NodeVolumes<'a> {
     pub data_dir: &'a Path,

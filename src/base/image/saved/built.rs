@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{BUFFER_BYTES, Content, Saved, Upload, resolve};
-use crate::base::image::archive::{Archive, Kind};
-use crate::base::image::digest::Digest;
-use crate::base::image::manifest::{ConfigBlob, Manifest};
-use crate::base::sys::error::describe;
-use crate::base::types::workload::pushed::{Blob, Version};
+use crate::image::archive::{Archive, Kind};
+use crate::image::digest::Digest;
+use crate::image::manifest::{ConfigBlob, Manifest};
+use crate::sys::error::describe;
+use crate::types::workload::pushed::{Blob, Version};
 
 /// The image of one platform.
 pub struct Built {

@@ -24,11 +24,11 @@ use super::compression::decompressed;
 use super::config::nullable;
 use super::error::printable;
 use super::manifest::{ConfigBlob, MAX_CONFIG_BYTES, Manifest};
-use crate::base::image::digest::{Digest, Hasher};
-use crate::base::image::platform::Platform;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::error::describe;
-use crate::base::types::workload::pushed::{Blob, Version};
+use crate::image::digest::{Digest, Hasher};
+use crate::image::platform::Platform;
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::sys::error::describe;
+use crate::types::workload::pushed::{Blob, Version};
 
 /// The files of an archive or a layout.
 #[derive(Default)]

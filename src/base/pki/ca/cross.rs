@@ -111,9 +111,9 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, GeneralSubtree, NameConstraints};
 
     use super::*;
-    use crate::base::pki::issuer_of;
-    use crate::base::pki::testing::*;
-    use crate::base::sys::entropy::SeededEntropy;
+    use crate::pki::issuer_of;
+    use crate::pki::testing::*;
+    use crate::sys::entropy::SeededEntropy;
 
     fn certificates(pem_text: &str) -> Vec<CertificateDer<'static>> {
         pem::certificates(pem_text, "test").unwrap()

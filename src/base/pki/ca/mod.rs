@@ -19,8 +19,8 @@ use x509_parser::x509::X509Name;
 
 use super::keys::{PrivateKey, PublicKey, Signer, generate_key};
 use super::{PkiError, identity, pem, tls};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::{ClusterId, NodeId, Role, Timestamp};
+use crate::sys::entropy::Entropy;
+use crate::types::{ClusterId, NodeId, Role, Timestamp};
 
 mod cross;
 mod sign;
@@ -82,7 +82,8 @@ impl RootCa {
 
     /// Whether builds below feature level 3 can use this root. They know ed25519 and P-256 only, and sign only under
     /// simple names.
-    pub(crate) fn suits_older_nodes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn suits_older_nodes(&self) -> bool {
         self.key.public().is_basic() && identity::parse(&self.certificate).is_ok_and(|root| is_simple(root.subject()))
     }
 

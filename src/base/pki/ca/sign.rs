@@ -6,8 +6,8 @@
 use rcgen::{CertificateParams, Issuer, KeyIdMethod, PublicKeyData, SignatureAlgorithm, SigningKey};
 
 use super::{RootCa, signing};
-use crate::base::pki::keys::{PublicKey, Signer};
-use crate::base::pki::{PkiError, der, identity, pem};
+use crate::pki::keys::{PublicKey, Signer};
+use crate::pki::{PkiError, der, identity, pem};
 
 impl RootCa {
     /// Signs a certificate for `key` and returns it as PEM. `subject` (DER) replaces the name in `params`.

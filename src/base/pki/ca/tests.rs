@@ -5,9 +5,9 @@ use rcgen::{CustomExtension, KeyPair, PKCS_ECDSA_P384_SHA384, SigningKey};
 use x509_parser::extensions::GeneralName;
 
 use super::*;
-use crate::base::pki::testing::*;
-use crate::base::pki::{JoinToken, NodeIdentity, signing_request};
-use crate::base::sys::entropy::SeededEntropy;
+use crate::pki::testing::*;
+use crate::pki::{JoinToken, NodeIdentity, signing_request};
+use crate::sys::entropy::SeededEntropy;
 
 fn sign(root: &RootCa, request: &str, role: Role) -> Result<String, PkiError> {
     root.sign_request(request, NODE, role, CLUSTER, NOW_MS, HOUR, &mut SeededEntropy::new(5))
@@ -283,11 +283,11 @@ fn the_key_that_signed_a_chain_is_found_among_those_that_are_known() {
         let chain = sign(&root, &signing_request(&generate_key(&mut SeededEntropy::new(3))).unwrap(), Role::Worker);
         let chain = chain.unwrap();
         let both = format!("{}{}", super::super::testing::root(2).certificate_pem(), root.certificate_pem());
-        assert_eq!(crate::base::pki::issuer_of(&chain, &both).as_deref(), Ok(root.issuer()));
+        assert_eq!(crate::pki::issuer_of(&chain, &both).as_deref(), Ok(root.issuer()));
         assert_eq!(root.issuer().len(), 50);
         let other = super::super::testing::root(2);
         assert_ne!(other.issuer(), root.issuer());
-        assert_eq!(crate::base::pki::issuer_of(&chain, other.certificate_pem()), Err(PkiError::UnknownIssuer));
-        assert!(matches!(crate::base::pki::issuer_of("", &both), Err(PkiError::Unreadable { .. })));
+        assert_eq!(crate::pki::issuer_of(&chain, other.certificate_pem()), Err(PkiError::UnknownIssuer));
+        assert!(matches!(crate::pki::issuer_of("", &both), Err(PkiError::Unreadable { .. })));
     }
 }

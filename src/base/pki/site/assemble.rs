@@ -11,11 +11,11 @@ use x509_parser::x509::X509Name;
 
 use super::read::{KEY_HINT, Parts, invalid};
 use super::to_pem;
-use crate::base::pki::keys::PublicKey;
-use crate::base::pki::{PrivateKey, pem, pkcs8};
-use crate::base::sys::order::Order as _;
-use crate::base::types::workload::https::certificate::{Certificate, Source};
-use crate::base::types::{Status, Timestamp};
+use crate::pki::keys::PublicKey;
+use crate::pki::{PrivateKey, pem, pkcs8};
+use crate::sys::order::Order as _;
+use crate::types::workload::https::certificate::{Certificate, Source};
+use crate::types::{Status, Timestamp};
 
 #[derive(Debug)]
 pub struct Assembled {

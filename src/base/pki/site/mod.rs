@@ -22,10 +22,10 @@ pub use self::read::Parts;
 pub use self::root::{generate_root, rotate_root};
 use super::ca::{dns, name, serial, signing, validity_at};
 use super::{PkiError, PrivateKey};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::{Certificate, PrivateRoot, Source};
-use crate::base::types::{Status, Timestamp};
+use crate::sys::entropy::Entropy;
+use crate::types::object::Sensitive;
+use crate::types::workload::https::certificate::{Certificate, PrivateRoot, Source};
+use crate::types::{Status, Timestamp};
 
 /// A new P-256 key, in PEM.
 pub fn generate_key() -> Sensitive {

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use zeroize::Zeroizing;
 
-use crate::base::pki::der::{self, OCTET_STRING, SEQUENCE};
-use crate::base::pki::{pem, pkcs8};
-use crate::base::types::{Code, Status};
+use crate::pki::der::{self, OCTET_STRING, SEQUENCE};
+use crate::pki::{pem, pkcs8};
+use crate::types::{Code, Status};
 
 /// What some files hold, in any order. An error names its file, and quotes nothing of it.
 #[derive(Default)]

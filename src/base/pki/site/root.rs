@@ -11,11 +11,11 @@ use rcgen::{
 };
 
 use super::{from_pem, new_key, to_pem};
-use crate::base::pki::ca::{name, serial, signing, validity_at};
-use crate::base::pki::{PkiError, identity, pem};
-use crate::base::sys::entropy::Entropy;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{FormerRoot, PRIVATE_DOMAINS, PrivateRoot};
+use crate::pki::ca::{name, serial, signing, validity_at};
+use crate::pki::{PkiError, identity, pem};
+use crate::sys::entropy::Entropy;
+use crate::types::Timestamp;
+use crate::types::workload::https::certificate::{FormerRoot, PRIVATE_DOMAINS, PrivateRoot};
 
 /// Makes a swarm's first root. It can sign only servers with private names, so that whoever installs it trusts the swarm
 /// for nothing else.

@@ -5,9 +5,9 @@ use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 
 use super::*;
-use crate::base::pki::pem;
-use crate::base::pki::testing::NOW_MS;
-use crate::base::sys::entropy::SeededEntropy;
+use crate::pki::pem;
+use crate::pki::testing::NOW_MS;
+use crate::sys::entropy::SeededEntropy;
 
 const NOW: Timestamp = Timestamp(NOW_MS);
 

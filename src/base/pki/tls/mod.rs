@@ -18,13 +18,13 @@ use rustls::{
 use super::ca::check_authority;
 use super::identity::{Identity, NodeIdentity, identity_of, is_signed_by, issuer_of};
 use super::{PkiError, pem};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::{ClusterId, NodeId, Role};
+use crate::sys::time::wall_ms;
+use crate::types::{ClusterId, NodeId, Role};
 
 /// The protocol name that both sides must agree on (ALPN).
 pub const PROTOCOL: &[u8] = b"skep/1";
 /// The protocol name of a stream.
-pub(crate) const STREAM_PROTOCOL: &[u8] = b"skep-stream/1";
+pub const STREAM_PROTOCOL: &[u8] = b"skep-stream/1";
 
 /// Which servers a client trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,9 +5,9 @@ use rustls::time_provider::TimeProvider;
 use rustls::{AlertDescription, ClientConnection, Connection, HandshakeKind, ServerConnection};
 
 use super::*;
-use crate::base::pki::testing::*;
-use crate::base::pki::{Class, RootCa, classify, explain, generate_key};
-use crate::base::sys::entropy::SeededEntropy;
+use crate::pki::testing::*;
+use crate::pki::{Class, RootCa, classify, explain, generate_key};
+use crate::sys::entropy::SeededEntropy;
 
 const OTHER_NODE: NodeId = NodeId(0x0FED_CBA9_8765_4321_0FED_CBA9_8765_4321);
 

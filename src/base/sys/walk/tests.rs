@@ -195,7 +195,7 @@ fn a_scan_reaches_any_depth_with_few_descriptors() {
     })
     .unwrap();
     assert_eq!(directories, 1500);
-    crate::base::sys::tree::remove(&tree.path("top")).unwrap();
+    crate::sys::tree::remove(&tree.path("top")).unwrap();
 }
 
 #[test]

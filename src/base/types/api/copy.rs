@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::{ClusterId, Lineage, Member, NodeId, Position, Revision, Timestamp};
+use crate::types::{ClusterId, Lineage, Member, NodeId, Position, Revision, Timestamp};
 
 /// Asks for everything: all that is replicated, secrets and keys with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::{Availability, NodeDescription, Profile, Sensitive};
-use crate::base::types::{ChangeId, Lineage, Member, NodeId, RaftId, Revision, Role};
+use crate::types::object::{Availability, NodeDescription, Profile, Sensitive};
+use crate::types::{ChangeId, Lineage, Member, NodeId, RaftId, Revision, Role};
 
 /// Asks where a member listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

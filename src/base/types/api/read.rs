@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Diagnosis, JoinAnswer, MemberReport, RaftReport, RootCaReport, StatusReport};
-use crate::base::types::object::{Kind, Object, Sensitive};
-use crate::base::types::{ChangeId, NodeId, ObjectId, Position, Revision, Role};
+use crate::types::object::{Kind, Object, Sensitive};
+use crate::types::{ChangeId, NodeId, ObjectId, Position, Revision, Role};
 
 /// A read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,7 +160,7 @@ pub enum Answer {
 
 /// Is written as [`Answer::Object`] is, of an object that need not be copied for it.
 #[derive(Debug)]
-pub(crate) struct ObjectAnswer<'a>(pub &'a Object);
+pub struct ObjectAnswer<'a>(pub &'a Object);
 
 impl Serialize for ObjectAnswer<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

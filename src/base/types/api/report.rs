@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::Standing;
-use crate::base::types::{ClusterId, Index, Member, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
+use crate::types::object::Standing;
+use crate::types::{ClusterId, Index, Member, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
 
 /// The swarm's root certificate. No secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -228,16 +228,19 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// The report for a log whose open segment was removed or replaced: a full disk with no segments, where freeing space does not
     /// help. Like any full disk it makes a manager refuse entries and hand over, and peers of every version understand that.
-    pub(crate) fn log_lost(dir: String) -> Self {
+    #[doc(hidden)]
+    pub fn log_lost(dir: String) -> Self {
         Self { level: DiskLevel::Full, dir, ..Self::default() }
     }
 
-    pub(crate) fn is_log_lost(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_log_lost(&self) -> bool {
         self.level == DiskLevel::Full && self.segments == 0 && self.needed_bytes == 0
     }
 
     /// If the log is lost: what happened, and what to do about it.
-    pub(crate) fn log_loss(&self) -> Option<(String, &'static str)> {
+    #[doc(hidden)]
+    pub fn log_loss(&self) -> Option<(String, &'static str)> {
         let hint = "do not stop it yet, because its state is only in memory: run `skep backup save FILE --stale` on \
              it; then stop it and its tasks (`skep shim --stop --data-dir DIR`); if the other managers are a \
              majority, run `skep node rm --force NODE` on one of them and join again with an empty data directory; \
@@ -327,12 +330,14 @@ pub struct StatusReport {
 
 impl StatusReport {
     /// Returns the node's state, or `None` if a newer skep reports one that this version does not know.
-    pub(crate) fn known_state(&self) -> Option<ReportedState> {
+    #[doc(hidden)]
+    pub fn known_state(&self) -> Option<ReportedState> {
         ReportedState::from_name(&self.state)
     }
 
     /// Whether the node reports `state`.
-    pub(crate) fn is_in(&self, state: ReportedState) -> bool {
+    #[doc(hidden)]
+    pub fn is_in(&self, state: ReportedState) -> bool {
         self.known_state() == Some(state)
     }
 }
@@ -340,7 +345,7 @@ impl StatusReport {
 /// The states of a node that [`StatusReport::state`] can name. Released versions send and compare the names, so the
 /// names never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReportedState {
+pub enum ReportedState {
     /// A manager knows a leader, or a worker has a session with a manager.
     Ready,
     /// A manager knows no leader, or leads and does not serve yet.
@@ -362,7 +367,7 @@ impl ReportedState {
         [Self::Ready, Self::NoLeader, Self::LogLost, Self::Joining, Self::Locked, Self::NoManager, Self::Duplicate];
 
     /// The name on the wire, in JSON and in messages.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Ready => "ready",
             Self::NoLeader => "no leader",
@@ -374,7 +379,7 @@ impl ReportedState {
         }
     }
 
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 }

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::Filter;
-use crate::base::types::object::{Kind, Object};
-use crate::base::types::{Lineage, Revision};
+use crate::types::object::{Kind, Object};
+use crate::types::{Lineage, Revision};
 
 /// Begins a watch. A change is one item, however large it is, and waits until the watcher has granted so many bytes: a
 /// watcher grants a frame's worth (`limits::MAX_FRAME_BYTES`) more than it ever leaves ungranted.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::{Availability, JoinTokens, Kind, Sensitive};
-use crate::base::types::{ChangeId, Revision, Role, Status};
+use crate::types::object::{Availability, JoinTokens, Kind, Sensitive};
+use crate::types::{ChangeId, Revision, Role, Status};
 
 /// The message for a write that is too old for the managers to remember its outcome. This attempt had no effect. If the
 /// first attempt under a new id gets this message, the client's revision came from a manager that lags.
@@ -15,7 +15,8 @@ pub const FORGOTTEN: &str =
 impl Status {
     /// Whether a manager refused a write with [`FORGOTTEN`]. The wire has no field for this cause, and released
     /// versions compare the message, so its words never change.
-    pub(crate) fn is_forgotten_write(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_forgotten_write(&self) -> bool {
         self.message == FORGOTTEN
     }
 }

@@ -1,6 +1,6 @@
 //! Durations in labels, which may also have the spellings that released versions took.
 
-use crate::base::types::duration::any_duration;
+use crate::types::duration::any_duration;
 
 /// The value of a label in milliseconds, rounded up as in flags. `never` is `u64::MAX`.
 ///

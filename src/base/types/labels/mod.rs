@@ -14,7 +14,7 @@ use std::ops::Bound;
 
 pub use table::*;
 
-use crate::base::types::{Code, Status};
+use crate::types::{Code, Status};
 
 /// One setting. `R` is a [`Reader`] in a named row, and hides the type of the value in [`ALL`].
 pub struct Label<R: ?Sized = dyn AnyReader> {

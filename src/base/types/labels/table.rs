@@ -8,14 +8,14 @@ use jiff::tz::TimeZone;
 
 use super::schedule::{self, Schedule};
 use super::{Label, OnChange, Reader, duration};
-use crate::base::types::duration::any_duration;
-use crate::base::types::size;
-use crate::base::types::workload::backup::labels::Choice;
-use crate::base::types::workload::backup::{self, Retention};
-use crate::base::types::workload::devices::{self, Device, PortAddress};
-use crate::base::types::workload::host_ports::{self, Port};
-use crate::base::types::workload::https::{self, mounted, route};
-use crate::base::types::workload::{WORKLOAD_LEVEL, docker_socket, volumes};
+use crate::types::duration::any_duration;
+use crate::types::size;
+use crate::types::workload::backup::labels::Choice;
+use crate::types::workload::backup::{self, Retention};
+use crate::types::workload::devices::{self, Device, PortAddress};
+use crate::types::workload::host_ports::{self, Port};
+use crate::types::workload::https::{self, mounted, route};
+use crate::types::workload::{WORKLOAD_LEVEL, docker_socket, volumes};
 
 /// Declares a constant for each row, and lists them, so that no row can be left out.
 macro_rules! table {

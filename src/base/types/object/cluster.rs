@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::base::types::api::FEATURE_LEVEL;
+use crate::types::api::FEATURE_LEVEL;
 
 /// The swarm's settings. Its id is the O of every certificate.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -30,7 +30,8 @@ pub struct Node {
 
 impl Node {
     /// Whether the node has asked for a certificate, and has never connected with it. A join that has failed leaves such a node.
-    pub(crate) fn has_never_connected(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_never_connected(&self) -> bool {
         self.status.state != NodeState::Ready
             && self.status.addr.is_empty()
             && !self.certificate.in_use
@@ -39,10 +40,12 @@ impl Node {
     }
 
     /// The status message that a recovery stores, so that every later leader knows which nodes to wait for.
-    pub(crate) const AWAITED: &str = "it has not reconnected since the swarm was recovered or restored";
+    #[doc(hidden)]
+    pub const AWAITED: &str = "it has not reconnected since the swarm was recovered or restored";
 
     /// Whether it was ready before a recovery or restore, and has had no session since.
-    pub(crate) fn is_awaited(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_awaited(&self) -> bool {
         self.status.state == NodeState::Ready && self.status.message == Self::AWAITED
     }
 

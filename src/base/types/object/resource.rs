@@ -20,7 +20,7 @@ pub struct Resource {
     pub annotations: Annotations,
     /// The extension's name.
     pub kind: String,
-    /// The user's bytes; at most [`MAX_CONFIG_BYTES`](crate::base::types::limits::MAX_CONFIG_BYTES).
+    /// The user's bytes; at most [`MAX_CONFIG_BYTES`](crate::types::limits::MAX_CONFIG_BYTES).
     pub payload: Vec<u8>,
 }
 
@@ -325,7 +325,7 @@ mod tests {
             for (labels, indices) in [(one("l"), BTreeMap::new()), (one("l"), one("i")), Default::default()] {
                 let annotations = Annotations { name: name.to_owned(), labels, indices };
                 let id = ObjectId(7);
-                let meta = Meta { version: crate::base::types::Revision(3), ..Meta::default() };
+                let meta = Meta { version: crate::types::Revision(3), ..Meta::default() };
                 let form = Plain { id, meta, annotations: &annotations, kind, payload };
                 let encoded = bincode::serialize(&form).unwrap();
                 let json = serde_json::to_string(&form).unwrap();

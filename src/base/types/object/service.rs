@@ -1,8 +1,8 @@
 //! Services: what should run, and how.
 
 use super::*;
-use crate::base::types::labels::{KEEPS_UNHEALTHY, SCHEDULE, UP};
-use crate::base::types::workload::volumes::{self, DIRECTORY_LABEL};
+use crate::types::labels::{KEEPS_UNHEALTHY, SCHEDULE, UP};
+use crate::types::workload::volumes::{self, DIRECTORY_LABEL};
 
 /// What should run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -153,25 +153,29 @@ pub enum UpdateState {
 
 impl ServiceSpec {
     /// Whether a deploy in Compose's dialect has written this spec. Version 0.3.0 has left no sign of that.
-    pub(crate) fn is_of_compose(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_compose(&self) -> bool {
         [UP.key, KEEPS_UNHEALTHY.key, DIRECTORY_LABEL].iter().any(|key| self.annotations.labels.contains_key(*key))
     }
 
     /// Whether this is a scheduled job of a Compose project. Such a job usually shares the application's image and variables,
     /// so a change of its spec starts no run.
-    pub(crate) fn runs_only_on_schedule(&self) -> bool {
+    #[doc(hidden)]
+    pub fn runs_only_on_schedule(&self) -> bool {
         self.is_of_compose() && self.annotations.labels.contains_key(SCHEDULE.key)
     }
 
     /// Whether the service has the label `skep.volumes` and mounts a local named volume, so that a claim binds the
     /// volume to one node. A global service never has a pinned volume, because each node has a volume of its own.
-    pub(crate) fn has_pinned_volume(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_pinned_volume(&self) -> bool {
         self.asks_to_pin_volume() && !self.mode.is_global()
     }
 
     /// Whether the service has the label `skep.volumes` and mounts a local named volume, in any mode. Unlike
     /// `has_pinned_volume`, this can be true of a global service, whose old and new task on a node share the volume.
-    pub(crate) fn asks_to_pin_volume(&self) -> bool {
+    #[doc(hidden)]
+    pub fn asks_to_pin_volume(&self) -> bool {
         let has_local_volume = self.task.container().is_some_and(ContainerSpec::has_local_volume);
         has_local_volume && volumes::is_pinned(&self.annotations.labels)
     }
@@ -179,12 +183,14 @@ impl ServiceSpec {
 
 impl Service {
     /// Whether it is a job that has no tasks until the first time of its schedule, or that a stack's rollback has written.
-    pub(crate) fn awaits_first_run(&self) -> bool {
+    #[doc(hidden)]
+    pub fn awaits_first_run(&self) -> bool {
         self.job_status.is_some_and(|job| job.last_execution.is_none())
     }
 
     /// What a job does while it [awaits its first run](Self::awaits_first_run).
-    pub(crate) fn first_run_outlook(&self) -> &'static str {
+    #[doc(hidden)]
+    pub fn first_run_outlook(&self) -> &'static str {
         match self.spec.annotations.labels.contains_key(SCHEDULE.key) {
             true => "waits for the first time of its schedule",
             false => "has not run since a rollback",
@@ -193,7 +199,8 @@ impl Service {
 
     /// The time from which a job's schedule counts. Before the first run that is the last change, so that a corrected
     /// schedule does not catch up on times that it never had.
-    pub(crate) fn scheduled_from(&self) -> Option<Timestamp> {
+    #[doc(hidden)]
+    pub fn scheduled_from(&self) -> Option<Timestamp> {
         self.job_status.map(|job| job.last_execution.unwrap_or(self.meta.updated_at))
     }
 }

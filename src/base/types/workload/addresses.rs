@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 
 /// The ports that tasks listen on, unless their node is given others.
-pub(crate) const DEFAULT_TASK_PORTS: RangeInclusive<u16> = 20_000..=29_999;
+pub const DEFAULT_TASK_PORTS: RangeInclusive<u16> = 20_000..=29_999;
 
 /// What the leader has found of the address that a worker states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum AddressCheck {
+pub enum AddressCheck {
     /// The node connects from it, is a manager, or was recorded by a leader that did not check.
     #[default]
     Trusted,
@@ -21,18 +21,18 @@ pub(crate) enum AddressCheck {
 }
 
 /// Whether a network lies in a private range (RFC 1918, RFC 4193) or in the shared one (RFC 6598).
-pub(crate) fn is_private(network: IpNet) -> bool {
+pub fn is_private(network: IpNet) -> bool {
     let ranges = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7", "100.64.0.0/10"];
     ranges.into_iter().flat_map(str::parse::<IpNet>).any(|range| range.contains(&network.trunc()))
 }
 
 /// Whether strangers may share the network of an address.
-pub(crate) fn is_public(ip: IpAddr) -> bool {
+pub fn is_public(ip: IpAddr) -> bool {
     !is_relative(ip) && !is_private(ip.to_canonical().into())
 }
 
 /// Whether an address leads to another machine depending on who uses it: loopback, link-local, wildcard and group addresses.
-pub(crate) fn is_relative(ip: IpAddr) -> bool {
+pub fn is_relative(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => {
             matches!(ip.octets(), [0 | 127, ..] | [169, 254, ..]) || ip.is_multicast() || ip.is_broadcast()

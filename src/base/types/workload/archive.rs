@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bincode::Options as _;
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::limits::MAX_SECRET_BYTES;
+use crate::types::limits::MAX_SECRET_BYTES;
 
 /// The entries of a tree, beginning with the root. Entries have no timestamps, so that equal files give equal secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

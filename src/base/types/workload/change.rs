@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::legacy::sentences::NEVER_STARTED;
-use crate::base::types::object::{GenericResource, NetworkAttachment, Task, TaskState, TaskStatus};
-use crate::base::types::{Change, NodeId, ObjectId, Operation, Timestamp};
+use crate::types::object::{GenericResource, NetworkAttachment, Task, TaskState, TaskStatus};
+use crate::types::{Change, NodeId, ObjectId, Operation, Timestamp};
 
 /// An atomic write with task operations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TaskChange {
+pub struct TaskChange {
     /// Id, time and term. Its operations are applied first.
     pub change: Change,
     pub tasks: Vec<TaskOperation>,
@@ -21,14 +21,14 @@ pub(crate) struct TaskChange {
 
 /// One edit of one task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TaskOperation {
+pub struct TaskOperation {
     pub task: ObjectId,
     pub edit: TaskEdit,
 }
 
 /// What happens to a task. Variants are append-only: the log stores their position.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum TaskEdit {
+pub enum TaskEdit {
     /// The observed state never goes back, and a terminal state is final.
     SetStatus(Box<TaskStatus>),
     /// The desired state never goes back. A task that no node has seen ends at once when it is no longer wanted.
@@ -163,8 +163,8 @@ mod tests {
     fn a_low_disk_takes_what_removing_a_service_needs_and_starts_nothing() {
         let is_taken = |edit| {
             let tasks = vec![TaskOperation { task: ObjectId(1), edit }];
-            let id = crate::base::types::ChangeId(1);
-            let after = crate::base::types::Revision(0);
+            let id = crate::types::ChangeId(1);
+            let after = crate::types::Revision(0);
             let time = Timestamp(0);
             TaskChange { change: Change { id, after, time, term: None, operations: Vec::new() }, tasks }
                 .only_winds_down()

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::volumes;
-use crate::base::types::labels::PINNED_BY_SWARM;
-use crate::base::types::object::{Mount, ServiceSpec};
-use crate::base::types::record::Record;
+use crate::types::labels::PINNED_BY_SWARM;
+use crate::types::object::{Mount, ServiceSpec};
+use crate::types::record::Record;
 
 /// A swarm has at most one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

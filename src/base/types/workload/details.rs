@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::pull::PullState;
-use crate::base::types::Revision;
+use crate::types::Revision;
 
 /// They belong to one status, and the next status replaces them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

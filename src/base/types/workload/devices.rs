@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::docker_socket::clean;
-use crate::base::sys::order::Order as _;
-use crate::base::types::labels::{DEVICES, PORT_ADDRESSES, PRIVILEGED, SHM_SIZE};
-use crate::base::types::object::{PortConfig, Protocol, PublishMode, ServiceSpec};
+use crate::sys::order::Order as _;
+use crate::types::labels::{DEVICES, PORT_ADDRESSES, PRIVILEGED, SHM_SIZE};
+use crate::types::object::{PortConfig, Protocol, PublishMode, ServiceSpec};
 
 /// A manager or node below this level would ignore the labels.
 pub const LEVEL: u32 = 4;
@@ -179,7 +179,7 @@ mod tests {
     fn each_spelling_of_the_labels_has_one_written_form() {
         let check = |key: &str, value: &str| {
             let mut labels = BTreeMap::from([(key.to_owned(), value.to_owned())]);
-            crate::base::types::labels::check(&labels).ok()?;
+            crate::types::labels::check(&labels).ok()?;
             let access = HostAccess::of(&labels);
             access.write_to(&mut labels);
             assert_eq!(HostAccess::of(&labels), access);

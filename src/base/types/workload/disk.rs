@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::volumes::is_name;
-use crate::base::types::NodeId;
-use crate::base::types::record::Record;
-use crate::base::types::size::binary_size;
+use crate::types::NodeId;
+use crate::types::record::Record;
+use crate::types::size::binary_size;
 
 pub const LEVEL: u32 = 5;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use crate::base::types::ObjectId;
-use crate::base::types::object::{Mount, MountKind, Runtime, Task};
+use crate::types::ObjectId;
+use crate::types::object::{Mount, MountKind, Runtime, Task};
 
 pub const LABEL: &str = "skep.docker-socket";
 pub const READ_ONLY: &str = "read-only";

@@ -15,13 +15,13 @@ use super::https::dns::LegoReport;
 use super::instance::Instance;
 use super::legacy::plugins;
 use super::{extensible, printable, tunnel};
-use crate::base::types::api::FEATURE_LEVEL;
-use crate::base::types::object::NodeDescription;
+use crate::types::api::FEATURE_LEVEL;
+use crate::types::object::NodeDescription;
 
 /// A node that does not state a fact has its default. A whole description has at most 16 KiB.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NodeFacts {
+pub struct NodeFacts {
     /// `None` for a node without executors, and for a node of version 0.3.0 or earlier.
     pub instance: Option<Instance>,
     /// The node has announced a shutdown, and has not started since. All its executors are then unavailable.
@@ -73,7 +73,7 @@ pub(crate) struct NodeFacts {
 /// The images that a node can run. Each text is a platform, such as `linux/arm/v7`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NodePlatforms {
+pub struct NodePlatforms {
     /// The node also runs what this platform falls back on. A node below feature level 6 states none.
     pub native: Option<String>,
     pub emulated: Vec<String>,
@@ -81,7 +81,7 @@ pub(crate) struct NodePlatforms {
 
 /// Whether a node can run the tasks of an executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ExecutorState<'a> {
+pub enum ExecutorState<'a> {
     Ready,
     /// The executor cannot start tasks now, for this reason. Its running tasks stay.
     Unavailable(&'a str),
@@ -90,12 +90,14 @@ pub(crate) enum ExecutorState<'a> {
 
 impl NodeDescription {
     /// Decodes all facts, which is too slow to do for each task.
-    pub(crate) fn facts(&self) -> NodeFacts {
+    #[doc(hidden)]
+    pub fn facts(&self) -> NodeFacts {
         plugins::read(self, self.json_facts())
     }
 
     /// Facts that only a newer release knows are kept.
-    pub(crate) fn update_facts(&mut self, change: impl FnOnce(&mut NodeFacts)) {
+    #[doc(hidden)]
+    pub fn update_facts(&mut self, change: impl FnOnce(&mut NodeFacts)) {
         let before = self.facts();
         let mut after = before.clone();
         change(&mut after);
@@ -111,42 +113,50 @@ impl NodeDescription {
     }
 
     /// States the level of this build.
-    pub(crate) fn state_feature_level(&mut self) {
+    #[doc(hidden)]
+    pub fn state_feature_level(&mut self) {
         self.update_facts(|facts| facts.feature_level = Some(FEATURE_LEVEL));
     }
 
     /// [`NodeFacts::instance`] alone.
-    pub(crate) fn instance(&self) -> Option<Instance> {
+    #[doc(hidden)]
+    pub fn instance(&self) -> Option<Instance> {
         self.json_facts().instance
     }
 
     /// [`NodeFacts::is_shutting_down`] alone. The dispatcher asks for each backend, so the usual answer decodes nothing.
-    pub(crate) fn is_shutting_down(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_shutting_down(&self) -> bool {
         !plugins::has_ready_executor(self) && self.json_facts().is_shutting_down
     }
 
     /// Returns [`NodeFacts::is_silent`] alone.
-    pub(crate) fn is_silent(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_silent(&self) -> bool {
         self.json_facts().is_silent
     }
 
     /// [`NodeFacts::lacks_init`] alone.
-    pub(crate) fn lacks_init(&self) -> bool {
+    #[doc(hidden)]
+    pub fn lacks_init(&self) -> bool {
         self.json_facts().lacks_init
     }
 
     /// Returns [`NodeFacts::platforms`] alone.
-    pub(crate) fn platforms(&self) -> NodePlatforms {
+    #[doc(hidden)]
+    pub fn platforms(&self) -> NodePlatforms {
         self.json_facts().platforms
     }
 
     /// Returns [`NodeFacts::wants_node_list`] alone.
-    pub(crate) fn wants_node_list(&self) -> bool {
+    #[doc(hidden)]
+    pub fn wants_node_list(&self) -> bool {
         self.json_facts().wants_node_list
     }
 
     /// Returns [`NodeFacts::routes`] alone.
-    pub(crate) fn routes(&self) -> Vec<Ipv4Net> {
+    #[doc(hidden)]
+    pub fn routes(&self) -> Vec<Ipv4Net> {
         self.json_facts().routes.iter().filter_map(|network| network.parse().ok()).collect()
     }
 
@@ -168,7 +178,7 @@ const ENTRY: &str = "Facts";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::NodeId;
+    use crate::types::NodeId;
 
     fn sample() -> NodeFacts {
         NodeFacts {

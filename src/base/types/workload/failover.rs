@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::record::Record;
+use crate::types::object::{Node, NodeState};
+use crate::types::record::Record;
 
 /// A swarm has at most one. A new swarm is created with it, and an upgraded swarm has none until somebody stores one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,13 +31,15 @@ impl FailoverSettings {
 
 impl Node {
     /// Returns whether the node's machine has stopped answering, while the node is not down yet.
-    pub(crate) fn is_silent(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_silent(&self) -> bool {
         // A silent node has a message, so the usual answer decodes no facts.
         self.status.state == NodeState::Ready && !self.status.message.is_empty() && self.description.is_silent()
     }
 
     /// Sets or removes the mark of a silent node, and the message that explains it.
-    pub(crate) fn set_silent(&mut self, is_silent: bool) {
+    #[doc(hidden)]
+    pub fn set_silent(&mut self, is_silent: bool) {
         if self.is_silent() == is_silent {
             return;
         }

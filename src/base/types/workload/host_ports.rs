@@ -7,8 +7,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::network::HOST_NETWORK_ID;
-use crate::base::types::labels::{FIREWALL, PORT_ADDRESSES};
-use crate::base::types::object::{PortConfig, Protocol, PublishMode, ServiceSpec};
+use crate::types::labels::{FIREWALL, PORT_ADDRESSES};
+use crate::types::object::{PortConfig, Protocol, PublishMode, ServiceSpec};
 
 /// A port of a node. It is shown as `5432/tcp`, which is how ufw and firewalld take it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 //! A task of an image without a digest says in its status which one it runs. The leader needs that to tell whether
 //! pinning the tag changes anything.
 
-use crate::base::types::object::Task;
+use crate::types::object::Task;
 
 /// The label that holds a service's image as its Compose file names it. A service without a stack has the label only if
 /// its user has written both a tag and a digest.

@@ -3,14 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::LogPosition;
-use crate::base::types::ObjectId;
+use crate::types::ObjectId;
 
 /// One data directory during one boot of its machine.
 ///
 /// The directory has a lock, so two daemons of one instance never run at once. A daemon that is restarted keeps its instance.
 /// A reboot and a copy of the directory both make a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Instance(ObjectId);
+pub struct Instance(ObjectId);
 
 impl Instance {
     /// `digest` is that of the boot's id, and of the device and the inode of the data directory.

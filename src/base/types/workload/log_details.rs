@@ -6,10 +6,10 @@
 
 use super::wire::LogPages;
 use super::{LogLine, LogPage, LogStream};
-use crate::base::types::ObjectId;
+use crate::types::ObjectId;
 
 /// For the node that answers a read.
-pub(crate) fn attach(mut pages: LogPages) -> LogPages {
+pub fn attach(mut pages: LogPages) -> LogPages {
     let details = |(_, page): &(ObjectId, LogPage)| {
         let byte = |lines: &[LogLine]| lines.iter().rev().fold(0, |bits, line| bits << 1 | u8::from(line.is_partial));
         LogLine::new(page.end.unwrap_or(0), LogStream::Stdout, page.lines.chunks(8).map(byte).collect())
@@ -19,7 +19,7 @@ pub(crate) fn attach(mut pages: LogPages) -> LogPages {
 }
 
 /// For the reader. The answer of an older node stays as it is.
-pub(crate) fn detach(mut pages: LogPages) -> LogPages {
+pub fn detach(mut pages: LogPages) -> LogPages {
     let Some((_, details)) = pages.pop_if(|(id, _)| *id == NO_TASK) else { return pages };
     for ((_, page), details) in pages.iter_mut().zip(details.lines) {
         page.end = Some(details.time_ns).filter(|end| *end > 0);

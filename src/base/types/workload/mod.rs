@@ -12,43 +12,44 @@ use super::object::{
 };
 use super::{NodeId, ObjectId};
 
-pub(crate) mod addresses;
-pub(crate) mod archive;
-pub(crate) mod backup;
-pub(crate) mod change;
-pub(crate) mod defaults;
-pub(crate) mod details;
-pub(crate) mod devices;
-pub(crate) mod difference;
-pub(crate) mod disk;
-pub(crate) mod docker_socket;
+pub mod addresses;
+pub mod archive;
+pub mod backup;
+pub mod change;
+mod constructors;
+pub mod defaults;
+pub mod details;
+pub mod devices;
+pub mod difference;
+pub mod disk;
+pub mod docker_socket;
 mod extensible;
-pub(crate) mod facts;
-pub(crate) mod failover;
-pub(crate) mod host_ports;
-pub(crate) mod https;
-pub(crate) mod image;
-pub(crate) mod instance;
-pub(crate) mod legacy;
-pub(crate) mod log_details;
+pub mod facts;
+pub mod failover;
+pub mod host_ports;
+pub mod https;
+pub mod image;
+pub mod instance;
+pub mod legacy;
+pub mod log_details;
 pub mod network;
-pub(crate) mod node_list;
-pub(crate) mod one_off;
-pub(crate) mod outdated;
-pub(crate) mod overview;
-pub(crate) mod path_test;
-pub(crate) mod process;
-pub(crate) mod pull;
-pub(crate) mod pushed;
-pub(crate) mod readiness;
-pub(crate) mod restart;
-pub(crate) mod revision;
-pub(crate) mod status;
-pub(crate) mod stream;
-pub(crate) mod survey;
-pub(crate) mod tunnel;
-pub(crate) mod volumes;
-pub(crate) mod wire;
+pub mod node_list;
+pub mod one_off;
+pub mod outdated;
+pub mod overview;
+pub mod path_test;
+pub mod process;
+pub mod pull;
+pub mod pushed;
+pub mod readiness;
+pub mod restart;
+pub mod revision;
+pub mod status;
+pub mod stream;
+pub mod survey;
+pub mod tunnel;
+pub mod volumes;
+pub mod wire;
 
 /// The image that means: run the command as a process on the node.
 pub const HOST_IMAGE: &str = "host";
@@ -92,11 +93,13 @@ impl ContainerSpec {
     }
 
     /// Whether it mounts a named volume whose data lies on its node.
-    pub(crate) fn has_local_volume(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_local_volume(&self) -> bool {
         self.local_volumes().next().is_some()
     }
 
-    pub(crate) fn local_volumes(&self) -> impl Iterator<Item = &Mount> {
+    #[doc(hidden)]
+    pub fn local_volumes(&self) -> impl Iterator<Item = &Mount> {
         let is_remote = |driver: &Driver| {
             let kind = driver.options.get("type").map_or("", String::as_str);
             !matches!(driver.name.as_str(), "" | "local") || matches!(kind, "nfs" | "nfs4" | "cifs" | "smb3" | "ceph")
@@ -109,7 +112,8 @@ impl ContainerSpec {
 
 impl Node {
     /// Whether its tasks belong in balancers and in the names of their services.
-    pub(crate) fn takes_traffic(&self) -> bool {
+    #[doc(hidden)]
+    pub fn takes_traffic(&self) -> bool {
         self.status.state != NodeState::Down && !self.description.is_shutting_down()
     }
 }
@@ -179,7 +183,8 @@ impl Task {
     }
 
     /// The id under which the Docker API shows a process as a container: its own in hexadecimal, twice.
-    pub(crate) fn process_container_id(&self) -> String {
+    #[doc(hidden)]
+    pub fn process_container_id(&self) -> String {
         format!("{0:032x}{0:032x}", { self.id.0 })
     }
 
@@ -200,7 +205,7 @@ fn printable(text: &str, max_chars: usize) -> String {
 }
 
 /// The task label that marks a task of a global job.
-pub(crate) const GLOBAL_JOB_LABEL: &str = "skep.global";
+pub const GLOBAL_JOB_LABEL: &str = "skep.global";
 
 /// A service with the counts of its tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -224,7 +229,8 @@ pub struct ServiceSummary {
 
 impl ServiceSummary {
     /// Counts the replicas whose program has exited with 0 and is not restarted. A job has none.
-    pub(crate) fn exited_replicas(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn exited_replicas(&self) -> u64 {
         if self.service.spec.mode.is_job() || self.tasks != Convergence::Converged {
             return 0;
         }
@@ -232,19 +238,22 @@ impl ServiceSummary {
     }
 
     /// Whether this is a one-shot service that has succeeded. One with a route or a port is meant to serve, so it is down.
-    pub(crate) fn is_done(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_done(&self) -> bool {
         self.running == 0 && self.exited_replicas() > 0 && !self.service.is_server()
     }
 
     /// Counts the replicas that have exited with 0 although they are meant to serve.
-    pub(crate) fn exited_servers(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn exited_servers(&self) -> u64 {
         if self.service.is_server() { self.exited_replicas() } else { 0 }
     }
 }
 
 impl Service {
     /// Returns whether it has a route or a port, and so is no one-shot service.
-    pub(crate) fn is_server(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_server(&self) -> bool {
         let has_port = self.spec.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty());
         has_port || https::route::is_routed(&self.spec.annotations.labels)
     }
@@ -335,7 +344,7 @@ pub struct Reason {
 
 /// What a [`Reason`] means to someone who waits for the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ReasonKind {
+pub enum ReasonKind {
     /// It only names the step that a start has reached. A slow machine takes seconds for each.
     Step,
     /// A pull takes its time, and is no fault.
@@ -391,12 +400,14 @@ impl LogLine {
     }
 
     /// What the task wrote after `text`.
-    pub(crate) const fn line_break(&self) -> &'static [u8] {
+    #[doc(hidden)]
+    pub const fn line_break(&self) -> &'static [u8] {
         if self.is_partial { b"" } else { b"\n" }
     }
 
     /// skep's own remark about the log, such as that output is missing here.
-    pub(crate) fn notice(time_ns: u64, text: &str) -> Self {
+    #[doc(hidden)]
+    pub fn notice(time_ns: u64, text: &str) -> Self {
         Self::new(time_ns, LogStream::Stderr, format!("skep: {text}").into_bytes())
     }
 }
@@ -427,10 +438,12 @@ pub struct LogPage {
     /// Whether more lines can be read at once.
     pub more: bool,
     /// The node's clock, which the agent sets.
-    pub(crate) read_at_ns: u64,
+    #[doc(hidden)]
+    pub read_at_ns: u64,
     /// A reader whose `next` has reached this has all that the log held when this page was read.
     #[serde(skip)]
-    pub(crate) end: Option<u64>,
+    #[doc(hidden)]
+    pub end: Option<u64>,
 }
 
 impl LogPage {
@@ -457,7 +470,8 @@ pub struct IngressPort {
     pub backends: Vec<Backend>,
     /// Whether the hop to other nodes is encrypted. The node sets it from the swarm's setting.
     #[serde(default, with = "tunnel::off_the_wire")]
-    pub(crate) encryption: tunnel::Encryption,
+    #[doc(hidden)]
+    pub encryption: tunnel::Encryption,
 }
 
 /// The former name of [`IngressPort`]. Everywhere else, a route is an HTTP route.
@@ -466,7 +480,7 @@ pub type Route = IngressPort;
 /// The traffic of a node's published ports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ProxyCounts {
+pub struct ProxyCounts {
     /// Open TCP connections.
     pub connections: u64,
     /// Open UDP flows.

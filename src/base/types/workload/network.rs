@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::DOCKER_EXECUTOR;
 use super::tunnel::{Encryption, off_the_wire};
-use crate::base::types::object::{Network, NetworkAttachment, Task};
-use crate::base::types::{NodeId, ObjectId};
+use crate::types::object::{Network, NetworkAttachment, Task};
+use crate::types::{NodeId, ObjectId};
 
 /// The driver of networks that span nodes.
 pub const OVERLAY_DRIVER: &str = "overlay";
@@ -18,11 +18,11 @@ pub const HOST_NETWORK_ID: ObjectId = ObjectId(0x8d4e_07b9_61f3_4a2c_b85f_d2e1_9
 /// The label that holds the former name of a removed network.
 pub const REMOVED_NAME_LABEL: &str = "skep.removed";
 /// Docker's name for the engine's default network. A container without networks is on it, so a spec leaves it out.
-pub(crate) const BRIDGE_NETWORK: &str = "bridge";
+pub const BRIDGE_NETWORK: &str = "bridge";
 /// The entry of [`Network::driver_state`] that holds the VXLAN id.
 pub const VXLAN_ID_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// No overlay has a lower VXLAN id.
-pub(crate) const LEAST_VXLAN_ID: u32 = 1 << 20;
+pub const LEAST_VXLAN_ID: u32 = 1 << 20;
 /// The driver option that sets a network's MTU.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 
@@ -69,27 +69,32 @@ pub struct Overlay {
     /// The containers on it that have a node and have not ended.
     pub endpoints: Vec<OverlayEndpoint>,
     #[serde(default, with = "off_the_wire")]
-    pub(crate) encryption: Encryption,
+    #[doc(hidden)]
+    pub encryption: Encryption,
     /// The MTU of the tunnel, unless `encryption` is off. The node sets it.
     #[serde(default, with = "off_the_wire")]
-    pub(crate) tunnel_mtu: Option<u32>,
+    #[doc(hidden)]
+    pub tunnel_mtu: Option<u32>,
 }
 
 impl Overlay {
     /// A node's own address on it.
-    pub(crate) fn address_of(&self, node: NodeId) -> Option<Ipv4Addr> {
+    #[doc(hidden)]
+    pub fn address_of(&self, node: NodeId) -> Option<Ipv4Addr> {
         self.nodes.iter().find(|other| other.id == node).map(|node| node.address)
     }
 
-    pub(crate) fn net(&self) -> ipnet::Ipv4Net {
+    #[doc(hidden)]
+    pub fn net(&self) -> ipnet::Ipv4Net {
         ipnet::Ipv4Net::new(self.subnet, self.prefix_len).unwrap_or_else(|_| self.subnet.into())
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Overlay {
     /// The empty network `front`, with the id 7 and the subnet 10.0.1.0/24.
-    pub(crate) fn sample() -> Self {
+    #[doc(hidden)]
+    pub fn sample() -> Self {
         Self {
             id: ObjectId(7),
             name: "front".to_owned(),
@@ -166,12 +171,12 @@ pub enum EndpointState {
 }
 
 /// The attachments that need an address. Only containers have one: a process uses its node's network.
-pub(crate) fn overlays_of(task: &Task) -> impl Iterator<Item = &NetworkAttachment> {
+pub fn overlays_of(task: &Task) -> impl Iterator<Item = &NetworkAttachment> {
     let attachments = if task.spec.executor() == DOCKER_EXECUTOR { task.networks.as_slice() } else { &[] };
     attachments.iter().filter(|attachment| attachment.network_id != HOST_NETWORK_ID)
 }
 
 /// An address with or without a prefix length.
-pub(crate) fn parse_address(text: &str) -> Option<Ipv4Addr> {
+pub fn parse_address(text: &str) -> Option<Ipv4Addr> {
     text.split('/').next()?.parse().ok()
 }

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::addresses::is_public;
-use crate::base::types::NodeId;
+use crate::types::NodeId;
 
 /// The feature level of the list, and of the test of the paths.
 pub const LEVEL: u32 = 6;

@@ -8,8 +8,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::stream::ExecSpec;
-use crate::base::types::ObjectId;
-use crate::base::types::object::Task;
+use crate::types::ObjectId;
+use crate::types::object::Task;
 
 /// The feature level from which a node runs them.
 pub const LEVEL: u32 = 5;
@@ -53,12 +53,14 @@ impl fmt::Debug for Overrides {
 }
 
 impl Task {
-    pub(crate) fn is_one_off(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_one_off(&self) -> bool {
         self.service_id.is_none() && self.annotations.labels.contains_key(LABEL)
     }
 
     /// Its service, or for a one-off task the service that it was made from.
-    pub(crate) fn owner_id(&self) -> Option<ObjectId> {
+    #[doc(hidden)]
+    pub fn owner_id(&self) -> Option<ObjectId> {
         self.service_id.or_else(|| self.annotations.labels.get(LABEL)?.parse().ok())
     }
 }

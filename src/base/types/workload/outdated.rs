@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::Timestamp;
-use crate::base::types::record::Record;
+use crate::types::Timestamp;
+use crate::types::record::Record;
 
 /// The feature level from which the leader can check the images.
 pub const LEVEL: u32 = 6;

@@ -5,13 +5,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::api::{LinkReport, RaftEvent, RaftReport};
-use crate::base::types::object::{Availability, NodeState, UpdateState};
-use crate::base::types::{NodeId, ObjectId, Role};
+use crate::types::api::{LinkReport, RaftEvent, RaftReport};
+use crate::types::object::{Availability, NodeState, UpdateState};
+use crate::types::{NodeId, ObjectId, Role};
 
 /// The swarm in a bounded size. Of more services or nodes than fit, those in trouble are listed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Overview {
+pub struct Overview {
     pub tasks: PhaseCounts,
     pub service_count: u64,
     pub node_count: u64,
@@ -27,7 +27,7 @@ pub(crate) struct Overview {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ServiceRow {
+pub struct ServiceRow {
     pub id: ObjectId,
     pub name: String,
     pub mode: String,
@@ -49,14 +49,14 @@ pub(crate) struct ServiceRow {
 /// How far a service is from its spec, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Health {
+pub enum Health {
     Failed,
     Converging,
     Converged,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct NodeRow {
+pub struct NodeRow {
     pub id: NodeId,
     pub name: String,
     pub role: Role,
@@ -66,14 +66,14 @@ pub(crate) struct NodeRow {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TaskGroup {
+pub struct TaskGroup {
     pub counts: PhaseCounts,
     /// Empty if the group or the swarm has too many tasks to show each.
     pub tiles: Vec<TaskTile>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TaskTile {
+pub struct TaskTile {
     pub id: ObjectId,
     pub service: String,
     /// `None` in the global modes.
@@ -84,7 +84,7 @@ pub(crate) struct TaskTile {
 /// A task's state, its desired state and the state of its node in one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Phase {
+pub enum Phase {
     Running,
     Starting,
     /// Waits for a node.
@@ -98,7 +98,7 @@ pub(crate) enum Phase {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PhaseCounts {
+pub struct PhaseCounts {
     pub running: u64,
     pub starting: u64,
     pub pending: u64,
@@ -128,7 +128,7 @@ impl PhaseCounts {
 
 /// One manager's view of Raft at one moment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RaftSample {
+pub struct RaftSample {
     pub node_id: NodeId,
     pub report: RaftReport,
     pub links: Vec<LinkReport>,
@@ -140,7 +140,7 @@ pub(crate) struct RaftSample {
 
 /// Raft messages by type. Pre-votes count as votes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MessageCounts {
+pub struct MessageCounts {
     pub vote_request: u64,
     pub vote_granted: u64,
     pub vote_refused: u64,

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::node_list::NodeList;
-use crate::base::types::NodeId;
+use crate::types::NodeId;
 
 /// What each node that takes part is asked to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

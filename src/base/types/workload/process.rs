@@ -2,26 +2,29 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::{Driver, Ulimit};
-use crate::base::types::size;
+use crate::types::object::{Driver, Ulimit};
+use crate::types::size;
 
 /// The log drivers that need no engine. The empty name means the default.
-pub(crate) const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", JOURNALD, "none"];
+pub const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", JOURNALD, "none"];
 /// The log driver that also sends each line to systemd's journal.
-pub(crate) const JOURNALD: &str = "journald";
+pub const JOURNALD: &str = "journald";
 /// The feature level of a node that has [`JOURNALD`] without an engine.
-pub(crate) const JOURNALD_LEVEL: u32 = 6;
+pub const JOURNALD_LEVEL: u32 = 6;
 
 /// How much of a task's log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Rotation {
-    pub(crate) file_bytes: u64,
-    pub(crate) files: usize,
+pub struct Rotation {
+    #[doc(hidden)]
+    pub file_bytes: u64,
+    #[doc(hidden)]
+    pub files: usize,
 }
 
 impl Rotation {
     /// `None` if the driver keeps no log.
-    pub(crate) fn of(driver: Option<&Driver>) -> Result<Option<Self>, String> {
+    #[doc(hidden)]
+    pub fn of(driver: Option<&Driver>) -> Result<Option<Self>, String> {
         let mut rotation = Self { file_bytes: 1 << 20, files: 4 };
         let Some(driver) = driver else { return Ok(Some(rotation)) };
         match driver.name.as_str() {
@@ -44,14 +47,14 @@ impl Rotation {
 }
 
 /// Returns the options of a log driver that only an engine applies.
-pub(crate) fn unknown_log_options(driver: &Driver) -> impl Iterator<Item = &str> {
+pub fn unknown_log_options(driver: &Driver) -> impl Iterator<Item = &str> {
     let known: &[&str] =
         if driver.name == JOURNALD { &["max-size", "max-file", "tag"] } else { &["max-size", "max-file"] };
     driver.options.keys().map(String::as_str).filter(move |option| !known.contains(option))
 }
 
 /// A signal by its number, or by its name with or without `SIG`. Empty means `SIGTERM`.
-pub(crate) fn signal_number(text: &str) -> Result<i32, String> {
+pub fn signal_number(text: &str) -> Result<i32, String> {
     let upper = text.to_ascii_uppercase();
     let name = upper.strip_prefix("SIG").unwrap_or(&upper);
     let offset = |rest: &str| if rest.is_empty() { Some(0) } else { rest.parse::<i8>().ok().map(i32::from) };
@@ -68,20 +71,20 @@ pub(crate) fn signal_number(text: &str) -> Result<i32, String> {
 }
 
 /// Such as `SIGKILL`.
-pub(crate) fn signal_name(number: i32) -> String {
+pub fn signal_name(number: i32) -> String {
     let known = SIGNALS.iter().find(|(_, known)| *known == number);
     known.map_or_else(|| format!("signal {number}"), |(name, _)| format!("SIG{name}"))
 }
 
 /// Every name must be one of [`ULIMITS`].
-pub(crate) fn check_ulimits(ulimits: &[Ulimit]) -> Result<(), String> {
+pub fn check_ulimits(ulimits: &[Ulimit]) -> Result<(), String> {
     let unknown = ulimits.iter().find(|ulimit| !ULIMITS.contains(&ulimit.name.as_str()));
     unknown.map_or(Ok(()), |ulimit| Err(format!("unknown ulimit {:.40?}", ulimit.name)))
 }
 
 /// As glibc and Docker number it.
 const FIRST_REAL_TIME_SIGNAL: i32 = 34;
-pub(crate) const LAST_SIGNAL: i32 = 64;
+pub const LAST_SIGNAL: i32 = 64;
 /// Linux's numbers on x86 and ARM (signal(7)). Tasks run there, and the C library of a client may number them otherwise.
 const SIGNALS: [(&str, i32); 30] = [
     ("HUP", 1),
@@ -117,7 +120,7 @@ const SIGNALS: [(&str, i32); 30] = [
 ];
 
 /// Docker's names of the limits.
-pub(crate) const ULIMITS: [&str; 16] = [
+pub const ULIMITS: [&str; 16] = [
     "as",
     "core",
     "cpu",

@@ -4,8 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::Revision;
-use crate::base::types::object::{Service, Task, TaskState};
+use crate::types::Revision;
+use crate::types::object::{Service, Task, TaskState};
 
 /// The feature level from which a node pulls on request.
 pub const LEVEL: u32 = 4;

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::image;
-use crate::base::types::ObjectId;
-use crate::base::types::object::Task;
-use crate::base::types::record::{self, Record};
+use crate::types::ObjectId;
+use crate::types::object::Task;
+use crate::types::record::{self, Record};
 
 /// The label with which a manager tells a node the digest of a task's pushed image. It is not stored.
 pub const TASK_LABEL: &str = "skep.pushed-image";

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::ObjectId;
+use crate::types::ObjectId;
 
 /// The feature level of managers that judge a deploy by its routes, and of entry nodes that report their probes.
 pub const LEVEL: u32 = 6;

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::{RestartPolicy, Task};
+use crate::types::object::{RestartPolicy, Task};
 
 /// Allows a node to restart one task. The node keeps the task's secrets and configs for as long as it has the grant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

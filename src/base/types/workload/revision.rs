@@ -6,10 +6,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::https::route;
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Runtime, Sensitive, ServiceSpec};
-use crate::base::types::record::Record;
-use crate::base::types::{ObjectId, Timestamp};
+use crate::types::labels::STOPPED;
+use crate::types::object::{Runtime, Sensitive, ServiceSpec};
+use crate::types::record::Record;
+use crate::types::{ObjectId, Timestamp};
 
 /// The feature level from which a swarm has leases and revisions.
 pub const LEVEL: u32 = 5;

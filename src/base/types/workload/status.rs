@@ -12,10 +12,10 @@ use super::legacy::sentences;
 use super::pull::PullState;
 use super::wire::StatusBatch;
 use super::{extensible, image, printable};
-use crate::base::types::labels::KEEPS_UNHEALTHY;
-use crate::base::types::limits::MAX_LABEL_BYTES;
-use crate::base::types::object::{Task, TaskState, TaskStatus};
-use crate::base::types::{ObjectId, Timestamp};
+use crate::types::labels::KEEPS_UNHEALTHY;
+use crate::types::limits::MAX_LABEL_BYTES;
+use crate::types::object::{Task, TaskState, TaskStatus};
+use crate::types::{ObjectId, Timestamp};
 
 /// A status on its way to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,45 +102,54 @@ impl StatusBatch {
 }
 
 impl Task {
-    pub(crate) fn details(&self) -> TaskDetails {
+    #[doc(hidden)]
+    pub fn details(&self) -> TaskDetails {
         self.stored_details().unwrap_or_else(|| sentences::read(&self.status))
     }
 
-    pub(crate) fn cause(&self) -> Option<TaskCause> {
+    #[doc(hidden)]
+    pub fn cause(&self) -> Option<TaskCause> {
         self.stored_details().map_or_else(|| sentences::read_cause(&self.status), |details| details.cause)
     }
 
-    pub(crate) fn was_assigned(&self) -> bool {
+    #[doc(hidden)]
+    pub fn was_assigned(&self) -> bool {
         self.status.state >= TaskState::Assigned && !self.is(TaskState::Shutdown, TaskCause::NeverAssigned)
     }
 
-    pub(crate) fn needs_stop_first(&self) -> bool {
+    #[doc(hidden)]
+    pub fn needs_stop_first(&self) -> bool {
         self.is(TaskState::Pending, TaskCause::NeedsStopFirst)
     }
 
     /// Whether the task's node ended it, and not its own program.
-    pub(crate) fn was_lost_with_node(&self) -> bool {
+    #[doc(hidden)]
+    pub fn was_lost_with_node(&self) -> bool {
         self.is(TaskState::Failed, TaskCause::Reboot) || self.was_stopped_for_shutdown()
     }
 
-    pub(crate) fn was_stopped_for_shutdown(&self) -> bool {
+    #[doc(hidden)]
+    pub fn was_stopped_for_shutdown(&self) -> bool {
         self.is(TaskState::Shutdown, TaskCause::NodeShutdown)
     }
 
     /// Whether it fails its health check, and its node lets it run.
-    pub(crate) fn is_left_unhealthy(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_left_unhealthy(&self) -> bool {
         !self.status.error.is_empty()
             && !self.status.state.is_terminal()
             && KEEPS_UNHEALTHY.of(&self.service_annotations.labels)
             && self.cause() == Some(TaskCause::Unhealthy)
     }
 
-    pub(crate) fn was_out_of_memory(&self) -> bool {
+    #[doc(hidden)]
+    pub fn was_out_of_memory(&self) -> bool {
         self.is(TaskState::Failed, TaskCause::OutOfMemory)
     }
 
     /// The task with other records of the orchestrator. Its details stay.
-    pub(crate) fn with_labels(&self, mut labels: BTreeMap<String, String>) -> Self {
+    #[doc(hidden)]
+    pub fn with_labels(&self, mut labels: BTreeMap<String, String>) -> Self {
         let mut task = self.clone();
         labels.extend(task.annotations.labels.remove_entry(LABEL));
         task.annotations.labels = labels;
@@ -160,7 +169,8 @@ impl Task {
     }
 
     /// Keeps only the state, the exit code and the cause of its status.
-    pub(crate) fn without_status_texts(&self) -> Self {
+    #[doc(hidden)]
+    pub fn without_status_texts(&self) -> Self {
         let status = TaskStatus { message: String::new(), error: String::new(), ..self.status.clone() };
         let details = self.cause().map(|cause| TaskDetails { cause: Some(cause), ..TaskDetails::default() });
         self.with_status(status, details.map(|details| extensible::encode(&details)))
@@ -183,12 +193,14 @@ impl Task {
     }
 
     /// Whether it has finished the slot of a job in this iteration.
-    pub(crate) fn completes(&self, iteration: Option<u64>) -> bool {
+    #[doc(hidden)]
+    pub fn completes(&self, iteration: Option<u64>) -> bool {
         iteration.is_some() && self.job_iteration == iteration && self.status.state == TaskState::Complete
     }
 
     /// When the task entered its state: the node's time if that is possible, and else the leader's. A node's clock may be wrong.
-    pub(crate) fn state_since(&self) -> Timestamp {
+    #[doc(hidden)]
+    pub fn state_since(&self) -> Timestamp {
         let stored = self.status.applied_at.unwrap_or(self.status.timestamp);
         Some(self.status.timestamp).filter(|at| (self.meta.created_at..=stored).contains(at)).unwrap_or(stored)
     }
@@ -206,8 +218,8 @@ const MAX_TEXT_CHARS: usize = 1000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::Revision;
-    use crate::base::types::workload::details::Notes;
+    use crate::types::Revision;
+    use crate::types::workload::details::Notes;
 
     fn status(state: TaskState, message: &str, error: &str) -> TaskStatus {
         TaskStatus { state, message: message.to_owned(), error: error.to_owned(), ..TaskStatus::default() }

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::pushed::Blob;
 use super::volumes::transfer;
-use crate::base::types::access::Principal;
-use crate::base::types::object::Sensitive;
-use crate::base::types::{NodeId, ObjectId, Status};
+use crate::types::access::Principal;
+use crate::types::object::Sensitive;
+use crate::types::{NodeId, ObjectId, Status};
 
 /// The feature level from which a node knows streams and pushed images.
 pub const LEVEL: u32 = 4;
@@ -116,8 +116,8 @@ pub enum Request {
         node: NodeId,
         order: Sensitive,
     },
-    /// The JSON of a [`Reading`](crate::base::types::event::Reading). Answered with the `Json` of each
-    /// [`Reply`](crate::base::types::event::Reply), and `Done`. Sent only at feature level 5.
+    /// The JSON of a [`Reading`](crate::types::event::Reading). Answered with the `Json` of each
+    /// [`Reply`](crate::types::event::Reply), and `Done`. Sent only at feature level 5.
     Events(String),
     /// The summary of a manager's history. Answered with the `Json` of the other's. Then the requester, and after it the
     /// server, sends the `Data` of the events that the other lacks, and `End`. Sent only at feature level 5.

@@ -10,8 +10,8 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::NodeId;
-use crate::base::types::object::{Cluster, NetworkSpec, NodeDescription};
+use crate::types::NodeId;
+use crate::types::object::{Cluster, NetworkSpec, NodeDescription};
 
 /// A manager or node below this level would send in the clear.
 pub const LEVEL: u32 = 4;
@@ -171,14 +171,16 @@ impl fmt::Display for Peer {
 
 impl NetworkSpec {
     /// Docker takes the option with any value.
-    pub(crate) fn is_encrypted(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_encrypted(&self) -> bool {
         self.driver.as_ref().and_then(|driver| driver.options.get(OPTION)).is_some_and(|value| value != "false")
     }
 }
 
 impl NodeDescription {
     /// Why the node cannot encrypt traffic now.
-    pub(crate) fn tunnel_obstacle(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn tunnel_obstacle(&self) -> Option<&str> {
         match self.lasting_tunnel_obstacle() {
             None if !self.has_tunnel_end() => Some("it has made no key yet"),
             obstacle => obstacle,
@@ -186,7 +188,8 @@ impl NodeDescription {
     }
 
     /// Why the node cannot encrypt traffic, unless the reason is only that it has not reported a key yet.
-    pub(crate) fn lasting_tunnel_obstacle(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn lasting_tunnel_obstacle(&self) -> Option<&str> {
         if self.feature_level() < Some(LEVEL) {
             return Some("its skep is too old");
         }

@@ -26,16 +26,16 @@ use super::{
     Explanation, IngressPort, LogPage, LogPosition, Reason, ReasonKind, ServiceSummary, TaskFilter, TaskMove,
     TaskSummary,
 };
-use crate::base::types::api::Filter;
-use crate::base::types::object::{
+use crate::types::api::Filter;
+use crate::types::object::{
     ConfigSpec, Network, NetworkSpec, SecretSpec, Sensitive, ServiceSpec, Task, TaskState, TaskStatus,
 };
-use crate::base::types::record::{AssignedRecord, RecordRead, RecordWrite, ReportedRecord, Versioned};
-use crate::base::types::{ChangeId, Lineage, NodeId, ObjectId, Revision, Status, Timestamp};
+use crate::types::record::{AssignedRecord, RecordRead, RecordWrite, ReportedRecord, Versioned};
+use crate::types::{ChangeId, Lineage, NodeId, ObjectId, Revision, Status, Timestamp};
 
 /// A write, to be retried with the same `change` and `after` until it has a definite answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct WorkloadWriteRequest {
+pub struct WorkloadWriteRequest {
     pub change: ChangeId,
     pub after: Revision,
     pub write: WorkloadWrite,
@@ -44,7 +44,7 @@ pub(crate) struct WorkloadWriteRequest {
 /// `service` is a name, an id or an unambiguous id prefix. A reference to a secret or config may have the id 0: the
 /// leader then finds it by name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum WorkloadWrite {
+pub enum WorkloadWrite {
     CreateService(Box<ServiceSpec>),
     /// Empty registry credentials keep the stored ones. Resumes a paused update. A job runs again if its tasks change.
     UpdateService {
@@ -139,14 +139,14 @@ pub(crate) enum WorkloadWrite {
 
 /// What is `None` stays as it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct EncryptionChange {
+pub struct EncryptionChange {
     pub encryption: Option<Encryption>,
     pub rotates_keys: bool,
     pub path_mtu: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum WorkloadQuery {
+pub enum WorkloadQuery {
     /// A read of the store; linearizable unless `stale`.
     Read { stale: bool, what: WorkloadRead },
     /// A read of logs on `node`. A manager that is asked with `relayed` asks no other manager.
@@ -157,7 +157,7 @@ pub(crate) enum WorkloadQuery {
 
 /// `after` is the id that the page before ended with.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum WorkloadRead {
+pub enum WorkloadRead {
     Services {
         filter: Filter,
         after: Option<ObjectId>,
@@ -227,7 +227,7 @@ pub(crate) enum WorkloadRead {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum WorkloadAnswer {
+pub enum WorkloadAnswer {
     Services(Page<ServiceSummary>),
     Tasks(Page<TaskSummary>),
     Explanation(Explanation),
@@ -253,13 +253,13 @@ pub(crate) enum WorkloadAnswer {
     /// The JSON of a [`Readiness`](super::readiness::Readiness).
     Readiness(String),
     RecoveryKey(Sensitive),
-    /// The JSON of a [`Judgement`](crate::base::types::finding::Judgement).
+    /// The JSON of a [`Judgement`](crate::types::finding::Judgement).
     Findings(String),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RunningTask {
+pub struct RunningTask {
     pub id: ObjectId,
     /// `SERVICE.SLOT`.
     pub name: String,
@@ -273,23 +273,23 @@ pub(crate) struct RunningTask {
 
 /// A part of a list, in order of id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Page<T> {
+pub struct Page<T> {
     pub items: Vec<T>,
     /// The list goes on after this id.
     pub after: Option<ObjectId>,
 }
 
 /// A page for each task that the node had room for in its answer.
-pub(crate) type LogPages = Vec<(ObjectId, LogPage)>;
+pub type LogPages = Vec<(ObjectId, LogPage)>;
 
 /// The most tasks in one read of logs.
-pub(crate) const MAX_LOG_TASKS: usize = 256;
+pub const MAX_LOG_TASKS: usize = 256;
 /// A node's answer to a read of logs ends when its lines have this many bytes.
-pub(crate) const LOG_ANSWER_BYTES: usize = 128 << 10;
+pub const LOG_ANSWER_BYTES: usize = 128 << 10;
 
 /// What a node asks of the manager that it is connected to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum NodeCall {
+pub enum NodeCall {
     /// Opens the stream of assignments.
     Assignments,
     /// The node is alive.
@@ -314,7 +314,7 @@ pub(crate) enum NodeCall {
 
 /// How far a node is with stopping its tasks for a shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ShutdownState {
+pub enum ShutdownState {
     #[default]
     NotBegun,
     UnderWay,
@@ -323,7 +323,7 @@ pub(crate) enum ShutdownState {
 
 /// What a node asks of the leader. It concerns that node alone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum NodeReport {
+pub enum NodeReport {
     /// An empty batch asks for a lease to start tasks. A leader below feature level 4 answers it and promises nothing.
     Statuses(StatusBatch),
     Attachment(AttachmentRequest),
@@ -342,7 +342,7 @@ pub(crate) enum NodeReport {
 
 /// Connects or disconnects a standalone container. The caller repeats it until the answer is `Done`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct AttachmentRequest {
+pub struct AttachmentRequest {
     /// New after each answer but `Relaying`.
     pub change: ChangeId,
     /// A name, an id or an unambiguous id prefix.
@@ -353,7 +353,7 @@ pub(crate) struct AttachmentRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum AttachmentAction {
+pub enum AttachmentAction {
     /// The id of the attachment's task derives from `task`.
     Attach { task: u128, names: Vec<String>, address: Option<Ipv4Addr> },
     /// `is_repeated`: an earlier request has found the attachment, so its absence means success.
@@ -361,7 +361,7 @@ pub(crate) enum AttachmentAction {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum AttachmentProgress {
+pub enum AttachmentProgress {
     /// From a worker: its manager has not answered yet.
     Relaying,
     /// The task is under way; with what it waits for.
@@ -376,11 +376,11 @@ pub(crate) enum AttachmentProgress {
 ///
 /// Some entries hold details: use [`Self::of`] and [`Self::into_statuses`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StatusBatch(pub Vec<(ObjectId, TaskStatus)>);
+pub struct StatusBatch(pub Vec<(ObjectId, TaskStatus)>);
 
 /// A record in the stream of assignments. Each is an envelope behind its length (u32, little-endian), and may span frames.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Assignment {
+pub enum Assignment {
     /// A task of this node is new or has changed.
     Task(AssignedTask),
     /// The swarm no longer has this task.
@@ -488,7 +488,7 @@ pub(crate) enum Assignment {
 
 /// What the store says of a task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct AssignedTask {
+pub struct AssignedTask {
     pub id: ObjectId,
     pub executor: String,
     pub desired_state: TaskState,
@@ -501,7 +501,7 @@ pub(crate) struct AssignedTask {
 
 /// The contents of a secret or config.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct AssignedFile {
+pub struct AssignedFile {
     pub id: ObjectId,
     pub data: Sensitive,
     /// The data is a Go template.

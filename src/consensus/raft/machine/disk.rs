@@ -3,15 +3,15 @@
 //! space is free again.
 
 use super::*;
-use crate::base::types::labels::STOPPED;
-use crate::base::types::log::Command;
-use crate::base::types::object::{Object, Service, ServiceMode};
-use crate::base::types::record::StoredRecord;
-use crate::base::types::workload::change::TaskChange;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::workload::pushed::PushedImage;
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{Kind, Operation};
+use skep_base::types::labels::STOPPED;
+use skep_base::types::log::Command;
+use skep_base::types::object::{Object, Service, ServiceMode};
+use skep_base::types::record::StoredRecord;
+use skep_base::types::workload::change::TaskChange;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::pushed::PushedImage;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::{Kind, Operation};
 
 impl Machine {
     pub(super) fn on_disk_space(&mut self, space: DiskSpace) {
@@ -169,7 +169,7 @@ fn purpose(command: &[u8]) -> Purpose {
     if let Ok(change) = envelope::decode_v2::<TaskChange>(command) {
         return if change.only_winds_down() { Purpose::Removes } else { Purpose::FollowsUp };
     }
-    let Ok(Command::Change(change)) = crate::consensus::apply::decode(command) else { return Purpose::Other };
+    let Ok(Command::Change(change)) = crate::apply::decode(command) else { return Purpose::Other };
     for operation in &change.operations {
         match operation {
             Operation::Remove { kind: Kind::Service, .. } => return Purpose::StopsTasks,
@@ -217,8 +217,8 @@ const ALLOWANCE_BYTES: usize = 1 << 20;
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Config;
-    use crate::base::types::{Change, ChangeId, Expect, Kind, ObjectId, Revision, Timestamp};
+    use skep_base::types::object::Config;
+    use skep_base::types::{Change, ChangeId, Expect, Kind, ObjectId, Revision, Timestamp};
 
     /// The only voter of a group, its log empty after a snapshot at index 1.
     struct SoleVoter {
@@ -229,7 +229,7 @@ mod tests {
     impl SoleVoter {
         fn new() -> Self {
             let now = Instant::from_nanos(1_000_000_000);
-            let mut alone = Self { machine: crate::consensus::raft::machine::tests::machine(now, 1), now };
+            let mut alone = Self { machine: crate::raft::machine::tests::machine(now, 1), now };
             alone.settle();
             assert!(alone.machine.leadership().serving);
             alone
@@ -298,7 +298,7 @@ mod tests {
     fn command(operations: &[&Operation]) -> Bytes {
         let operations = operations.iter().map(|operation| (*operation).clone()).collect();
         let change = Change { id: ChangeId(1), after: Revision(0), time: Timestamp(1), term: None, operations };
-        crate::consensus::apply::encode(&Command::Change(change)).into()
+        crate::apply::encode(&Command::Change(change)).into()
     }
 
     const REMOVE: Operation = Operation::Remove { kind: Kind::Config, id: ObjectId(1), version: None };
@@ -355,7 +355,7 @@ mod tests {
     #[test]
     fn a_change_is_refused_when_a_majority_needs_a_follower_without_room() {
         let now = Instant::from_nanos(1_000_000_000);
-        let mut machine = crate::consensus::raft::machine::tests::machine(now, 3);
+        let mut machine = crate::raft::machine::tests::machine(now, 3);
         let nodes: Vec<NodeId> = machine.voters().map(|member| member.node_id).collect();
         let mut check = |up: [bool; 2], levels: [DiskLevel; 2], refused: bool| {
             for (place, node) in nodes[1..].iter().enumerate() {
@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn a_membership_change_that_could_not_be_committed_is_refused_with_the_reason() {
         let now = Instant::from_nanos(1_000_000_000);
-        let mut machine = crate::consensus::raft::machine::tests::machine(now, 2);
+        let mut machine = crate::raft::machine::tests::machine(now, 2);
         let other = machine.voters().map(|member| member.node_id).max().unwrap();
         machine.peers.entry(other).or_default().up = true;
         machine.step(now, Event::PeerDisk { node: other, level: DiskLevel::Full });
@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn leadership_goes_to_who_can_take_it_at_once_and_has_more_room() {
         let now = Instant::from_nanos(1_000_000_000);
-        let mut machine = crate::consensus::raft::machine::tests::machine(now, 3);
+        let mut machine = crate::raft::machine::tests::machine(now, 3);
         let nodes: Vec<(NodeId, RaftId)> = machine.voters().map(|member| (member.node_id, member.raft_id)).collect();
         let last = machine.node.raft.raft_log.last_index();
         for (place, matched) in [(1, last), (2, 0)] {

@@ -198,7 +198,7 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::machine::tests::machine;
+    use crate::raft::machine::tests::machine;
 
     #[test]
     fn a_snapshot_that_its_leader_offers_again_in_a_later_term_is_fetched_once() {

@@ -142,8 +142,8 @@ impl Machine {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::{Change, ChangeId, Revision, Timestamp};
-    use crate::consensus::raft::machine::tests::machine;
+    use crate::raft::machine::tests::machine;
+    use skep_base::types::{Change, ChangeId, Revision, Timestamp};
 
     #[test]
     fn a_mark_comes_every_ten_seconds_while_somebody_writes_once_a_second() {
@@ -168,7 +168,7 @@ mod tests {
                 let mut applied = Applied::default();
                 for (entry, _) in &effects.apply {
                     applied.position = Position { term: Term(entry.term), index: Index(entry.index) };
-                    if let Ok(Command::Mark { .. }) = crate::consensus::apply::decode(&entry.data) {
+                    if let Ok(Command::Mark { .. }) = crate::apply::decode(&entry.data) {
                         marks.push(tick);
                         applied.mark = Some(StateHash { index: Index(entry.index), revision: Revision(1), sum: 1 });
                     }

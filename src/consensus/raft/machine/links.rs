@@ -170,7 +170,7 @@ impl Machine {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::machine::tests::machine;
+    use crate::raft::machine::tests::machine;
 
     #[test]
     fn a_candidate_tries_a_lost_duel_again_after_every_timeout_not_only_the_first() {

@@ -39,16 +39,16 @@ use super::{
     Applied, Effects, Event, FetchSnapshot, Leadership, Order, OrderResult, Outgoing, Replicated, Reply, Report, Stop,
     Timing, Token,
 };
-use crate::base::codec::envelope;
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::time::Instant;
-use crate::base::types::api::{Answer, DiskLevel, DiskSpace, FEATURE_LEVEL, JoinAnswer, Progress, RaftState};
-use crate::base::types::log::{Command, Configuration, StateHash};
-use crate::base::types::member::MemberChange;
-use crate::base::types::object::Profile;
-use crate::base::types::{Code, Index, Lineage, Member, MemberRole, NodeId, Position, RaftId, Status, Term};
-use crate::consensus::wal::{self, Persist};
+use crate::wal::{self, Persist};
+use skep_base::codec::envelope;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::time::Instant;
+use skep_base::types::api::{Answer, DiskLevel, DiskSpace, FEATURE_LEVEL, JoinAnswer, Progress, RaftState};
+use skep_base::types::log::{Command, Configuration, StateHash};
+use skep_base::types::member::MemberChange;
+use skep_base::types::object::Profile;
+use skep_base::types::{Code, Index, Lineage, Member, MemberRole, NodeId, Position, RaftId, Status, Term};
 
 /// Ticks between heartbeats. Heartbeats and their responses are half of an idle manager's work, and five per minimum
 /// election timeout are enough.
@@ -761,7 +761,7 @@ fn snapshot_position(message: &Message) -> Position {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::RaftSettings;
+    use skep_base::types::object::RaftSettings;
 
     /// Member 1 of `voters` voters, with an empty log after a snapshot at index 1.
     pub(super) fn machine(now: Instant, voters: u64) -> Machine {

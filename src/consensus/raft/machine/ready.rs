@@ -219,7 +219,7 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::machine::tests::machine;
+    use crate::raft::machine::tests::machine;
 
     #[test]
     fn a_follower_whose_disk_finishes_nothing_for_an_hour_answers_and_gathers_nothing() {

@@ -17,16 +17,16 @@ use std::sync::Arc;
 use ::raft::eraftpb::HardState;
 
 use super::storage::{LogView, SnapshotMark};
-use crate::base::pki::Keyring;
-use crate::base::sys::entropy::Entropy;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::files::Disk;
-use crate::base::types::{Index, Lineage, Position, RaftId};
-use crate::consensus::apply::{Applier, ApplyError};
-use crate::consensus::store::{SnapshotDecoder, SnapshotEncoder, SnapshotError, State, Store};
-use crate::consensus::wal::{
+use crate::apply::{Applier, ApplyError};
+use crate::store::{SnapshotDecoder, SnapshotEncoder, SnapshotError, State, Store};
+use crate::wal::{
     self, LogReader, Persist, ReadError, Recovered, SnapshotMeta, SnapshotReader, SnapshotWriter, Wal, WalError,
 };
+use skep_base::pki::Keyring;
+use skep_base::sys::entropy::Entropy;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::files::Disk;
+use skep_base::types::{Index, Lineage, Position, RaftId};
 
 /// Bytes of log read at once while it is applied.
 const REPLAY_BYTES: u64 = 1 << 20;
@@ -286,10 +286,10 @@ mod tests {
     use ::raft::eraftpb::Entry;
 
     use super::*;
-    use crate::base::pki::seal::DataKey;
-    use crate::base::sys::entropy::SeededEntropy;
-    use crate::base::sys::files::RealDisk;
-    use crate::base::types::{NodeId, Term};
+    use skep_base::pki::seal::DataKey;
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::sys::files::RealDisk;
+    use skep_base::types::{NodeId, Term};
 
     const LINEAGE: Lineage = Lineage(7);
 

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use ::raft::eraftpb::Entry;
 
 use super::Snapshots;
-use crate::base::sys::thread;
-use crate::base::types::{Index, Position, Term};
-use crate::consensus::apply::{Applier, Decoded};
-use crate::consensus::store::{State, Store};
-use crate::consensus::wal::{self, Record, Recovered, Wal, WalError, list_snapshots};
+use crate::apply::{Applier, Decoded};
+use crate::store::{State, Store};
+use crate::wal::{self, Record, Recovered, Wal, WalError, list_snapshots};
+use skep_base::sys::thread;
+use skep_base::types::{Index, Position, Term};
 
 /// Entry bytes decoded per batch. The entries and their objects fit in one core's cache.
 const BATCH_BYTES: usize = 128 << 10;
@@ -142,14 +142,14 @@ mod tests {
 
     use super::super::{Recovery, bootstrap, recover};
     use super::*;
-    use crate::base::pki::Keyring;
-    use crate::base::pki::seal::DataKey;
-    use crate::base::sys::entropy::SeededEntropy;
-    use crate::base::sys::files::RealDisk;
-    use crate::base::types::log::Command;
-    use crate::base::types::object::Config;
-    use crate::base::types::{Change, ChangeId, Lineage, NodeId, ObjectId, Operation, RaftId, Revision, Timestamp};
-    use crate::consensus::wal::{HardState, Persist, SnapshotMark};
+    use crate::wal::{HardState, Persist, SnapshotMark};
+    use skep_base::pki::Keyring;
+    use skep_base::pki::seal::DataKey;
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::sys::files::RealDisk;
+    use skep_base::types::log::Command;
+    use skep_base::types::object::Config;
+    use skep_base::types::{Change, ChangeId, Lineage, NodeId, ObjectId, Operation, RaftId, Revision, Timestamp};
 
     const LINEAGE: Lineage = Lineage(7);
     const SEGMENT_BYTES: u64 = 256 << 10;
@@ -176,12 +176,7 @@ mod tests {
             config.spec.data = vec![1; 4096];
             let operations = vec![Operation::Create(config.into())];
             let change = Change { id: ChangeId(id), after: Revision(0), time: Timestamp(5), term: None, operations };
-            Entry {
-                term,
-                index,
-                data: crate::consensus::apply::encode(&Command::Change(change)).into(),
-                ..Entry::default()
-            }
+            Entry { term, index, data: crate::apply::encode(&Command::Change(change)).into(), ..Entry::default() }
         };
         indexes.map(entry).collect()
     }

@@ -25,8 +25,8 @@ pub use run::{Pace, Pass, Scrub, spawn};
 
 use super::dedup::Ring;
 use super::{State, hash};
-use crate::base::codec::envelope;
-use crate::base::types::{Kind, ObjectId};
+use skep_base::codec::envelope;
+use skep_base::types::{Kind, ObjectId};
 
 /// Memory corruption found by the scrubber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -193,9 +193,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::types::object::Config;
-    use crate::base::types::{Change, ChangeId, Lineage, NodeId, Object, Operation, Revision, Term, Timestamp};
-    use crate::consensus::store::Stored;
+    use crate::store::Stored;
+    use skep_base::types::object::Config;
+    use skep_base::types::{Change, ChangeId, Lineage, NodeId, Object, Operation, Revision, Term, Timestamp};
 
     /// A state with `configs` configs. Config `n` and change `n` have the id `n`.
     fn state(configs: u128) -> State {

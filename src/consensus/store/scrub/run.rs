@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Corruption, Progress, Scrubber};
-use crate::base::sys::metrics::{Counter, Gauge, Metrics};
-use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::consensus::store::Store;
+use crate::store::Store;
+use skep_base::sys::metrics::{Counter, Gauge, Metrics};
+use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
 
 /// The scrubber's rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,11 +125,11 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-    use crate::base::types::object::Config;
-    use crate::base::types::{
+    use crate::store::State;
+    use skep_base::types::object::Config;
+    use skep_base::types::{
         Change, ChangeId, Kind, Lineage, NodeId, Object, ObjectId, Operation, Revision, Term, Timestamp,
     };
-    use crate::consensus::store::State;
 
     const SOON: Duration = Duration::from_secs(10);
 

@@ -9,8 +9,8 @@ use super::Stored;
 use super::by_age::{AgeKey, ByAge};
 use super::names::{NameKey, Names};
 use super::radix::{Paths, Radix};
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::types::{Kind, Object, ObjectId};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::{Kind, Object, ObjectId};
 
 mod load;
 mod relation;
@@ -240,9 +240,9 @@ pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
     use super::load::PARALLEL_LOAD_OBJECTS;
     use super::*;
-    use crate::base::types::Selector;
-    use crate::base::types::object::Resource;
-    use crate::consensus::store::names::tests::colliding;
+    use crate::store::names::tests::colliding;
+    use skep_base::types::Selector;
+    use skep_base::types::object::Resource;
 
     fn stored(id: u128, name: &str) -> Arc<Stored> {
         let mut resource = Resource { id: ObjectId(id), kind: "k".to_owned(), ..Resource::default() };
@@ -267,7 +267,7 @@ pub(super) mod tests {
         let of_kind = |id: u128, kind: &str, created: u64| {
             let mut resource = Resource { id: ObjectId(id), kind: kind.to_owned(), ..Resource::default() };
             resource.annotations.name = id.to_string();
-            resource.meta.created_at = crate::base::types::Timestamp(created);
+            resource.meta.created_at = skep_base::types::Timestamp(created);
             Arc::new(Stored::new(Object::from(resource)))
         };
         let find =

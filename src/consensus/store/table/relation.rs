@@ -2,9 +2,9 @@
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::base::types::object::{MembershipState, TaskState};
-use crate::base::types::{Object, ObjectId, Role, Selector};
-use crate::consensus::store::radix::Radix;
+use crate::store::radix::Radix;
+use skep_base::types::object::{MembershipState, TaskState};
+use skep_base::types::{Object, ObjectId, Role, Selector};
 
 /// Maps relations to object ids. A clone shares everything until one side writes.
 #[derive(Clone, Default)]

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::relation::Relation;
 use super::{Table, lower, place, resource_kind};
-use crate::base::types::ids::prefix_range;
-use crate::base::types::{ObjectId, Selector};
-use crate::consensus::store::Stored;
-use crate::consensus::store::by_age::ByAge;
-use crate::consensus::store::names::NameKey;
+use crate::store::Stored;
+use crate::store::by_age::ByAge;
+use crate::store::names::NameKey;
+use skep_base::types::ids::prefix_range;
+use skep_base::types::{ObjectId, Selector};
 
 /// The maximum number of kind selectors for which a scan is preferred. A scan tests each against every object.
 const MAX_SCAN_SELECTORS: usize = 8;
@@ -178,9 +178,9 @@ impl Table {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::Object;
-    use crate::base::types::object::Resource;
-    use crate::consensus::store::table::tests::ids;
+    use crate::store::table::tests::ids;
+    use skep_base::types::Object;
+    use skep_base::types::object::Resource;
 
     #[test]
     fn every_search_plan_returns_the_same_page_as_a_scan() {

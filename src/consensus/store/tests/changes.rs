@@ -1,9 +1,9 @@
 //! The outcomes of changes.
 
 use super::*;
-use crate::base::types::change::InvalidChange;
-use crate::base::types::object::Node;
-use crate::consensus::store::ResolveError;
+use crate::store::ResolveError;
+use skep_base::types::change::InvalidChange;
+use skep_base::types::object::Node;
 
 fn check(steps: &[(Vec<Operation>, Outcome)]) {
     let mut log = Log::new();
@@ -113,11 +113,8 @@ fn operations_see_what_the_ones_before_them_did() {
 fn apply_writes_version_and_times() {
     let mut log = Log::new();
     let mut object = config(1, "one");
-    *object.meta_mut() = crate::base::types::object::Meta {
-        version: Revision(77),
-        created_at: Timestamp(77),
-        updated_at: Timestamp(77),
-    };
+    *object.meta_mut() =
+        skep_base::types::object::Meta { version: Revision(77), created_at: Timestamp(77), updated_at: Timestamp(77) };
     log.run(vec![Operation::Create(object)]);
     let created = *log.state.get(Kind::Config, ObjectId(1)).unwrap().object.meta();
     assert_eq!(

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use super::samples;
 use super::*;
-use crate::base::codec::envelope;
-use crate::consensus::store::{EventBatch, SnapshotDecoder, SnapshotEncoder, SnapshotError, Stored};
+use crate::store::{EventBatch, SnapshotDecoder, SnapshotEncoder, SnapshotError, Stored};
+use skep_base::codec::envelope;
 
 fn place(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("{name}.hex"))
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(format!("{name}.hex"))
 }
 
 fn read(name: &str) -> Vec<u8> {
@@ -54,9 +54,9 @@ fn objects_keep_their_golden_bytes() {
 
 #[test]
 fn a_change_of_tasks_keeps_its_golden_bytes() {
-    use crate::base::types::object::{GenericResource, TaskState};
-    use crate::base::types::workload::change::{TaskChange, TaskEdit, TaskOperation};
-    use crate::base::types::{Change, ChangeId, NodeId, ObjectId, Operation, Revision, Term, Timestamp};
+    use skep_base::types::object::{GenericResource, TaskState};
+    use skep_base::types::workload::change::{TaskChange, TaskEdit, TaskOperation};
+    use skep_base::types::{Change, ChangeId, NodeId, ObjectId, Operation, Revision, Term, Timestamp};
 
     let task =
         samples::all().into_iter().find_map(|object| if let Object::Task(task) = object { Some(task) } else { None });
@@ -114,13 +114,13 @@ fn a_change_keeps_its_golden_bytes() {
             Operation::Revoke { node: NodeId(0x51), until: Timestamp(1_800_000_000_000) },
         ],
     };
-    check("change", &envelope::encode(&crate::base::types::log::Command::Change(change)));
+    check("change", &envelope::encode(&skep_base::types::log::Command::Change(change)));
 }
 
 #[test]
 fn the_other_commands_and_membership_contexts_keep_their_golden_bytes() {
-    use crate::base::types::MemberChange;
-    use crate::base::types::log::Command;
+    use skep_base::types::MemberChange;
+    use skep_base::types::log::Command;
     let address = Command::SetAddress { raft_id: RaftId(3), node_id: NodeId(0x52), addr: "10.0.0.3:4242".to_owned() };
     let mark = Command::Mark { floors: vec![(RaftId(1), Index(300)), (RaftId(3), Index(299))] };
     for (name, command) in [("command-set-address", address), ("command-mark", mark)] {

@@ -1,9 +1,9 @@
 //! Membership of the Raft group.
 
 use super::*;
-use crate::base::types::log::Configuration;
-use crate::base::types::object::Node;
-use crate::consensus::store::SnapshotEncoder;
+use crate::store::SnapshotEncoder;
+use skep_base::types::log::Configuration;
+use skep_base::types::object::Node;
 
 fn add(raft_id: u64, node_id: u128) -> MemberChange {
     MemberChange::AddLearner { raft_id: RaftId(raft_id), node_id: NodeId(node_id), addr: format!("10.0.0.{node_id}:1") }

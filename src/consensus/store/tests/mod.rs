@@ -4,17 +4,16 @@ mod changes;
 mod golden;
 mod members;
 mod model;
-pub(crate) mod samples;
 mod snapshots;
-pub(crate) mod swarm;
 mod watching;
 
 use std::collections::BTreeMap;
 
-use crate::base::types::object::{Annotations, Config};
-use crate::base::types::*;
+use skep_base::types::object::{Annotations, Config};
+use skep_base::types::*;
 
 use super::dedup::Limits;
+use super::samples;
 use super::{EventBatch, State};
 
 /// A state driven by a simulated log. Change ids and times are sequential, so scripts are short and deterministic.

@@ -7,9 +7,9 @@ use proptest::test_runner::RngSeed;
 
 use super::samples::text;
 use super::*;
-use crate::base::types::change::InvalidChange;
-use crate::base::types::object::*;
-use crate::consensus::store::{Search, SnapshotDecoder, SnapshotEncoder, Stored};
+use crate::store::{Search, SnapshotDecoder, SnapshotEncoder, Stored};
+use skep_base::types::change::InvalidChange;
+use skep_base::types::object::*;
 
 /// How many changes the ring remembers here.
 const RING: u64 = 6;

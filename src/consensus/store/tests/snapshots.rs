@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::base::codec::DecodeError;
-use crate::base::types::object::Resource;
-use crate::consensus::store::{SNAPSHOT_CHUNK_BYTES, SnapshotDecoder, SnapshotEncoder, SnapshotError, Stored};
+use crate::store::{SNAPSHOT_CHUNK_BYTES, SnapshotDecoder, SnapshotEncoder, SnapshotError, Stored};
+use skep_base::codec::DecodeError;
+use skep_base::types::object::Resource;
 
 fn encode(state: &State) -> Vec<Vec<u8>> {
     SnapshotEncoder::new(state.clone()).collect::<Result<_, _>>().unwrap()

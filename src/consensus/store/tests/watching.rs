@@ -1,9 +1,9 @@
 //! Tests of the watch ring and of the watch checks. Each check must pass on the ring's output and detect a violation.
 
 use super::*;
-use crate::base::types::api::{Action, WatchEvent, WatchItem};
-use crate::consensus::store::watch::check::{self, History, Watched};
-use crate::consensus::store::{Cursor, Event, Store, WatchError};
+use crate::store::watch::check::{self, History, Watched};
+use crate::store::{Cursor, Event, Store, WatchError};
+use skep_base::types::api::{Action, WatchEvent, WatchItem};
 
 /// A store with one writer and a record of what happened.
 struct Rig {

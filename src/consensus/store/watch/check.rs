@@ -17,9 +17,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Event, EventBatch};
-use crate::base::types::api::{Action, WatchEvent, WatchItem};
-use crate::base::types::{Kind, Object, ObjectId, Revision};
-use crate::consensus::store::State;
+use crate::store::State;
+use skep_base::types::api::{Action, WatchEvent, WatchItem};
+use skep_base::types::{Kind, Object, ObjectId, Revision};
 
 /// What really happened: a state and every change since.
 #[derive(Clone, Debug)]

@@ -9,9 +9,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::state::Stored;
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::types::api::Action;
-use crate::base::types::{Lineage, Revision};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::api::Action;
+use skep_base::types::{Lineage, Revision};
 
 /// One object's part of a change.
 #[derive(Clone, Debug)]

@@ -21,11 +21,11 @@ pub(super) use self::reader::{describe, meta};
 pub use self::writer::SnapshotWriter;
 use super::error::{IoContext, WalError};
 use super::format::{self, Cursor};
-use crate::base::pki::Keyring;
-use crate::base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
-use crate::base::sys::files::{Disk, File};
-use crate::base::types::log::Configuration;
-use crate::base::types::{Index, Lineage, Position, RaftId};
+use skep_base::pki::Keyring;
+use skep_base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
+use skep_base::sys::files::{Disk, File};
+use skep_base::types::log::Configuration;
+use skep_base::types::{Index, Lineage, Position, RaftId};
 
 const MAGIC: [u8; 8] = *b"SKEPSNAP";
 /// The format that this program writes. Since version 2, the state hash uses XXH3.

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{Header, SnapshotMeta, Source, Stream, name};
-use crate::base::pki::Keyring;
-use crate::base::pki::seal::{DataKey, SegmentKey};
-use crate::base::sys::files::Disk;
-use crate::base::types::{Index, Lineage, Position};
-use crate::consensus::wal::error::{IoContext, WalError};
+use crate::wal::error::{IoContext, WalError};
+use skep_base::pki::Keyring;
+use skep_base::pki::seal::{DataKey, SegmentKey};
+use skep_base::sys::files::Disk;
+use skep_base::types::{Index, Lineage, Position};
 
 /// Reads one snapshot file, chunk by chunk, and verifies all checksums and seals. The snapshot is known to be complete
 /// only when [`Self::next_chunk`] has returned `None`.
@@ -124,7 +124,7 @@ fn open(disk: &dyn Disk, dir: &Path, index: Index) -> Result<(Source, Header, Ve
 }
 
 /// Returns a snapshot's metadata, lineage and key id. Needs no key.
-pub(in crate::consensus::wal) fn describe(
+pub(in crate::wal) fn describe(
     disk: &dyn Disk,
     dir: &Path,
     index: Index,
@@ -136,7 +136,7 @@ pub(in crate::consensus::wal) fn describe(
 }
 
 /// Returns the metadata of the snapshot that the log depends on, after checking its header and end record.
-pub(in crate::consensus::wal) fn meta(
+pub(in crate::wal) fn meta(
     disk: &dyn Disk,
     dir: &Path,
     keys: &Keyring,

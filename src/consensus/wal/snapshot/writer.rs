@@ -7,15 +7,15 @@ use std::sync::Arc;
 use super::{
     CHUNK, CHUNK_BYTES, HEAD, HEAD_AAD, Head, Header, LAST, SALT, SnapshotMeta, Source, Stream, length, name, temporary,
 };
-use crate::base::pki::Keyring;
-use crate::base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
-use crate::base::sys::entropy::{Entropy, OsEntropy};
-use crate::base::sys::faults::{Fault, planted};
-use crate::base::sys::files::{Disk, File};
-use crate::base::types::log::Configuration;
-use crate::base::types::{Lineage, Position};
-use crate::consensus::wal::error::{IoContext, WalError};
-use crate::consensus::wal::reserve::with_reserve;
+use crate::wal::error::{IoContext, WalError};
+use crate::wal::reserve::with_reserve;
+use skep_base::pki::Keyring;
+use skep_base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
+use skep_base::sys::entropy::{Entropy, OsEntropy};
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::sys::files::{Disk, File};
+use skep_base::types::log::Configuration;
+use skep_base::types::{Lineage, Position};
 
 /// Writes one snapshot file. The snapshot exists only after [`Self::finish`]. Dropping the writer earlier removes the
 /// file.

@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::sys::files::Disk;
-use crate::consensus::wal::format::SECTOR_BYTES;
-use crate::consensus::wal::look;
+use crate::wal::format::SECTOR_BYTES;
+use crate::wal::look;
+use skep_base::sys::files::Disk;
 
 /// Writes `before` batches, then a batch of `sectors` sectors, and cuts the power before its sync. `mask` selects the
 /// sectors that reach the disk.

@@ -1,6 +1,6 @@
 use super::*;
-use crate::consensus::wal::format::{BatchHeader, SECTOR_BYTES};
-use crate::consensus::wal::{Found, segment};
+use crate::wal::format::{BatchHeader, SECTOR_BYTES};
+use crate::wal::{Found, segment};
 
 /// A log of several segments with batches of one to four sectors, closed.
 pub(super) fn written() -> Pair {
@@ -35,7 +35,7 @@ pub(super) fn check(pair: &Pair, path: &Path, change: impl FnOnce(&mut Vec<u8>))
 /// Opens the changed log. The open must recover everything, or fail with the file and offset of the damage. `inspect`
 /// must agree. It runs first, because opening changes the log.
 pub(super) fn check_disk(pair: &Pair, disk: TestDisk) -> Result<(), (String, u64)> {
-    let damage: Vec<(String, u64)> = crate::consensus::wal::inspect(&disk, dir(), Some(&key().into()))
+    let damage: Vec<(String, u64)> = crate::wal::inspect(&disk, dir(), Some(&key().into()))
         .unwrap()
         .filter_map(|found| match found {
             // This includes damage inside a snapshot, whose contents an open does not read.
@@ -171,7 +171,7 @@ fn a_log_whose_snapshot_is_missing_or_not_the_one_recorded_is_refused() {
     pair.write(vec![Persist { snapshot: Some(created), ..persist(vec![], None) }]);
     let path = dir().join("snap-000000000005");
     let disk = pair.disk.duplicate();
-    crate::base::sys::files::Disk::remove(&disk, &path).unwrap();
+    skep_base::sys::files::Disk::remove(&disk, &path).unwrap();
     let error = open(&disk, 4096, 7).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -179,7 +179,7 @@ fn a_log_whose_snapshot_is_missing_or_not_the_one_recorded_is_refused() {
     );
 
     let disk = pair.disk.duplicate();
-    crate::base::sys::files::Disk::remove(&disk, &path).unwrap();
+    skep_base::sys::files::Disk::remove(&disk, &path).unwrap();
     snapshot(&disk, position(1, 5));
     let error = open(&disk, 4096, 7).unwrap_err();
     assert!(error.to_string().ends_with("the snapshot is of another term than the log says"), "{error}");
@@ -253,10 +253,10 @@ fn no_bytes_make_a_reader_panic() {
                 }
             }
         });
-        for found in crate::consensus::wal::inspect(&disk, dir(), Some(&key().into())).unwrap() {
+        for found in crate::wal::inspect(&disk, dir(), Some(&key().into())).unwrap() {
             assert!(!format!("{found:?}").is_empty());
         }
-        if let Ok(mut reader) = crate::consensus::wal::SnapshotReader::open(&disk, dir(), key(), LINEAGE, Index(3)) {
+        if let Ok(mut reader) = crate::wal::SnapshotReader::open(&disk, dir(), key(), LINEAGE, Index(3)) {
             let _ = reader.skip_to(random.below(20));
             while let Ok(Some(_)) = reader.next_chunk() {}
         }
@@ -274,8 +274,8 @@ fn no_bytes_make_a_reader_panic() {
 
 #[test]
 fn no_records_make_a_reader_panic() {
-    use crate::consensus::wal::format::{Records, put_record};
-    use crate::consensus::wal::{Record, format};
+    use crate::wal::format::{Records, put_record};
+    use crate::wal::{Record, format};
 
     let mut corpus = Vec::new();
     for record in [

@@ -3,10 +3,10 @@
 
 use super::damage::{batches, check, check_disk};
 use super::*;
-use crate::base::sys::files::Disk as _;
-use crate::consensus::wal::format::SECTOR_BYTES;
-use crate::consensus::wal::newest::NEWEST;
-use crate::consensus::wal::{Found, SnapshotReader, inspect};
+use crate::wal::format::SECTOR_BYTES;
+use crate::wal::newest::NEWEST;
+use crate::wal::{Found, SnapshotReader, inspect};
+use skep_base::sys::files::Disk as _;
 
 const SEGMENT: usize = 4096;
 const SNAPSHOT: &str = "snap-000000000005";

@@ -1,13 +1,13 @@
 //! Pins the on-disk format. A golden file may change only together with the format version.
 
 use super::*;
-use crate::consensus::wal::SnapshotReader;
-use crate::consensus::wal::newest::NEWEST;
-use crate::consensus::wal::snapshot::name;
+use crate::wal::SnapshotReader;
+use crate::wal::newest::NEWEST;
+use crate::wal::snapshot::name;
 
 /// Compares with a golden file; with `SKEP_WRITE_GOLDEN` set it writes the file instead.
 fn check(file: &str, bytes: &[u8]) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(file);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(file);
     if std::env::var_os("SKEP_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, bytes).unwrap();
     }
@@ -47,7 +47,8 @@ fn files_written_by_the_first_release_can_be_read() {
     let files =
         [("wal-00000001", "wal-segment"), ("snap-000000000002", "wal-snapshot-earlier"), (NEWEST, "wal-newest")];
     for (file, golden) in files {
-        let golden = std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(golden)).unwrap();
+        let golden =
+            std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(golden)).unwrap();
         disk.change(&dir().join(file), |bytes| *bytes = golden);
     }
     let (wal, recovered) = open(&disk, 4096, 1).unwrap();

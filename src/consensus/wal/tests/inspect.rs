@@ -1,6 +1,6 @@
 use super::*;
-use crate::base::pki::Keyring;
-use crate::consensus::wal::{Found, Record, inspect};
+use crate::wal::{Found, Record, inspect};
+use skep_base::pki::Keyring;
 
 /// Inspects the log and renders each finding as a short string.
 fn check(disk: &TestDisk, key: Option<&DataKey>) -> String {

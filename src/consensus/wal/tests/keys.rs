@@ -1,8 +1,8 @@
 //! Rotation of the data key while the log is written.
 
 use super::*;
-use crate::base::pki::Keyring;
-use crate::consensus::wal::{NamedKeys, SnapshotReader, list_snapshots, named_keys, remove_snapshots_before};
+use crate::wal::{NamedKeys, SnapshotReader, list_snapshots, named_keys, remove_snapshots_before};
+use skep_base::pki::Keyring;
 
 fn new_key() -> DataKey {
     DataKey::from_bytes([0x43; 32])
@@ -91,7 +91,7 @@ fn files_that_are_not_finished_name_their_keys_and_those_that_cannot_be_read_hol
     let keys = Keyring::from(key());
     let (wal, _) = open_with(&disk, &keys, 1).unwrap();
     keys.add(new_key());
-    let shared: Arc<dyn crate::base::sys::files::Disk> = Arc::new(disk.clone());
+    let shared: Arc<dyn skep_base::sys::files::Disk> = Arc::new(disk.clone());
     let writer = SnapshotWriter::create(shared, dir(), &keys, LINEAGE, position(1, 9), &members()).unwrap();
     assert_eq!(named(&disk).ids, ids(&[key(), new_key()]));
     assert_eq!((named(&disk).newest_snapshot, named(&disk).unknown), (None, None));

@@ -1,5 +1,5 @@
 use super::*;
-use crate::consensus::wal::ReadError;
+use crate::wal::ReadError;
 
 #[test]
 fn entries_of_every_shape_come_back() {
@@ -347,7 +347,7 @@ fn a_spare_segment_is_taken_over_only_if_it_is_whole() {
         pair.wal = None;
         // Preallocate the next segment, as the helper thread would.
         let disk = pair.disk.clone();
-        let file = crate::base::sys::files::Disk::create(&disk, &spare).unwrap();
+        let file = skep_base::sys::files::Disk::create(&disk, &spare).unwrap();
         file.write_at(0, &[0; 8192]).unwrap();
         file.sync_data().unwrap();
         disk.change(&spare, |bytes| spoil(bytes));

@@ -2,9 +2,8 @@
 
 mod crash;
 mod damage;
-pub(crate) mod disk;
 mod every_byte;
-pub(crate) mod faults;
+mod faults;
 mod golden;
 mod inspect;
 mod keys;
@@ -14,19 +13,19 @@ mod shuffled;
 mod snapshots;
 mod space;
 mod thread;
-pub(crate) mod unreadable;
+mod unreadable;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ::raft::eraftpb::{Entry, EntryType};
 
-use self::disk::TestDisk;
 use super::{HardState, Options, Persist, Recovered, SnapshotMark, SnapshotWriter, Wal, WalError, Written};
-use crate::base::pki::seal::DataKey;
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::log::Configuration;
-use crate::base::types::{Index, Lineage, Position, RaftId, Term};
+use skep_base::pki::seal::DataKey;
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::sys::testing::TestDisk;
+use skep_base::types::log::Configuration;
+use skep_base::types::{Index, Lineage, Position, RaftId, Term};
 
 const LINEAGE: Lineage = Lineage(0x5ee9);
 

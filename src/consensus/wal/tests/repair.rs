@@ -1,9 +1,9 @@
 use super::damage::batches;
 use super::*;
-use crate::base::sys::files::Disk as _;
-use crate::consensus::wal::newest::NEWEST;
-use crate::consensus::wal::repair::{Plan, RepairError, carry_out, plan};
-use crate::consensus::wal::segment;
+use crate::wal::newest::NEWEST;
+use crate::wal::repair::{Plan, RepairError, carry_out, plan};
+use crate::wal::segment;
+use skep_base::sys::files::Disk as _;
 
 const OPTIONS: Options = Options { segment_bytes: 4096, lineage: LINEAGE };
 
@@ -106,7 +106,7 @@ fn batches_before(disk: &TestDisk, sequence: u64, batch: usize) -> u64 {
     });
     let bytes = disk.bytes(&path(sequence));
     let own = batches(disk, &path(sequence)).into_iter().take(batch).map(|(start, _)| bytes[start..].to_vec());
-    let headers = earlier.chain(own).map(|bytes| crate::consensus::wal::BatchHeader::decode(&bytes).unwrap().0);
+    let headers = earlier.chain(own).map(|bytes| crate::wal::BatchHeader::decode(&bytes).unwrap().0);
     headers.filter(|header| header.entries > 0).map(|header| header.first).max().unwrap_or(0)
 }
 
@@ -210,7 +210,7 @@ fn kept_for_others() -> TestDisk {
         let created = Some(SnapshotMark::Created(position(2, created)));
         pair.write(vec![Persist { snapshot: created, ..persist(vec![], Some(hard_state(2, 1, index))) }]);
     }
-    pair.disk.remove(&dir().join(crate::consensus::wal::snapshot::name(Index(2)))).unwrap();
+    pair.disk.remove(&dir().join(crate::wal::snapshot::name(Index(2)))).unwrap();
     assert!(open(&pair.disk.duplicate(), 4096, 3).is_ok());
     pair.disk
 }
@@ -253,7 +253,7 @@ fn a_damaged_beginning_that_a_snapshot_covers_goes_and_nothing_is_lost() {
     assert!(why.contains("needs snap-000000000002"), "{why}");
     // If the last segment is missing too, or the snapshot is damaged, the repair cuts off the end instead.
     let both: [&dyn Fn(&TestDisk); 2] = [&|disk| disk.remove(&path(5)).unwrap(), &|disk| {
-        disk.change(&dir().join(crate::consensus::wal::snapshot::name(Index(12))), |bytes| bytes[20] ^= 1);
+        disk.change(&dir().join(crate::wal::snapshot::name(Index(12))), |bytes| bytes[20] ^= 1);
     }];
     for other in both {
         let (planned, last) = check_log(&disk, |disk| {
@@ -277,7 +277,7 @@ fn a_log_of_which_nothing_would_stand_by_itself_is_refused() {
     };
     let first = hopeless(&|disk| disk.change(&path(1), |bytes| bytes[3] ^= 1));
     assert!(first.contains("no part of the log precedes the damage"), "{first}");
-    let snapshot = dir().join(crate::consensus::wal::snapshot::name(Index(2)));
+    let snapshot = dir().join(crate::wal::snapshot::name(Index(2)));
     let gone = hopeless(&|disk| disk.remove(&snapshot).unwrap());
     assert!(gone.contains("the log depends on that snapshot"), "{gone}");
     let both = hopeless(&|disk| {

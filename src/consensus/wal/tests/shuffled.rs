@@ -2,9 +2,9 @@
 
 use super::damage::{check_disk, written};
 use super::*;
-use crate::base::sys::files::Disk as _;
-use crate::consensus::wal::newest::NEWEST;
-use crate::consensus::wal::segment;
+use crate::wal::newest::NEWEST;
+use crate::wal::segment;
+use skep_base::sys::files::Disk as _;
 
 /// Changes the files of a copy of the log of three segments and opens that.
 fn check(change: impl FnOnce(&TestDisk)) -> Result<(), (String, u64)> {
@@ -127,7 +127,7 @@ fn a_segment_of_an_earlier_state_of_the_same_log_is_refused() {
 
 #[test]
 fn a_snapshot_that_is_missing_or_under_another_name_is_refused() {
-    let snapshot = |index: u64| dir().join(crate::consensus::wal::snapshot::name(Index(index)));
+    let snapshot = |index: u64| dir().join(crate::wal::snapshot::name(Index(index)));
     let attempt = |change: &dyn Fn(&TestDisk)| {
         let mut pair = written();
         pair.reopen();
@@ -137,7 +137,7 @@ fn a_snapshot_that_is_missing_or_under_another_name_is_refused() {
         change(&pair.disk);
         check_disk(&pair, pair.disk.duplicate())
     };
-    let name = crate::consensus::wal::snapshot::name;
+    let name = crate::wal::snapshot::name;
     assert_eq!(attempt(&|disk| disk.remove(&snapshot(5)).unwrap()), Err((name(Index(5)), 0)));
     assert_eq!(attempt(&|disk| disk.rename(&snapshot(5), &snapshot(4)).unwrap()), Err((name(Index(5)), 0)));
     // An older snapshot under the name of the newest.

@@ -1,7 +1,5 @@
 use super::*;
-use crate::consensus::wal::{
-    SnapshotMeta, SnapshotReader, list_snapshots, remove_snapshots_before, remove_unfinished_snapshots,
-};
+use crate::wal::{SnapshotMeta, SnapshotReader, list_snapshots, remove_snapshots_before, remove_unfinished_snapshots};
 
 const AT: Position = Position { term: Term(3), index: Index(70) };
 

@@ -1,9 +1,9 @@
 //! A disk of limited size that other programs fill up.
 
 use super::*;
-use crate::base::sys::files::Disk as _;
-use crate::base::types::api::{DiskLevel, DiskSpace};
-use crate::consensus::wal::Reserve;
+use crate::wal::Reserve;
+use skep_base::sys::files::Disk as _;
+use skep_base::types::api::{DiskLevel, DiskSpace};
 
 const SEGMENT: u64 = 8192;
 /// The size of the reserve for an empty state.
@@ -283,7 +283,7 @@ fn however_full_the_disk_votes_and_snapshots_are_written_and_changes_resume() {
                 snapshot(&filled.pair.disk, at);
                 let created = Some(SnapshotMark::Created(at));
                 filled.pair.write(vec![Persist { snapshot: created, ..persist(vec![], None) }]);
-                crate::consensus::wal::remove_snapshots_before(&filled.pair.disk, dir(), at.index).unwrap();
+                crate::wal::remove_snapshots_before(&filled.pair.disk, dir(), at.index).unwrap();
             }
             filled.pair.compact(last + 1);
         }
@@ -323,7 +323,7 @@ fn allocation_backs_off_under_an_unreported_quota() {
 fn a_sparse_reserve_is_not_reported_as_held() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::File::create(dir.path().join("reserve")).unwrap().set_len(1 << 20).unwrap();
-    let reserve = Reserve::new(Arc::new(crate::base::sys::files::RealDisk), dir.path(), 1 << 20);
+    let reserve = Reserve::new(Arc::new(skep_base::sys::files::RealDisk), dir.path(), 1 << 20);
     let space = reserve.check(DiskLevel::Ok, 0).unwrap();
     assert!(space.level == DiskLevel::Ok && space.reserve_bytes < 1 << 16, "{space:?}");
 }

@@ -4,10 +4,10 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use super::*;
-use crate::base::sys::files::RealDisk;
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::queue;
-use crate::consensus::wal::run::{self, Request};
+use crate::wal::run::{self, Request};
+use skep_base::sys::files::RealDisk;
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::queue;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -96,7 +96,7 @@ fn readers_on_other_threads_see_whole_entries_while_the_log_is_written_and_compa
                             }
                             reads += 1;
                         }
-                        Err(crate::consensus::wal::ReadError::Compacted) => {}
+                        Err(crate::wal::ReadError::Compacted) => {}
                         Err(error) => panic!("{error}"),
                     }
                 }
@@ -121,8 +121,7 @@ fn readers_on_other_threads_see_whole_entries_while_the_log_is_written_and_compa
     drop(wal);
     let (_, recovered) = open_real(dir.path(), 16 << 10);
     assert_eq!((recovered.last, recovered.snapshot.unwrap().position), (position(1, 599), position(1, 500)));
-    let segments =
-        crate::consensus::wal::segment::sequences(&crate::base::sys::files::Disk::list(&RealDisk, dir.path()).unwrap());
+    let segments = crate::wal::segment::sequences(&skep_base::sys::files::Disk::list(&RealDisk, dir.path()).unwrap());
     assert!(segments.len() < 15, "{segments:?}");
 }
 
@@ -171,7 +170,7 @@ fn a_replayed_log_does_not_stay_in_memory() {
     let mut most = 0;
     let count = |_| most = most.max(mapped_in(dir.path()));
     let (wal, recovered) =
-        Wal::open_reading(Arc::new(crate::base::sys::files::RealDisk), dir.path(), keys, options, count).unwrap();
+        Wal::open_reading(Arc::new(skep_base::sys::files::RealDisk), dir.path(), keys, options, count).unwrap();
     assert_eq!((recovered.last, most, mapped_in(dir.path())), (position(1, 39), 1, 0));
     assert_eq!(wal.reader().read(Index(1), Index(40), u64::MAX).unwrap().len(), 39);
     assert_eq!(mapped_in(dir.path()), 0);
@@ -195,7 +194,7 @@ fn a_failed_sync_ends_the_process_and_releases_nothing() {
         thread.join(TIMEOUT);
         return;
     }
-    let name = "consensus::wal::tests::thread::a_failed_sync_ends_the_process_and_releases_nothing";
+    let name = "wal::tests::thread::a_failed_sync_ends_the_process_and_releases_nothing";
     let output = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", name, "--nocapture"])
         .env(CHILD, "1")
@@ -220,7 +219,7 @@ fn what_was_acknowledged_before_a_kill_is_there() {
         }
     }
     let dir = tempfile::tempdir().unwrap();
-    let name = "consensus::wal::tests::thread::what_was_acknowledged_before_a_kill_is_there";
+    let name = "wal::tests::thread::what_was_acknowledged_before_a_kill_is_there";
     let mut acknowledged = 0;
     for round in 1..=5 {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap())

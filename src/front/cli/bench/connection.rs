@@ -7,9 +7,9 @@ use std::time::Duration;
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token};
 
-use crate::base::codec::frame::{self, FrameKind, HEADER, Header};
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::transport::client::connect_unix;
+use skep_base::codec::frame::{self, FrameKind, HEADER, Header};
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_transport::client::connect_unix;
 
 /// Frames in and out of one non-blocking socket.
 pub struct Connection {

@@ -11,19 +11,19 @@ use mio::{Events, Poll, Token};
 use super::connection::{Connection, next_frame};
 use super::seen::Seen;
 use super::{BenchPlan, Measured, Work};
-use crate::base::codec::envelope;
-use crate::base::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
-use crate::base::codec::request::{self, Ping};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy, SeededEntropy};
-use crate::base::sys::limits::allow_open_files;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::{
+use crate::command::exit::Failure;
+use skep_base::codec::envelope;
+use skep_base::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
+use skep_base::codec::request::{self, Ping};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy, SeededEntropy};
+use skep_base::sys::limits::allow_open_files;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::{
     Answer, Call, Filter, Hello, Query, QueryKind, WatchItem, WatchRequest, Write, WriteRequest,
 };
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::object::Sensitive;
-use crate::base::types::{ChangeId, Code, Kind, Object, Revision, Status};
-use crate::front::command::exit::Failure;
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::object::Sensitive;
+use skep_base::types::{ChangeId, Code, Kind, Object, Revision, Status};
 
 /// Runs the plan to its end, or until it is told to stop.
 pub fn drive(plan: &BenchPlan) -> Result<Measured, Failure> {

@@ -102,7 +102,7 @@ fn middle(bucket: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
+    use skep_base::sys::entropy::{Entropy as _, SeededEntropy};
 
     #[test]
     fn every_value_comes_back_within_one_percent() {

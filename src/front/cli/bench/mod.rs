@@ -19,14 +19,14 @@ use std::time::Duration;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::bench_args::{BenchArgs, BenchCommand, WatchBenchArgs, WriteBenchArgs};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::types::api::{Answer, Write};
-use crate::base::types::{Kind, ObjectId};
-use crate::front::command::args::Common;
-use crate::front::command::context::{default_socket, unexpected};
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::output::{Output, tell};
-use crate::transport::client::Client;
+use crate::command::args::Common;
+use crate::command::context::{default_socket, unexpected};
+use crate::command::exit::{Exit, Failure};
+use crate::command::output::{Output, tell};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::types::api::{Answer, Write};
+use skep_base::types::{Kind, ObjectId};
+use skep_transport::client::Client;
 
 mod connection;
 mod counters;
@@ -283,7 +283,7 @@ fn prepare(
             // Do a linearizable read on each manager, so that later stale reads find the resource too.
             for socket in &sockets {
                 let mut client = Client::local(socket, common.timeout)?;
-                let what = crate::base::types::api::QueryKind::Inspect(Kind::Resource, id.to_string());
+                let what = skep_base::types::api::QueryKind::Inspect(Kind::Resource, id.to_string());
                 match client.query(what, false, common.timeout)? {
                     Answer::Object(_) => {}
                     _ => return Err(unexpected()),

@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{BenchPlan, Histogram, Measured, Work};
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{Output, table};
+use crate::command::exit::Failure;
+use crate::command::output::{Output, table};
 
 /// The width of a histogram's longest bar, in characters.
 const BAR: u64 = 40;

@@ -8,12 +8,12 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::{Arc, Mutex};
 
 use super::*;
-use crate::base::codec::frame::{self, END, FrameKind, HEADER, Header};
-use crate::base::codec::{envelope, request};
-use crate::base::types::api::{Action, Call, Hello, PROTOCOL, WatchEvent, WatchItem, WatchRequest, WriteRequest};
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::object::{Annotations, Resource};
-use crate::base::types::{ChangeId, ClusterId, Code, Lineage, NodeId, Object, Revision, Status};
+use skep_base::codec::frame::{self, END, FrameKind, HEADER, Header};
+use skep_base::codec::{envelope, request};
+use skep_base::types::api::{Action, Call, Hello, PROTOCOL, WatchEvent, WatchItem, WatchRequest, WriteRequest};
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::object::{Annotations, Resource};
+use skep_base::types::{ChangeId, ClusterId, Code, Lineage, NodeId, Object, Revision, Status};
 
 #[derive(Default)]
 struct State {

@@ -73,7 +73,7 @@ mod tests {
     use super::super::examples;
     use super::super::tests::{commands, screen};
     use super::*;
-    use crate::front::cli::grammar::Cli;
+    use crate::cli::grammar::Cli;
 
     #[test]
     fn the_tables_name_only_commands_that_exist() {

@@ -54,8 +54,8 @@ mod tests {
 
     use super::super::tests::commands;
     use super::*;
-    use crate::front::cli::grammar::Cli;
-    use crate::front::cli::review;
+    use crate::cli::grammar::Cli;
+    use crate::cli::review;
 
     #[test]
     fn every_command_has_one_to_three_examples() {

@@ -73,7 +73,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::front::cli::grammar::Cli;
+    use crate::cli::grammar::Cli;
 
     #[test]
     fn every_visible_command_is_in_one_group() {

@@ -4,7 +4,7 @@
 use clap::{Command, CommandFactory as _};
 
 use super::{examples, with_help};
-use crate::front::cli::grammar::Cli;
+use crate::cli::grammar::Cli;
 
 /// cargo runs a test in the directory of the package.
 const PAGE: &str = "docs/reference/commands.md";

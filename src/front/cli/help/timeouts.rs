@@ -61,7 +61,7 @@ pub fn with_default(flag: Arg, default: &str) -> Arg {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::front::cli::grammar::Cli;
+    use crate::cli::grammar::Cli;
 
     #[test]
     fn the_help_of_a_command_has_its_own_default() {

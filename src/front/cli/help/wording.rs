@@ -81,7 +81,7 @@ mod tests {
 
     use super::super::tests::{commands, screen};
     use super::*;
-    use crate::front::cli::grammar::Cli;
+    use crate::cli::grammar::Cli;
 
     #[test]
     fn the_tables_name_only_flags_that_exist() {

@@ -14,19 +14,19 @@ use serde_json::{Value, json};
 
 use super::doctor::{self, facts};
 use super::wal;
-use crate::base::sys::files::RealDisk;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Answer, QueryKind};
-use crate::base::types::{Code, Kind};
-use crate::front::cli::recovery_args::BundleArgs;
-use crate::front::cli::swarm::backup::save::check_replaced;
-use crate::front::cli::swarm::doctor::findings::rows;
-use crate::front::cli::swarm::raft::events_text;
-use crate::front::command::args::Common;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::Output;
-use crate::front::command::{objects, sudo};
-use crate::transport::client::Client;
+use crate::cli::recovery_args::BundleArgs;
+use crate::cli::swarm::backup::save::check_replaced;
+use crate::cli::swarm::doctor::findings::rows;
+use crate::cli::swarm::raft::events_text;
+use crate::command::args::Common;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::Output;
+use crate::command::{objects, sudo};
+use skep_base::sys::files::RealDisk;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Answer, QueryKind};
+use skep_base::types::{Code, Kind};
+use skep_transport::client::Client;
 
 const README: &str = "\
 What is wrong with a skep manager: one bundle for each manager that is asked about.
@@ -195,7 +195,7 @@ fn directory(bundle: &mut Bundle, facts: &facts::Facts) {
     if facts.worker.is_some() && !dir.join("raft").exists() {
         return;
     }
-    match crate::consensus::wal::inspect(&RealDisk, &dir.join("raft"), None) {
+    match skep_consensus::wal::inspect(&RealDisk, &dir.join("raft"), None) {
         Ok(found) => {
             let mut text = String::new();
             for found in found.take(MAX_LOG_ROWS) {

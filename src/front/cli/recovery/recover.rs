@@ -3,16 +3,16 @@
 use serde_json::{Value, json};
 
 use super::wal::key_for;
-use crate::base::types::MemberRole;
-use crate::front::cli::recovery_args::RecoverArgs;
-use crate::front::command::args::Common;
-use crate::front::command::context::data_dir;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Exit};
-use crate::front::command::output::Output;
-use crate::front::command::{address, question};
-use crate::front::daemon::run::STOPPED_FILE;
-use crate::node::recover::{Basis, Found, Recovered, Recovery};
+use crate::cli::recovery_args::RecoverArgs;
+use crate::command::args::Common;
+use crate::command::context::data_dir;
+use crate::command::escape::clean;
+use crate::command::exit::{Ended, Exit};
+use crate::command::output::Output;
+use crate::command::{address, question};
+use crate::daemon::run::STOPPED_FILE;
+use skep_base::types::MemberRole;
+use skep_node::recover::{Basis, Found, Recovered, Recovery};
 
 /// `skep recover`.
 pub fn run(common: &Common, args: &RecoverArgs, out: &mut Output) -> Ended {

@@ -7,34 +7,34 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::base::image::digest::Digest;
-use crate::base::sys::time::wall_ms;
-use crate::base::sys::tree;
-use crate::base::types::duration::ago;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::order::Access;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{Cause, Fault, Standby};
-use crate::base::types::workload::pushed::Blob;
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{Code, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::front::cli::recovery_args::RestoreArgs;
-use crate::front::cli::swarm::backup::opened::Opened;
-use crate::front::cli::workload::volume::restore::pick::{self, Moment};
-use crate::front::command::args::Common;
-use crate::front::command::context::{SYSTEM_DATA_DIR, data_dir, require_local};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{Output, warn};
-use crate::front::command::progress::Progress;
-use crate::front::command::{address, question};
-use crate::front::daemon::advertise;
-use crate::manager::images::blobs::{BLOBS_DIR, Blobs};
-use crate::manager::images::names;
-use crate::manager::{https, records};
-use crate::node::{self, restore};
-use crate::worker::restic::{Repository, Restic};
+use crate::cli::recovery_args::RestoreArgs;
+use crate::cli::swarm::backup::opened::Opened;
+use crate::cli::workload::volume::restore::pick::{self, Moment};
+use crate::command::args::Common;
+use crate::command::context::{SYSTEM_DATA_DIR, data_dir, require_local};
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{Output, warn};
+use crate::command::progress::Progress;
+use crate::command::{address, question};
+use crate::daemon::advertise;
+use skep_base::image::digest::Digest;
+use skep_base::sys::time::wall_ms;
+use skep_base::sys::tree;
+use skep_base::types::duration::ago;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::order::Access;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{Cause, Fault, Standby};
+use skep_base::types::workload::pushed::Blob;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::{Code, Status, Timestamp};
+use skep_consensus::store::State;
+use skep_manager::images::blobs::{BLOBS_DIR, Blobs};
+use skep_manager::images::names;
+use skep_manager::{https, records};
+use skep_node::restore;
+use skep_worker::restic::{Repository, Restic};
 
 /// Runs `skep backup restore --from`. The restored swarm is on standby.
 pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Output) -> Ended {
@@ -43,7 +43,7 @@ pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Outp
     let location = args.source.location(address, out.json)?;
     let key = args.source.key()?;
     let dir = data_dir(common)?;
-    restore::check_empty(&dir).map_err(|error| match node::phase(&dir) {
+    restore::check_empty(&dir).map_err(|error| match skep_node::phase(&dir) {
         Some(_) => Failure::from(error).with_hint(format!(
             "this machine is a node already; if its swarm is not needed, stop it (`systemctl stop skep`, then `skep \
              shim --stop --data-dir {0}`), run `mv {0} {0}.old`, and repeat this command",
@@ -77,7 +77,7 @@ pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Outp
     let standby = Standby { saved_at: copy.time, lineage, ancestors, until, ..Standby::default() };
     let contents = contents(&opened.state, copy);
     let next = next_steps(&opened.state, &dir, args);
-    let state = node::prepare_standby(opened.state, standby, location, key)?;
+    let state = skep_node::prepare_standby(opened.state, standby, location, key)?;
     restore::check(&dir, &state)?;
     if !out.json {
         out.text(&contents)?;

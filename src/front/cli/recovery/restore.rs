@@ -6,17 +6,17 @@ use std::path::Path;
 use serde_json::json;
 
 use super::repository::{self, manager_addr};
-use crate::front::cli::recovery_args::RestoreArgs;
-use crate::front::cli::swarm::backup::inspect::open;
-use crate::front::cli::swarm::backup::save::{WITHOUT_IMAGES, is_stream, shown};
-use crate::front::command::args::Common;
-use crate::front::command::context::data_dir;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::{Output, warn};
-use crate::front::command::{address, question};
-use crate::manager::images::names;
-use crate::node::restore;
+use crate::cli::recovery_args::RestoreArgs;
+use crate::cli::swarm::backup::inspect::open;
+use crate::cli::swarm::backup::save::{WITHOUT_IMAGES, is_stream, shown};
+use crate::command::args::Common;
+use crate::command::context::data_dir;
+use crate::command::escape::clean;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::{Output, warn};
+use crate::command::{address, question};
+use skep_manager::images::names;
+use skep_node::restore;
 
 /// Runs `skep backup restore`.
 pub fn run(common: &Common, args: &RestoreArgs, out: Output) -> Ended {

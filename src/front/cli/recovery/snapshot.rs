@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::wal::{failed, key_for};
-use crate::base::sys::files::RealDisk;
-use crate::base::types::{Code, Kind};
-use crate::consensus::store::{SnapshotDecoder, State};
-use crate::consensus::wal::{SnapshotFile, WalError};
-use crate::front::cli::recovery_args::SnapshotCommand;
-use crate::front::command::args::Common;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::Output;
-use crate::node::repair::data_keys;
+use crate::cli::recovery_args::SnapshotCommand;
+use crate::command::args::Common;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::Output;
+use skep_base::sys::files::RealDisk;
+use skep_base::types::{Code, Kind};
+use skep_consensus::store::{SnapshotDecoder, State};
+use skep_consensus::wal::{SnapshotFile, WalError};
+use skep_node::repair::data_keys;
 
 /// `skep snapshot inspect`.
 pub fn run(common: &Common, out: &mut Output, command: &SnapshotCommand) -> Ended {
@@ -98,7 +98,7 @@ fn show(out: &mut Output, mut value: Value, state: &State) -> Result<(), Failure
     }));
     lines.extend(kinds.map(|kind| format!("  {kind}  {} objects, {} bytes", state.count(kind), state.bytes(kind))));
     for line in lines {
-        out.line(&crate::front::command::escape::clean(&line))?;
+        out.line(&crate::command::escape::clean(&line))?;
     }
     Ok(())
 }

@@ -8,17 +8,17 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::base::pki::UnlockKey;
-use crate::base::sys::files::RealDisk;
-use crate::base::types::Code;
-use crate::consensus::wal::repair::{CutOff, Plan};
-use crate::consensus::wal::{Found, WalError, inspect};
-use crate::front::cli::recovery_args::WalCommand;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::{Output, Written};
-use crate::front::command::question;
-use crate::front::command::unlock_key::{self, UnlockArgs};
-use crate::node::repair::{self, Repair};
+use crate::cli::recovery_args::WalCommand;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::{Output, Written};
+use crate::command::question;
+use crate::command::unlock_key::{self, UnlockArgs};
+use skep_base::pki::UnlockKey;
+use skep_base::sys::files::RealDisk;
+use skep_base::types::Code;
+use skep_consensus::wal::repair::{CutOff, Plan};
+use skep_consensus::wal::{Found, WalError, inspect};
+use skep_node::repair::{self, Repair};
 
 /// `skep wal`.
 pub fn run(out: &mut Output, command: &WalCommand) -> Ended {
@@ -33,7 +33,7 @@ fn look(out: &mut Output, dir: &Path, args: &UnlockArgs) -> Ended {
     // A key that cannot be read is a finding of whoever starts from it; the headers can be looked at.
     let around = if raft.is_dir() { dir } else { dir.parent().unwrap_or(dir) };
     // Nobody is asked: whoever gives no unlock key sees the headers.
-    let unlock = if crate::node::is_locked(around) { unlock_key::given(args)? } else { None };
+    let unlock = if skep_node::is_locked(around) { unlock_key::given(args)? } else { None };
     let keys = repair::data_keys(around, unlock.as_ref()).ok().flatten();
     let dir = if raft.is_dir() { &raft } else { dir };
     let walk = || -> Result<(Vec<Found>, Option<WalError>), Failure> {
@@ -270,7 +270,7 @@ fn line(found: &Found) -> String {
 
 /// Returns the key that unlocks `dir`, or `None` if `dir` is not locked. A person at a terminal is asked if no key was given.
 pub fn key_for(args: &UnlockArgs, dir: &Path) -> Result<Option<UnlockKey>, Failure> {
-    if !crate::node::is_locked(dir) {
+    if !skep_node::is_locked(dir) {
         return Ok(None);
     }
     match unlock_key::given(args)? {
@@ -282,7 +282,7 @@ pub fn key_for(args: &UnlockArgs, dir: &Path) -> Result<Option<UnlockKey>, Failu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::wal::BatchHeader;
+    use skep_consensus::wal::BatchHeader;
 
     fn batch() -> Found {
         let header = BatchHeader { length: 1, epoch: 1, number: 1, first: 7, entries: 3, previous: 0, payload_crc: 0 };

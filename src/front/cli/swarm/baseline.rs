@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::https::status::{RouteStatus, Scope, Severity};
-use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter};
-use crate::base::types::{Code, ObjectId};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::manager::orchestrator::record::Record;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::https::status::{RouteStatus, Scope, Severity};
+use skep_base::types::workload::{Convergence, ServiceSummary, TaskFilter};
+use skep_base::types::{Code, ObjectId};
+use skep_manager::orchestrator::record::Record;
 
 /// The services that had running tasks. Jobs end by themselves, and are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Baseline {
     /// Reads the present state of all services.
     pub fn read(context: &mut CommandContext) -> Result<Self, Failure> {
         let services = Services::read(context)?;
-        let filter = TaskFilter { states: vec![TaskState::Running], ..TaskFilter::default() };
+        let filter = TaskFilter::default().with_states(vec![TaskState::Running]);
         let tasks = context.client.tasks_as(&filter, false, context.timeout, |summary| summary.task)?;
         Ok(Self::of(&services, &tasks, wall_ms()))
     }
@@ -194,9 +194,9 @@ const LOOP_AGE_MS: u64 = 30_000;
 #[allow(clippy::unwrap_used)]
 pub mod tests {
     use super::*;
-    use crate::base::types::object::{Service, ServiceMode};
-    use crate::base::types::workload::https::status::{Cause, Problem};
-    use crate::front::command::exit::Exit;
+    use crate::command::exit::Exit;
+    use skep_base::types::object::{Service, ServiceMode};
+    use skep_base::types::workload::https::status::{Cause, Problem};
 
     /// Returns the service `web`, with the id 1.
     pub fn summary(running: u64, desired: u64) -> ServiceSummary {
@@ -205,7 +205,7 @@ pub mod tests {
         service.spec.mode = ServiceMode::Replicated { replicas: desired };
         let converging = Convergence::Converging { obstacle: String::new() };
         let tasks = if running == desired { Convergence::Converged } else { converging };
-        ServiceSummary { service, running, desired, completed: 0, up_to_date: 0, tasks, update: Convergence::Converged }
+        ServiceSummary::new(service, tasks, Convergence::Converged).with_running(running).with_desired(desired)
     }
 
     fn web(running: u64, desired: u64) -> Services {

@@ -6,22 +6,22 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::base::pki::root_digest;
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::Code;
-use crate::base::types::api::{
+use crate::command::args::{Common, WriteArgs};
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::escape::clean;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::nodes::resolve_all;
+use crate::command::output::{Output, Written, table, tell};
+use crate::command::text::TextFile;
+use skep_base::pki::root_digest;
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::Code;
+use skep_base::types::api::{
     Answer, Call, NewRoot, QueryKind, RootCaReport, RootCertificate, RotationNode, RotationReport, Write,
 };
-use crate::base::types::object::Standing;
-use crate::front::command::args::{Common, WriteArgs};
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::nodes::resolve_all;
-use crate::front::command::output::{Output, Written, table, tell};
-use crate::front::command::text::TextFile;
-use crate::transport::client::{given_root, own_root};
+use skep_base::types::object::Standing;
+use skep_transport::client::{given_root, own_root};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum CaCommand {
@@ -337,7 +337,7 @@ const MAX_PEM_BYTES: usize = 64 << 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::{NodeId, Role, Timestamp};
+    use skep_base::types::{NodeId, Role, Timestamp};
 
     fn certificate(digest: &str) -> RootCertificate {
         RootCertificate {

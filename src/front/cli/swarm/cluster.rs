@@ -9,20 +9,20 @@ use super::init::{self, InitArgs};
 use super::unlock;
 use super::upgrade::reboot::{self, RebootArgs};
 use super::upgrade::{self, UpgradeArgs};
-use crate::base::types::ObjectId;
-use crate::base::types::api::{Autolock, Write};
-use crate::base::types::object::Kind;
-use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::failover::FailoverSettings;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::command::args::{Common, VersionArg, WriteArgs, boolean};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{Output, tell, tell_first};
-use crate::front::command::steps::{document, milliseconds, show_written, write_and_show};
-use crate::front::command::{parse, several};
-use crate::front::syntax::values;
-use crate::transport::client::Written;
+use crate::command::args::{Common, VersionArg, WriteArgs, boolean};
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{Output, tell, tell_first};
+use crate::command::steps::{document, milliseconds, show_written, write_and_show};
+use crate::command::{parse, several};
+use crate::syntax::values;
+use skep_base::types::ObjectId;
+use skep_base::types::api::{Autolock, Write};
+use skep_base::types::object::Kind;
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_transport::client::Written;
 
 #[derive(Clone, Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command")]

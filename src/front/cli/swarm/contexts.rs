@@ -5,14 +5,14 @@ use std::path::Path;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::base::types::{ClusterId, Code};
-use crate::front::command::args::Common;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::{Output, tell, warn};
-use crate::front::command::remote::{self, Context, LOCAL, MAX_LINE_BYTES, MAX_MANAGERS, SavedContexts};
-use crate::front::command::{address, unlock_key};
-use crate::transport::client::{Client, ManagerAddress, SshTarget};
+use crate::command::args::Common;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::format::FormatArg;
+use crate::command::output::{Output, tell, warn};
+use crate::command::remote::{self, Context, LOCAL, MAX_LINE_BYTES, MAX_MANAGERS, SavedContexts};
+use crate::command::{address, unlock_key};
+use skep_base::types::{ClusterId, Code};
+use skep_transport::client::{Client, ManagerAddress, SshTarget};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ContextCommand {

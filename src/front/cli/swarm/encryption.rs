@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
-use crate::base::types::workload::wire::{EncryptionChange, WorkloadWrite};
-use crate::base::types::{Code, Kind, NodeId, Object, Revision};
-use crate::front::command::args::boolean;
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{tell, warn};
-use crate::manager::encryption::{carries_traffic, faults, laggards, lasting_obstacle, peer, refuse_if_any};
-use crate::transport::client::Written;
+use crate::command::args::boolean;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::{tell, warn};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
+use skep_base::types::workload::wire::{EncryptionChange, WorkloadWrite};
+use skep_base::types::{Code, Kind, NodeId, Object, Revision};
+use skep_manager::encryption::{carries_traffic, faults, laggards, lasting_obstacle, peer, refuse_if_any};
+use skep_transport::client::Written;
 
 #[derive(Clone, Debug, Args)]
 #[group(skip)]

@@ -15,18 +15,18 @@ use super::add::sources::{SourceArgs, Sources};
 use super::add::{destination, logins, parse_install_flags};
 use super::contexts::warn_if_overridden;
 use super::upgrade::target::{Found, Setup, Status, Target};
-use crate::base::types::api::{Answer, QueryKind, ReportedState, StatusReport};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::{ClusterId, Code};
-use crate::front::command::args::Common;
-use crate::front::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure, refusal};
-use crate::front::command::output::{Output, warn};
-use crate::front::command::remote::{Context, SavedContexts, Selected};
-use crate::front::setup::options::{self, Flags};
-use crate::front::setup::{VERSION, is_newer};
-use crate::manager::backup::standby::notice_of;
+use crate::command::args::Common;
+use crate::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure, refusal};
+use crate::command::output::{Output, warn};
+use crate::command::remote::{Context, SavedContexts, Selected};
+use crate::setup::options::{self, Flags};
+use crate::setup::{VERSION, is_newer};
+use skep_base::types::api::{Answer, QueryKind, ReportedState, StatusReport};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::{ClusterId, Code};
+use skep_manager::backup::standby::notice_of;
 
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {

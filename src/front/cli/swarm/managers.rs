@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Kind, MembershipState};
-use crate::base::types::{Object, Role};
-use crate::front::command::context::CommandContext;
-use crate::front::command::output::tell;
-use crate::manager::control::even_managers;
+use crate::command::context::CommandContext;
+use crate::command::output::tell;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Kind, MembershipState};
+use skep_base::types::{Object, Role};
+use skep_manager::control::even_managers;
 
 /// Counts the nodes that are managers or about to become one, before a change. Needs no leader.
 pub fn before_change(context: &mut CommandContext) -> Option<usize> {

@@ -7,18 +7,18 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::nodes::{resolve_self, stop_tasks};
+use crate::command::output::{table, tell, warn, word};
+use crate::command::{live_data, question};
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{
     Admin, Answer, Call, QueryKind, RaftEvent, RaftReport, RaftState, ReportedState, StatusReport,
 };
-use crate::base::types::duration::short_duration;
-use crate::base::types::{Code, MemberRole};
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::nodes::{resolve_self, stop_tasks};
-use crate::front::command::output::{table, tell, warn, word};
-use crate::front::command::{live_data, question};
-use crate::transport::client::connect_unix;
+use skep_base::types::duration::short_duration;
+use skep_base::types::{Code, MemberRole};
+use skep_transport::client::connect_unix;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum RaftCommand {

@@ -5,23 +5,23 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-use crate::base::types::Code;
-use crate::base::types::api::Write;
-use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
-use crate::base::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::cli::workload::service::{self, WaitArgs};
-use crate::front::command::args::{Common, LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
-use crate::front::command::context::{CommandContext, read_data};
-use crate::front::command::error::CommandError;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::{Output, warn};
-use crate::front::command::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
-use crate::front::command::{labels, parse, several};
-use crate::front::stack::NAMESPACE_LABEL;
-use crate::front::stack::versions::FOLLOWED_LABEL;
-use crate::front::syntax::values;
+use crate::cli::workload::service::{self, WaitArgs};
+use crate::command::args::{Common, LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
+use crate::command::context::{CommandContext, read_data};
+use crate::command::error::CommandError;
+use crate::command::escape::clean;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::{Output, warn};
+use crate::command::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
+use crate::command::{labels, parse, several};
+use crate::stack::NAMESPACE_LABEL;
+use crate::stack::versions::FOLLOWED_LABEL;
+use crate::syntax::values;
+use skep_base::types::Code;
+use skep_base::types::api::Write;
+use skep_base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
+use skep_base::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
+use skep_base::types::workload::wire::WorkloadWrite;
 
 // These are the subcommands of `config` too, whose help puts that word in place of "secret".
 #[derive(Clone, Debug, Subcommand)]

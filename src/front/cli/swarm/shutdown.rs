@@ -5,11 +5,11 @@ use std::process::Command;
 use clap::Args;
 use serde_json::json;
 
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended};
-use crate::front::command::nodes::stop_tasks;
-use crate::front::command::output::Output;
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended};
+use crate::command::nodes::stop_tasks;
+use crate::command::output::Output;
 
 #[derive(Clone, Debug, Args)]
 pub struct ShutdownArgs {

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Code;
-use crate::base::types::api::{Answer, CertificateReport, QueryKind, RaftState, ReportedState, StatusReport};
-use crate::base::types::duration::short_duration;
-use crate::base::types::finding::{Judgement, SiteState};
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Exit};
-use crate::front::command::output::{micros, table, warn, word};
-use crate::manager::notify::{judgement, open_alerts};
-use crate::transport::client::ClientError;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::escape::clean;
+use crate::command::exit::{Ended, Exit};
+use crate::command::output::{micros, table, warn, word};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Code;
+use skep_base::types::api::{Answer, CertificateReport, QueryKind, RaftState, ReportedState, StatusReport};
+use skep_base::types::duration::short_duration;
+use skep_base::types::finding::{Judgement, SiteState};
+use skep_manager::notify::{judgement, open_alerts};
+use skep_transport::client::ClientError;
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {
@@ -202,7 +202,7 @@ const NAMED_FINDINGS: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::finding::{Finding, Site};
+    use skep_base::types::finding::{Finding, Site};
 
     #[test]
     fn sites_are_counted_and_many_findings_are_cut_short() {

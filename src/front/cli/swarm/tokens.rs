@@ -9,18 +9,18 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::managers;
-use crate::base::pki::JoinToken;
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Answer, QueryKind, Write};
-use crate::base::types::object::{Kind, Sensitive};
-use crate::base::types::{Code, Object, ObjectId, Role, Timestamp};
-use crate::front::command::args::{LsArgs, ObjectsArg, RoleArg, WriteArgs};
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::steps::{ids, inspect, list, milliseconds, pairs};
-use crate::front::command::{objects, parse, several};
-use crate::front::syntax::values;
+use crate::command::args::{LsArgs, ObjectsArg, RoleArg, WriteArgs};
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::steps::{ids, inspect, list, milliseconds, pairs};
+use crate::command::{objects, parse, several};
+use crate::syntax::values;
+use skep_base::pki::JoinToken;
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Answer, QueryKind, Write};
+use skep_base::types::object::{Kind, Sensitive};
+use skep_base::types::{Code, Object, ObjectId, Role, Timestamp};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum TokenCommand {

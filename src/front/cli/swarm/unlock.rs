@@ -3,15 +3,15 @@
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::base::pki::UnlockKey;
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
-use crate::base::types::object::Sensitive;
-use crate::base::types::{Code, Revision};
-use crate::front::command::args::WriteArgs;
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::tell_first;
+use crate::command::args::WriteArgs;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::tell_first;
+use skep_base::pki::UnlockKey;
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
+use skep_base::types::object::Sensitive;
+use skep_base::types::{Code, Revision};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum UnlockKeyCommand {
@@ -130,10 +130,10 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::front::cli::grammar::{Cli, Command};
-    use crate::front::cli::swarm::cluster;
-    use crate::front::command::output::Output;
-    use crate::node::{Config, Node};
+    use crate::cli::grammar::{Cli, Command};
+    use crate::cli::swarm::cluster;
+    use crate::command::output::Output;
+    use skep_node::{Config, Node};
 
     #[test]
     fn the_unlock_key_is_shown_before_autolock_is_turned_off() {

@@ -3,15 +3,15 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::base::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
-use crate::base::types::object::Kind;
-use crate::base::types::{Code, Object, Revision};
-use crate::front::cli::workload::service::rows;
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{Written, is_read};
-use crate::front::command::{objects, parse};
+use crate::cli::workload::service::rows;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{Written, is_read};
+use crate::command::{objects, parse};
+use skep_base::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
+use skep_base::types::object::Kind;
+use skep_base::types::{Code, Object, Revision};
 
 #[derive(Clone, Debug, Args)]
 pub struct WatchArgs {

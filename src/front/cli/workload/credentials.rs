@@ -8,13 +8,13 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use crate::base::sys::error::describe;
-use crate::base::types::Code;
-use crate::base::types::object::Sensitive;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::command::text::TextFile;
-use crate::front::stack::{Source, Warnings, read_credentials};
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::text::TextFile;
+use crate::stack::{Source, Warnings, read_credentials};
+use skep_base::sys::error::describe;
+use skep_base::types::Code;
+use skep_base::types::object::Sensitive;
 
 /// The contents of a file of credentials.
 #[derive(Debug, Default, PartialEq, Eq)]

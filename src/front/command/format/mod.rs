@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::escape::clean;
 use super::exit::{DONE, Ended, Failure};
 use super::output::Output;
-use crate::base::template::{RowTemplate, TemplateError};
+use skep_base::template::{RowTemplate, TemplateError};
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct FormatArg {

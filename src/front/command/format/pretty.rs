@@ -3,9 +3,9 @@
 use serde_json::Value;
 
 use super::rows::{capitalized, go_time};
-use crate::base::types::size::binary_size;
-use crate::front::command::escape::clean;
-use crate::front::command::output::word;
+use crate::command::escape::clean;
+use crate::command::output::word;
+use skep_base::types::size::binary_size;
 
 /// `node` is the node as the Docker API shows it.
 pub fn node(node: &Value) -> String {

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{Fields, Format, Row};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Network, PortConfig, PublishMode, ServiceMode};
-use crate::base::types::workload::image::without_digest;
-use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
-use crate::base::types::workload::{ServiceSummary, TaskSummary};
-use crate::base::types::{Object, ObjectId, Timestamp};
-use crate::front::command::objects::{self, SHORT_ID};
-use crate::front::command::output::word;
+use crate::command::objects::{self, SHORT_ID};
+use crate::command::output::word;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Network, PortConfig, PublishMode, ServiceMode};
+use skep_base::types::workload::image::without_digest;
+use skep_base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
+use skep_base::types::workload::{ServiceSummary, TaskSummary};
+use skep_base::types::{Object, ObjectId, Timestamp};
 
 pub const SERVICE: Fields<'_> = Fields {
     headings: &[

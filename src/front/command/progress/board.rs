@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::Progress;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::front::command::heartbeat;
+use crate::command::heartbeat;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::{Instant, monotonic};
 
 /// The progress of all services of `skep up`, under a headline.
 pub struct Board {

@@ -12,7 +12,7 @@ pub use self::board::Board;
 use super::escape::clean;
 use super::heartbeat;
 use super::output::tell;
-use crate::base::sys::time::{Instant, monotonic};
+use skep_base::sys::time::{Instant, monotonic};
 
 /// The display of one wait: a headline, and on a terminal some details below it.
 pub struct Progress {

@@ -16,8 +16,8 @@ use flate2::write::ZlibEncoder;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::base::types::ClusterId;
-use crate::front::command::exit::Failure;
+use crate::command::exit::Failure;
+use skep_base::types::ClusterId;
 
 /// A swarm, and how to reach it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,9 +9,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{Context, MAX_MANAGERS, SavedContexts, Selected, VARIABLE};
-use crate::base::types::api::{Answer, QueryKind};
-use crate::front::command::output::warn;
-use crate::transport::client::{Client, SshTarget};
+use crate::command::output::warn;
+use skep_base::types::api::{Answer, QueryKind};
+use skep_transport::client::{Client, SshTarget};
 
 /// Never fails the command, which may well work with the addresses that it has.
 pub(super) fn follow(selected: &Selected, client: &mut Client, timeout: Duration, json: bool) {

@@ -21,12 +21,12 @@ use super::args::Common;
 use super::escape::clean;
 use super::exit::Failure;
 use super::output::{tell, tell_json, warn};
-use crate::base::pki;
-use crate::base::sys::environment;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::Sensitive;
-use crate::transport::client::{Client, ManagerAddress, SshTarget, TlsTarget};
+use skep_base::pki;
+use skep_base::sys::environment;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::Sensitive;
+use skep_transport::client::{Client, ManagerAddress, SshTarget, TlsTarget};
 
 mod line;
 mod members;

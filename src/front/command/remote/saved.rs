@@ -12,11 +12,11 @@ use rustix::fs::{FlockOperation, flock};
 use zeroize::Zeroizing;
 
 use super::line::{Context, PREFIX, is_all_of};
-use crate::base::sys::error::describe;
-use crate::base::sys::file_names::other_spelling;
-use crate::base::sys::files::{self, Disk as _, RealDisk};
-use crate::base::types::Code;
-use crate::front::command::exit::Failure;
+use crate::command::exit::Failure;
+use skep_base::sys::error::describe;
+use skep_base::sys::file_names::other_spelling;
+use skep_base::sys::files::{self, Disk as _, RealDisk};
+use skep_base::types::Code;
 
 pub struct SavedContexts {
     dir: PathBuf,

@@ -13,24 +13,24 @@ use signal_hook::{flag, low_level};
 use super::lifecycle::{Daemon, Stopped};
 use super::notify::Notify;
 use super::{advertise, logger};
-use crate::base::pki::JoinToken;
-use crate::base::sys::files::{self, RealDisk};
-use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
-use crate::base::sys::signal::is_ignored;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::{Profile, Sensitive};
-use crate::front::command::args::Common;
-use crate::front::command::context::data_dir;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::warn;
-use crate::front::command::text::TextFile;
-use crate::front::command::{address, unlock_key};
-use crate::front::setup::run_args::RunArgs;
-use crate::node::Config;
+use crate::command::args::Common;
+use crate::command::context::data_dir;
+use crate::command::escape::clean;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::warn;
+use crate::command::text::TextFile;
+use crate::command::{address, unlock_key};
+use crate::setup::run_args::RunArgs;
+use skep_base::pki::JoinToken;
+use skep_base::sys::files::{self, RealDisk};
+use skep_base::sys::limits::{allow_open_files, forbid_core_dumps};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
+use skep_base::sys::signal::is_ignored;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::object::{Profile, Sensitive};
+use skep_node::Config;
 
 /// Runs a node until it is told to stop or stops by itself.
 pub fn run(
@@ -197,7 +197,7 @@ fn ended_by_itself(stopped: Stopped, notify: &Notify) -> Ended {
         _ => Failure::internal(stopped.reason),
     };
     if stopped.exit == Exit::Refused {
-        failure.code = crate::base::types::Code::FailedPrecondition.name();
+        failure.code = skep_base::types::Code::FailedPrecondition.name();
     }
     failure.exit = stopped.exit;
     Err(failure.with_hint(stopped.hint).while_attempting(|| "the daemon has stopped".to_owned()))
@@ -273,13 +273,13 @@ fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
     let data_dir = data_dir(common)?;
     if let Some(descriptor) = args.unlock.unlock_key_fd {
         // Child processes must not inherit the descriptor, even if the key is not needed. A bad one fails when it is read.
-        let _ = crate::base::sys::descriptor::duplicate_descriptor(descriptor);
+        let _ = skep_base::sys::descriptor::duplicate_descriptor(descriptor);
     }
-    let unlock_key = if crate::node::is_locked(&data_dir) { unlock_key::given(&args.unlock)? } else { None };
+    let unlock_key = if skep_node::is_locked(&data_dir) { unlock_key::given(&args.unlock)? } else { None };
     // The same command line starts and restarts a node: one that is part of a swarm needs no token, so that a token file
     // that was removed after the first start, or standard input, must not be read again.
     let environment = std::env::var("SKEP_TOKEN").ok();
-    let token = if crate::node::is_member(&data_dir) {
+    let token = if skep_node::is_member(&data_dir) {
         if let Some(warning) = foreign_token(args, environment, &data_dir) {
             warn(common.json, &warning);
         }
@@ -299,22 +299,22 @@ fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
     if let Some(warning) = ignored_profile(args.profile.into(), join.is_some(), &data_dir) {
         warn(common.json, warning);
     }
-    if let (Some(advertised), Some(join), false) = (&advertised, &join, crate::node::is_member(&data_dir)) {
+    if let (Some(advertised), Some(join), false) = (&advertised, &join, skep_node::is_member(&data_dir)) {
         advertise::check_reachable(advertised, join, advertise::interfaces)?;
     }
-    let first = crate::node::first_advertised(&data_dir);
+    let first = skep_node::first_advertised(&data_dir);
     let chosen = advertise::choose(&listen, advertised.as_deref(), first.as_deref(), || match &first {
         Some(first) => {
-            let join = crate::node::joined_through(&data_dir);
+            let join = skep_node::joined_through(&data_dir);
             advertise::later_candidates(monotonic() + NETWORK_PATIENCE, first, &listen, join.as_deref())
         }
         // A member has had another address, which may not be that of a route.
-        None if crate::node::is_member(&data_dir) => advertise::without_local_links(advertise::interfaces(), None),
+        None if skep_node::is_member(&data_dir) => advertise::without_local_links(advertise::interfaces(), None),
         None => advertise::first_candidates(&listen, join.as_deref()),
     });
     let advertise = match chosen {
         // It listens nowhere.
-        Err(_) if crate::node::is_worker(&data_dir) => first,
+        Err(_) if skep_node::is_worker(&data_dir) => first,
         chosen => chosen?,
     };
     Ok(Config {
@@ -350,7 +350,7 @@ pub fn token(args: &RunArgs, environment: Option<String>) -> Result<Option<Sensi
 fn read_token(path: &Path) -> Result<String, Failure> {
     let hint = "on a manager, `skep token show --role worker` prints a token alone, and so does `--role manager`";
     // A token has 85 characters; a file that is much longer is another file.
-    let data = crate::front::command::context::read_data(path, 4096).map(Sensitive);
+    let data = crate::command::context::read_data(path, 4096).map(Sensitive);
     let data = data.map_err(|failure| if failure.exit == Exit::Refused { failure.with_hint(hint) } else { failure })?;
     TextFile::decode(String::new(), &data.0)
         .map(|file| file.value().as_str().to_owned())

@@ -183,7 +183,7 @@ fn flags_become_options() {
         socket: Some(PathBuf::from("/s")),
         socket_group: Some("g".to_owned()),
         http: Some("127.0.0.1:9".to_owned()),
-        profile: crate::base::types::object::Profile::Sdcard,
+        profile: skep_base::types::object::Profile::Sdcard,
         name: Some("n".to_owned()),
         unlock_key: None,
     };
@@ -222,7 +222,7 @@ fn a_member_is_warned_of_a_token_for_another_root() {
     std::fs::write(dir.path().join("pki/root.crt"), "ours").unwrap();
     let args = Line::try_parse_from(["run"]).unwrap().args;
     let warns = |token: Option<String>| foreign_token(&args, token, dir.path()).is_some();
-    let token = |root| Some(JoinToken::generate(root, &mut crate::base::sys::entropy::OsEntropy).to_string());
+    let token = |root| Some(JoinToken::generate(root, &mut skep_base::sys::entropy::OsEntropy).to_string());
     assert!(warns(token("theirs")) && warns(Some("no token".to_owned())));
     assert!(!warns(token("ours")) && !warns(None));
 }

@@ -6,25 +6,25 @@ use serde_json::{Value, json};
 
 use super::builder::{Builder, LocalImage};
 use super::push::{PushedName, Pusher};
-use crate::base::image::platform::Platform;
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Node, ServiceSpec};
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::image::added_digest;
-use crate::base::types::workload::pushed::{self, PushedImage, Version};
-use crate::base::types::workload::volumes::system::volume_targets;
-use crate::base::types::{Code, Kind, Object};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{tell, tell_json, warn};
-use crate::front::command::progress::Board;
-use crate::front::deploy::queries::{read_history, services_of, swarm};
-use crate::front::stack::images::{Declared, image_of};
-use crate::front::stack::{BuildSecret, BuiltImage, Stack};
-use crate::manager::constraint::Constraint;
-use crate::manager::constraint::platforms::of_node;
-use crate::transport::client::ClientError;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use crate::command::output::{tell, tell_json, warn};
+use crate::command::progress::Board;
+use crate::deploy::queries::{read_history, services_of, swarm};
+use crate::stack::images::{Declared, image_of};
+use crate::stack::{BuildSecret, BuiltImage, Stack};
+use skep_base::image::platform::Platform;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Node, ServiceSpec};
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::image::added_digest;
+use skep_base::types::workload::pushed::{self, PushedImage, Version};
+use skep_base::types::workload::volumes::system::volume_targets;
+use skep_base::types::{Code, Kind, Object};
+use skep_manager::constraint::Constraint;
+use skep_manager::constraint::platforms::of_node;
+use skep_transport::client::ClientError;
 
 /// How `skep up` gets the images of the services that have `build`.
 pub struct BuildOptions {
@@ -555,7 +555,7 @@ impl BuildGroup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::{NodeId, Role};
+    use skep_base::types::{NodeId, Role};
 
     #[test]
     fn an_image_is_built_for_the_nodes_that_its_constraints_admit() {

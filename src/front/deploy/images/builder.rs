@@ -15,14 +15,14 @@ use std::process::{ChildStdout, Command, Output, Stdio};
 use serde_json::Value;
 
 use super::tags::{TemporaryTags, cache_directory};
-use crate::base::image::digest::Digest;
-use crate::base::image::platform::Platform;
-use crate::base::sys::error::describe;
-use crate::base::sys::thread;
-use crate::base::types::Code;
-use crate::base::types::object::Sensitive;
-use crate::front::command::exit::Failure;
-use crate::front::stack::{Build, BuildOption, BuildSecret, Dockerfile};
+use crate::command::exit::Failure;
+use crate::stack::{Build, BuildOption, BuildSecret, Dockerfile};
+use skep_base::image::digest::Digest;
+use skep_base::image::platform::Platform;
+use skep_base::sys::error::describe;
+use skep_base::sys::thread;
+use skep_base::types::Code;
+use skep_base::types::object::Sensitive;
 
 /// The program that builds images. Dropping it removes its temporary tags, and those that killed runs have left.
 pub struct Builder {

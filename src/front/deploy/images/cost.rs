@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::builder::LocalImage;
-use crate::base::image::saved::KnownLayers;
+use skep_base::image::saved::KnownLayers;
 
 /// For each layer, by its uncompressed digest, how many more deploys wait before they have Docker compress it. A layer
 /// that was pushed has 0.
@@ -70,7 +70,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::base::image::digest::Digest;
+    use skep_base::image::digest::Digest;
 
     #[derive(Clone, Copy, PartialEq, Eq)]
     enum Store {

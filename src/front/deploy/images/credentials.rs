@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::base::image::credentials::{entries_for, stored_registry_auth};
-use crate::base::image::reference::Reference;
-use crate::base::types::object::Sensitive;
-use crate::base::types::{Code, base64};
-use crate::front::command::exit::Failure;
-use crate::front::command::text::TextFile;
+use crate::command::exit::Failure;
+use crate::command::text::TextFile;
+use skep_base::image::credentials::{entries_for, stored_registry_auth};
+use skep_base::image::reference::Reference;
+use skep_base::types::object::Sensitive;
+use skep_base::types::{Code, base64};
 
 /// Returns the value of `ContainerSpec::registry_auth` for `image`. It comes from Docker's `config.json`, or else from
 /// a credential helper.

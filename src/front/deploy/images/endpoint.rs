@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::base::http::{Body, Request, Response};
-use crate::base::image::digest::Digest;
-use crate::base::image::manifest::MAX_MANIFEST_BYTES;
-use crate::base::image::saved::{Received, Upload};
-use crate::base::sys::error::describe;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::monotonic;
+use skep_base::http::{Body, Request, Response};
+use skep_base::image::digest::Digest;
+use skep_base::image::manifest::MAX_MANIFEST_BYTES;
+use skep_base::image::saved::{Received, Upload};
+use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::monotonic;
 
 /// The registry. It answers only during [`Self::serve`].
 pub struct Endpoint {
@@ -61,7 +61,7 @@ impl Endpoint {
     pub fn serve(&self, mut command: Command, patience: Duration) -> io::Result<()> {
         // A push that outlived this process would retry, and send the image to whoever takes the port next.
         #[cfg(node)]
-        crate::base::sys::confined::end_with_parent(&mut command);
+        skep_base::sys::confined::end_with_parent(&mut command);
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let result = self.serve_until(patience, &mut || match child.try_wait()? {
             Some(status) if status.success() => Ok(true),
@@ -245,7 +245,7 @@ fn peer_user(stream: &TcpStream) -> Option<u32> {
         let user = u32::from_ne_bytes(*message.get(64..)?.first_chunk()?);
         (message[1] == ESTABLISHED).then_some(user)
     };
-    crate::base::sys::netlink::Netlink::sock_diag().ok()?.get(SOCK_DIAG_BY_FAMILY, &request, user_in).ok()?
+    skep_base::sys::netlink::Netlink::sock_diag().ok()?.get(SOCK_DIAG_BY_FAMILY, &request, user_in).ok()?
 }
 
 /// Only Linux tells who owns a connection, so nobody is admitted on another system.
@@ -329,7 +329,7 @@ mod tests {
         }
         let endpoint = Endpoint::open(0).unwrap();
         let stream = connect(&endpoint);
-        std::os::unix::fs::fchown(&stream, Some(crate::base::sys::credentials::NOBODY), None).unwrap();
+        std::os::unix::fs::fchown(&stream, Some(skep_base::sys::credentials::NOBODY), None).unwrap();
         assert_eq!(ask(&endpoint, stream, Request::new("GET", "/v2/"), "").unwrap(), None);
         assert!(!lock(&endpoint.state).was_reached);
         assert_eq!(ask(&endpoint, connect(&endpoint), Request::new("GET", "/v2/"), "").unwrap(), Some(200));

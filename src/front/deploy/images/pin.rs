@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::image::source::resolve_digest;
-use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
-use crate::base::types::workload::image::{added_digest, is_pinned, pinned};
-use crate::base::types::workload::pushed;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::stack::images::lookup::{NAMES_AT_ONCE, ask_at_once};
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::stack::images::lookup::{NAMES_AT_ONCE, ask_at_once};
+use skep_base::image::source::resolve_digest;
+use skep_base::types::object::{ContainerSpec, Runtime, ServiceSpec};
+use skep_base::types::workload::image::{added_digest, is_pinned, pinned};
+use skep_base::types::workload::pushed;
 
 /// Returns whether `SKEP_RESOLVE_IMAGE=never` is set. It turns off look-ups in registries, for a host that cannot reach
 /// any.

@@ -20,13 +20,13 @@ use super::cost::{Waits, waits_after};
 use super::receive::Receiver;
 use super::tags::cache_directory;
 use super::upload::{offer, send};
-use crate::base::image::digest::Digest;
-use crate::base::image::saved::{Built, KnownLayers, Saved};
-use crate::base::types::workload::pushed::Version;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::repeatable;
-use crate::front::command::exit::{Exit, Failure};
+use crate::command::context::CommandContext;
+use crate::command::error::repeatable;
+use crate::command::exit::{Exit, Failure};
+use skep_base::image::digest::Digest;
+use skep_base::image::saved::{Built, KnownLayers, Saved};
+use skep_base::types::workload::pushed::Version;
+use skep_base::types::workload::wire::WorkloadWrite;
 
 /// The name of an image, with the versions that were pushed under it, newest first.
 pub struct PushedName {

@@ -11,10 +11,10 @@ use std::time::Duration;
 use super::builder::{Builder, LocalImage};
 use super::cost::{Waits, is_push_faster};
 use super::endpoint::{Endpoint, REPOSITORY};
-use crate::base::image::digest::Digest;
-use crate::base::image::saved::{Built, KnownLayers, Saved};
-use crate::base::sys::error::describe;
-use crate::base::sys::mutex::lock;
+use skep_base::image::digest::Digest;
+use skep_base::image::saved::{Built, KnownLayers, Saved};
+use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
 
 /// Receives the images of one build.
 pub struct Receiver<'a> {

@@ -1,13 +1,13 @@
 //! Pins the images of a stack to digests, and reads the platforms and volumes that the new images declare.
 
 use super::pin;
-use crate::base::types::object::ServiceSpec;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::deploy::queries::{services_of, swarm};
-use crate::front::stack::images::{PullPolicy, image_of};
-use crate::front::stack::{IMAGE_LABEL, Stack};
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::deploy::queries::{services_of, swarm};
+use crate::stack::images::{PullPolicy, image_of};
+use crate::stack::{IMAGE_LABEL, Stack};
+use skep_base::types::object::ServiceSpec;
 
 /// Pins the tags of `stack` to digests, and reads the platforms and volumes of its new images. `flag` is the policy
 /// from the command line, if it gives one.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 
 /// The temporary tags of this run.
 #[derive(Default)]

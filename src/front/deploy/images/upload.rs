@@ -1,14 +1,14 @@
 //! Sends the blobs of an image to the managers, for `skep up` and `skep image push`.
 
-use crate::base::image::saved::Saved;
-use crate::base::sys::error::describe;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::pushed::Version;
-use crate::base::types::workload::stream::{Message, Request};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::transport::client::of_manager;
-use crate::transport::stream::{Stream, unexpected};
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use skep_base::image::saved::Saved;
+use skep_base::sys::error::describe;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::pushed::Version;
+use skep_base::types::workload::stream::{Message, Request};
+use skep_transport::client::of_manager;
+use skep_transport::stream::{Stream, unexpected};
 
 /// Begins a push of `version`. Returns the stream, and the digests of the blobs that the manager lacks. While the
 /// stream is open, the managers do not delete the version's blobs that they already have.

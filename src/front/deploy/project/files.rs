@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::base::sys::file_names::other_spelling;
-use crate::base::types::{Code, Status};
-use crate::front::command::context::read_data;
-use crate::front::command::environment;
-use crate::front::command::exit::Failure;
-use crate::front::command::text::TextFile;
-use crate::front::stack::{Budget, Dialect, Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
+use crate::command::context::read_data;
+use crate::command::environment;
+use crate::command::exit::Failure;
+use crate::command::text::TextFile;
+use crate::stack::{Budget, Dialect, Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
+use skep_base::sys::file_names::other_spelling;
+use skep_base::types::{Code, Status};
 
 /// The files of a project, as the command line names them.
 #[derive(Default)]

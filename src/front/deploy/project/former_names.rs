@@ -10,16 +10,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::LoadedProject;
-use crate::base::types::api::Filter;
-use crate::base::types::labels::COMPOSE_NAME;
-use crate::base::types::object::{Mount, ServiceSpec};
-use crate::base::types::workload::volumes;
-use crate::base::types::{Kind, Object};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::deploy::queries::services_of;
-use crate::front::stack::{Project, Stack, Warnings};
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::deploy::queries::services_of;
+use crate::stack::{Project, Stack, Warnings};
+use skep_base::types::api::Filter;
+use skep_base::types::labels::COMPOSE_NAME;
+use skep_base::types::object::{Mount, ServiceSpec};
+use skep_base::types::workload::volumes;
+use skep_base::types::{Kind, Object};
 
 impl LoadedProject {
     /// Replaces the stack name and the mount sources with the ones that version 0.3.0 read from the files, if the swarm

@@ -6,12 +6,12 @@ pub mod files;
 mod former_names;
 
 use self::files::{FileOptions, Reader};
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{Output, warn};
-use crate::front::command::remote;
-use crate::front::stack::{Project, Warnings};
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::output::{Output, warn};
+use crate::command::remote;
+use crate::stack::{Project, Warnings};
 
 /// A Compose project that was read from its files, with the name of its stack.
 pub struct LoadedProject {

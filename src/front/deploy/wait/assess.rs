@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use super::verdict::{self, Criterion};
 use super::{Goal, Target};
-use crate::base::sys::order::Order as _;
-use crate::base::types::Revision;
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Service, TaskState, UpdateState};
-use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
-use crate::front::command::tasks::task_order;
-use crate::manager::orchestrator::update;
-use crate::manager::scheduler;
-use crate::transport::client::{Client, ClientError};
+use crate::command::tasks::task_order;
+use skep_base::sys::order::Order as _;
+use skep_base::types::Revision;
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{Service, TaskState, UpdateState};
+use skep_base::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
+use skep_manager::orchestrator::update;
+use skep_manager::scheduler;
+use skep_transport::client::{Client, ClientError};
 
 /// The state of a service at one moment, judged against a goal.
 pub struct Assessment {
@@ -78,7 +78,7 @@ fn count_tasks_to_move(
     if old_tasks.is_empty() {
         return Ok(0);
     }
-    let filter = TaskFilter { desired_states: wanted_states(), ..TaskFilter::of_service(service) };
+    let filter = TaskFilter::of_service(service).with_desired_states(wanted_states());
     let wanted_ids = client.tasks_as(&filter, false, timeout, |summary| summary.task.id)?;
     Ok(wanted_ids.iter().filter(|id| old_tasks.contains(id)).count())
 }
@@ -109,7 +109,7 @@ fn has_started(
     timeout: Duration,
 ) -> Result<bool, ClientError> {
     let states = vec![TaskState::Starting, TaskState::Running];
-    let filter = TaskFilter { states, desired_states: wanted_states(), ..TaskFilter::of_service(service) };
+    let filter = TaskFilter::of_service(service).with_states(states).with_desired_states(wanted_states());
     let started_spec_versions = client.tasks_as(&filter, false, timeout, |summary| summary.task.spec_version)?;
     Ok(summary.up_to_date > 0 || started_spec_versions.contains(&summary.service.spec_version))
 }
@@ -129,7 +129,7 @@ fn left_unplaced(client: &mut Client, summary: &ServiceSummary, goal: &Goal) -> 
     }
 
     // A pending task has an error once the scheduler has tried to place it and has found no node.
-    let filter = TaskFilter { states: vec![TaskState::Pending], ..TaskFilter::of_service(service.id.to_string()) };
+    let filter = TaskFilter::of_service(service.id.to_string()).with_states(vec![TaskState::Pending]);
     let mut unplaced = client.tasks(&filter, false, Duration::from_secs(5)).ok()?;
     unplaced.retain(|pending| scheduler::is_due(&pending.task) && !pending.task.status.error.is_empty());
     unplaced.order_by_key(task_order);
@@ -222,8 +222,7 @@ pub fn slots(client: &mut Client, summary: &ServiceSummary) -> Vec<String> {
     if summary.desired > MAX_LISTED_SLOTS {
         return Vec::new();
     }
-    let filter =
-        TaskFilter { desired_states: wanted_states(), ..TaskFilter::of_service(summary.service.id.to_string()) };
+    let filter = TaskFilter::of_service(summary.service.id.to_string()).with_desired_states(wanted_states());
     let mut tasks = client.tasks(&filter, true, Duration::from_secs(1)).unwrap_or_default();
 
     // Keep only the newest task of each slot. `task_order` sorts by slot, and within a slot puts the newest first.

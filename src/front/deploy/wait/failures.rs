@@ -9,19 +9,19 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::Target;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::labels::KEEPS_UNHEALTHY;
-use crate::base::types::object::{Service, Task, TaskState};
-use crate::base::types::workload::{Reason, ReasonKind, TaskFilter, TaskSummary};
-use crate::base::types::{ObjectId, Revision};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::ServiceFailure;
-use crate::front::command::escape::clean;
-use crate::front::command::output::{tell, warn};
-use crate::front::command::progress::Progress;
-use crate::front::command::tasks::{describe_reason, last_lines};
-use crate::manager::orchestrator::record::Record;
+use crate::command::context::CommandContext;
+use crate::command::error::ServiceFailure;
+use crate::command::escape::clean;
+use crate::command::output::{tell, warn};
+use crate::command::progress::Progress;
+use crate::command::tasks::{describe_reason, last_lines};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::labels::KEEPS_UNHEALTHY;
+use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::workload::{Reason, ReasonKind, TaskFilter, TaskSummary};
+use skep_base::types::{ObjectId, Revision};
+use skep_manager::orchestrator::record::Record;
 
 /// Watches one service for failed tasks and obstacles, and remembers which of them were reported.
 pub struct FailureWatch {
@@ -108,7 +108,7 @@ impl FailureWatch {
             return None;
         }
         let states = vec![TaskState::Starting, TaskState::Running];
-        let filter = TaskFilter { states, ..TaskFilter::of_service(self.service.id.to_string()) };
+        let filter = TaskFilter::of_service(self.service.id.to_string()).with_states(states);
         for summary in context.client.tasks(&filter, true, READ_TIMEOUT).ok()? {
             let task = &summary.task;
             let counts_against_command = task.is_wanted() && is_own_failure(&self.service, written, task);
@@ -143,7 +143,7 @@ impl FailureWatch {
     /// Returns the failed tasks that count against the command, oldest first. Returns `None` if they cannot be read.
     fn own_failures(&mut self, context: &mut CommandContext) -> Option<Vec<TaskSummary>> {
         let states = vec![TaskState::Failed, TaskState::Rejected];
-        let filter = TaskFilter { states, ..TaskFilter::of_service(self.service.id.to_string()) };
+        let filter = TaskFilter::of_service(self.service.id.to_string()).with_states(states);
         let mut failed = context.client.tasks(&filter, true, READ_TIMEOUT).ok()?;
         failed.order_by_key(|summary| summary.task.meta.version);
 
@@ -318,8 +318,8 @@ const MAX_WARNINGS: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::TaskStatus;
-    use crate::base::types::workload::legacy::sentences;
+    use skep_base::types::object::TaskStatus;
+    use skep_base::types::workload::legacy::sentences;
 
     #[test]
     fn only_a_new_failure_of_the_present_spec_is_the_commands_own() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
+use skep_base::sys::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct Forecast {

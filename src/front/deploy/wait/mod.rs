@@ -18,18 +18,18 @@ use self::assess::{Assessment, assess, counts, slots, with_obstacle};
 use self::failures::FailureWatch;
 use self::forecast::Forecast;
 use self::verdict::Criterion;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::{Service, ServiceSpec};
-use crate::base::types::workload::{Convergence, ServiceSummary};
-use crate::base::types::{Code, ObjectId, Revision};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, ServiceFailure, cannot};
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::output::warn;
-use crate::front::command::progress::{Board, Progress};
-use crate::front::command::tasks::last_lines;
-use crate::manager::settings;
-use crate::transport::client::ClientError;
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, ServiceFailure, cannot};
+use crate::command::exit::{Exit, Failure};
+use crate::command::output::warn;
+use crate::command::progress::{Board, Progress};
+use crate::command::tasks::last_lines;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::object::{Service, ServiceSpec};
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_base::types::{Code, ObjectId, Revision};
+use skep_manager::settings;
+use skep_transport::client::ClientError;
 
 /// A service that a command waits for.
 #[derive(Clone)]
@@ -273,6 +273,7 @@ impl Waiter {
                         }
                         Convergence::Failed { reason, task } => return Err(failed(context, name, reason, task)),
                         Convergence::Converging { obstacle } => with_obstacle(task_counts, &obstacle),
+                        _ => task_counts,
                     };
                     let missing = summary.desired.saturating_sub(summary.up_to_date + summary.completed);
                     poll.allow_for(summary.desired, forecast.time_left(monotonic(), missing));
@@ -522,7 +523,7 @@ fn check_service(context: &mut CommandContext, target: &Target, progress: &mut P
     let obstacle = match convergence {
         Convergence::Failed { reason, task } => return Err(failed(context, name.clone(), reason, task)),
         Convergence::Converging { obstacle } => obstacle,
-        Convergence::Converged => String::new(),
+        _ => String::new(),
     };
     if progress.is_board() {
         progress.service(name, &with_obstacle(counts(&summary, &target.goal), &obstacle), is_done, Vec::new);

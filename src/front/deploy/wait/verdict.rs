@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use crate::base::types::labels::KEEPS_UNHEALTHY;
-use crate::base::types::workload::https::{mounted, route};
-use crate::base::types::workload::readiness::Readiness;
-use crate::base::types::workload::{Convergence, ServiceSummary};
-use crate::transport::client::{Client, ClientError};
+use skep_base::types::labels::KEEPS_UNHEALTHY;
+use skep_base::types::workload::https::{mounted, route};
+use skep_base::types::workload::readiness::Readiness;
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_transport::client::{Client, ClientError};
 
 /// What a service must achieve to count as converged. Each variant includes the requirements of the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +85,7 @@ fn corrected(counted: Convergence, readiness: Readiness, criterion: Criterion) -
             }
             _ => counted,
         },
-        Convergence::Failed { .. } => counted,
+        _ => counted,
     }
 }
 
@@ -96,7 +96,7 @@ const DESCRIPTION_DELAY: Duration = Duration::from_secs(1);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::readiness::Delay;
+    use skep_base::types::workload::readiness::Delay;
 
     #[test]
     fn running_tasks_are_no_success_until_their_route_answers() {

@@ -3,12 +3,12 @@
 //! Clients name it by its name, by the id that they look up with the scope `swarm`, or by the id of the engine's network.
 
 use super::super::exchange::{Call, Reply};
-use crate::base::http::encode_path;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{self as stored, Driver};
-use crate::base::types::workload::network::BRIDGE_NETWORK;
-use crate::front::docker_model::error::Result;
-use crate::front::docker_model::network::{Network, SWARM_SCOPE};
+use crate::docker_model::error::Result;
+use crate::docker_model::network::{Network, SWARM_SCOPE};
+use skep_base::http::encode_path;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{self as stored, Driver};
+use skep_base::types::workload::network::BRIDGE_NETWORK;
 
 /// The same in every swarm. It is never stored.
 pub const ID: ObjectId = ObjectId(0x3b7a_51c8_9e02_4d6f_a1c4_77d0_25e9_b813);

@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::super::engine::{Engine, EngineReply};
 use super::super::exchange::{Call, Reply};
 use super::super::filters::Filters;
-use crate::base::http::{Query, encode_path};
-use crate::front::docker_api::views::engine_view::{show_health, show_listed_health, show_networks};
-use crate::front::docker_model::error::Result;
+use crate::docker_api::views::engine_view::{show_health, show_listed_health, show_networks};
+use crate::docker_model::error::Result;
+use skep_base::http::{Query, encode_path};
 
 pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
     let (Some(engine), Some(executor)) = (call.engine(), call.executor()) else { return Ok(Reply::PassThrough) };

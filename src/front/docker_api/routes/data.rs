@@ -2,12 +2,12 @@
 
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::{created, dropped_labels};
-use crate::base::types::Kind;
-use crate::base::types::api::Write;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::docker_model::data::{Data, DataSpec};
-use crate::front::docker_model::error::{ApiError, Result};
+use crate::docker_model::data::{Data, DataSpec};
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::types::Kind;
+use skep_base::types::api::Write;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::wire::WorkloadWrite;
 
 pub fn list(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "names", "label"])?;

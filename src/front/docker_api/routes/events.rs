@@ -11,16 +11,16 @@ use serde_json::Value;
 use super::super::engine::EngineStream;
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::super::filters::Filters;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::api::{WatchItem, WatchRequest};
-use crate::base::types::{Code, Revision};
-use crate::front::docker_api::views::engine_view::{container_event, show_network_event};
-use crate::front::docker_api::views::event::{Event, KINDS, NAME_FILTERS, matches_container};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::transport::client::{Client, ClientError, Watch};
-use crate::worker::container::ContainerView;
-use crate::worker::docker::ExecutorView;
-use crate::worker::executor::status::ContainerEvent;
+use crate::docker_api::views::engine_view::{container_event, show_network_event};
+use crate::docker_api::views::event::{Event, KINDS, NAME_FILTERS, matches_container};
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::api::{WatchItem, WatchRequest};
+use skep_base::types::{Code, Revision};
+use skep_transport::client::{Client, ClientError, Watch};
+use skep_worker::container::ContainerView;
+use skep_worker::docker::ExecutorView;
+use skep_worker::executor::status::ContainerEvent;
 
 /// `since` looks back over at most so many changes of any kind, if the manager's watch ring still has them.
 const REPLAYED_REVISIONS: u64 = 65_536;
@@ -254,9 +254,9 @@ fn now_ns() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::Timestamp;
-    use crate::base::types::api::{Action, WatchEvent};
-    use crate::base::types::object::{Config, Meta};
+    use skep_base::types::Timestamp;
+    use skep_base::types::api::{Action, WatchEvent};
+    use skep_base::types::object::{Config, Meta};
 
     #[test]
     fn a_replayed_removal_is_shown_if_it_may_lie_in_the_window() {

@@ -11,21 +11,21 @@ use serde_json::json;
 
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::{Route, builtin, remote};
-use crate::base::http::{self, Frame};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::types::Status;
-use crate::base::types::access::Permission;
-use crate::base::types::event;
-use crate::base::types::workload::stream::{ExecSpec, Message, TaskAction, WindowSize, exit_code_of_failed_start};
-use crate::front::docker_model::error::{ApiError, Result, refuse_if};
-use crate::front::docker_model::json::model;
-use crate::transport::access::audit::{self, Action};
-use crate::transport::access::witness::{Subject, Target};
-use crate::transport::client::of_manager;
-use crate::transport::stream::Stream;
-use crate::worker::tasks::reach;
+use crate::docker_model::error::{ApiError, Result, refuse_if};
+use crate::docker_model::json::model;
+use skep_base::http::{self, Frame};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::types::Status;
+use skep_base::types::access::Permission;
+use skep_base::types::event;
+use skep_base::types::workload::stream::{ExecSpec, Message, TaskAction, WindowSize, exit_code_of_failed_start};
+use skep_transport::access::audit::{self, Action};
+use skep_transport::access::witness::{Subject, Target};
+use skep_transport::client::of_manager;
+use skep_transport::stream::Stream;
+use skep_worker::tasks::reach;
 
 model! {
     struct ExecConfig {

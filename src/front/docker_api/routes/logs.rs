@@ -9,13 +9,13 @@ use time::macros::format_description;
 
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::{builtin, remote, services, tasks};
-use crate::base::http::{Frame, MAX_FRAME_BYTES, Stream};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::ObjectId;
-use crate::base::types::object::TaskSpec;
-use crate::base::types::workload::{LogLine, LogPosition, LogStream, TaskFilter};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::transport::client::{Client, LogEvent, LogOptions, Logs};
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::http::{Frame, MAX_FRAME_BYTES, Stream};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::ObjectId;
+use skep_base::types::object::TaskSpec;
+use skep_base::types::workload::{LogLine, LogPosition, LogStream, TaskFilter};
+use skep_transport::client::{Client, LogEvent, LogOptions, Logs};
 
 /// Lines are sent when so many bytes have gathered, or when there are no more for now.
 const BATCH_BYTES: usize = 32 << 10;
@@ -30,19 +30,14 @@ pub fn of_service(call: &mut Call<'_>) -> Result<Reply> {
 
 pub fn of_task(call: &mut Call<'_>) -> Result<Reply> {
     let task = tasks::find(call)?;
-    stream(
-        call,
-        TaskFilter { id_prefixes: vec![task.id.to_string()], ..TaskFilter::default() },
-        &task.spec,
-        Until::default(),
-    )
+    stream(call, TaskFilter::default().with_id_prefixes(vec![task.id.to_string()]), &task.spec, Until::default())
 }
 
 /// Unlike a task's log, a container's ends with it.
 pub fn of_remote_container(call: &mut Call<'_>) -> Result<Reply> {
     let task = remote::task(call)?;
     let until = Until { task_end: Some(task.id), time_ns: call.time_ns("until")? };
-    stream(call, TaskFilter { id_prefixes: vec![task.id.to_string()], ..TaskFilter::default() }, &task.spec, until)
+    stream(call, TaskFilter::default().with_id_prefixes(vec![task.id.to_string()]), &task.spec, until)
 }
 
 /// What ends a stream of logs before its client does.
@@ -121,7 +116,11 @@ fn read_query(call: &Call<'_>, has_tty: bool) -> Result<(Format, LogOptions)> {
         }
     };
     let since_ns = call.time_ns("since")?.unwrap_or(0);
-    Ok((format, LogOptions { follow: call.flag("follow"), tail, since_ns, stale: false }))
+    let mut options = LogOptions::default();
+    options.follow = call.flag("follow");
+    options.tail = tail;
+    options.since_ns = since_ns;
+    Ok((format, options))
 }
 
 /// Who did not answer while a log was read.
@@ -165,6 +164,7 @@ fn copy(logs: Logs, mut client: Client, format: &Format, until: Until, sink: &Si
                 sink.check_open(Duration::ZERO)?;
                 is_last_round = until.is_reached(&mut client);
             }
+            Ok(_) => {}
             Err(error) => {
                 problems.insert(SilentSource::Manager, error.to_string());
                 break;

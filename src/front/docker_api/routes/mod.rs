@@ -25,13 +25,13 @@ use std::net::IpAddr;
 use serde_json::json;
 
 use super::exchange::{Call, Reply, TIMEOUT};
-use crate::base::image::platform::Platform;
-use crate::base::sys::lookup;
-use crate::base::types::Kind;
-use crate::base::types::access::Permission::{self, Administer, Deploy, Operate, Read, ReadKeys, View};
-use crate::front::docker_model::Labels;
-use crate::front::docker_model::error::Result;
-use crate::transport::client::Written;
+use crate::docker_model::Labels;
+use crate::docker_model::error::Result;
+use skep_base::image::platform::Platform;
+use skep_base::sys::lookup;
+use skep_base::types::Kind;
+use skep_base::types::access::Permission::{self, Administer, Deploy, Operate, Read, ReadKeys, View};
+use skep_transport::client::Written;
 
 /// What a request needs, and its handler. The calls that the handler makes are authorized too.
 pub type Route = (Permission, fn(&mut Call<'_>) -> Result<Reply>);

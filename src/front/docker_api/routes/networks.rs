@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
 use super::standalone;
-use crate::base::http::{Query, encode_path};
-use crate::base::types::api::Filter;
-use crate::base::types::object as stored;
-use crate::base::types::workload::network::{OVERLAY_DRIVER, Overlay};
-use crate::base::types::{Kind, Object, ObjectId};
-use crate::front::docker_api::views::{builtin_view, engine_view};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::front::docker_model::network::{Network, NetworkCreate, SWARM_SCOPE, driver_name};
+use crate::docker_api::views::{builtin_view, engine_view};
+use crate::docker_model::error::{ApiError, Result};
+use crate::docker_model::network::{Network, NetworkCreate, SWARM_SCOPE, driver_name};
+use skep_base::http::{Query, encode_path};
+use skep_base::types::api::Filter;
+use skep_base::types::object as stored;
+use skep_base::types::workload::network::{OVERLAY_DRIVER, Overlay};
+use skep_base::types::{Kind, Object, ObjectId};
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "label", "driver", "scope", "type", "dangling"])?;
@@ -76,7 +76,7 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
         return call.engine().map(|_| Reply::PassThrough).ok_or_else(|| ApiError::new(501, message));
     }
     let spec = request.into_stored()?;
-    let warning = crate::manager::settings::warnings::of_network(&spec).join("; ");
+    let warning = skep_manager::settings::warnings::of_network(&spec).join("; ");
     let written = call.manager()?.create_network(spec, TIMEOUT)?;
     Ok(Reply::json(201, &json!({ "Id": written.id, "Warning": warning })))
 }

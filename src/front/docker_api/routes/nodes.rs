@@ -2,12 +2,12 @@
 
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::{dropped_labels, swarm, updated};
-use crate::base::types::api::{Answer, Filter, MemberReport, QueryKind, Write};
-use crate::base::types::object::{self as stored, MembershipState};
-use crate::base::types::{Kind, Object, Role};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::front::docker_model::node::{Node, NodeSpec};
-use crate::front::docker_model::swarm::TrustRoots;
+use crate::docker_model::error::{ApiError, Result};
+use crate::docker_model::node::{Node, NodeSpec};
+use crate::docker_model::swarm::TrustRoots;
+use skep_base::types::api::{Answer, Filter, MemberReport, QueryKind, Write};
+use skep_base::types::object::{self as stored, MembershipState};
+use skep_base::types::{Kind, Object, Role};
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "role", "membership", "label", "node.label"])?;

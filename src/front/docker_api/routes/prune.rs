@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
 use super::standalone;
-use crate::base::types::Code;
-use crate::base::types::api::Filter;
-use crate::base::types::object::Network;
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::front::syntax::values;
-use crate::transport::client::ClientError;
+use crate::docker_model::error::{ApiError, Result};
+use crate::syntax::values;
+use skep_base::types::Code;
+use skep_base::types::api::Filter;
+use skep_base::types::object::Network;
+use skep_transport::client::ClientError;
 
 pub fn networks(call: &mut Call<'_>) -> Result<Reply> {
     let selection = Selection::new(call.filters(&["label", "label!", "until"])?)?;
@@ -96,8 +96,8 @@ fn after(deleted: &[Value], error: ApiError) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::http::Query;
-    use crate::base::types::Timestamp;
+    use skep_base::http::Query;
+    use skep_base::types::Timestamp;
 
     #[test]
     fn filters_choose_by_label_and_by_age() -> Result<()> {

@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use super::super::Options;
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::{Route, exec, logs, stats};
-use crate::base::types::access::Permission::{Exec, Read};
-use crate::base::types::access::Principal;
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::PROCESS_EXECUTOR;
-use crate::base::types::workload::stream::{LEVEL, TaskAction};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::transport::client::{Client, ClientError};
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::types::access::Permission::{Exec, Read};
+use skep_base::types::access::Principal;
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::PROCESS_EXECUTOR;
+use skep_base::types::workload::stream::{LEVEL, TaskAction};
+use skep_transport::client::{Client, ClientError};
 
 /// The route of a request for such a container, with the id of its task. If the store cannot be read, the request is
 /// the node's own.

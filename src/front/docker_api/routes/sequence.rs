@@ -5,13 +5,13 @@
 //! left the ring is out of sequence.
 
 use super::super::exchange::{Call, TIMEOUT};
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
-use crate::base::types::object::Service;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Kind, Object, Revision};
-use crate::front::docker_model::error::Result;
-use crate::transport::client::{Client, ClientError, Written};
+use crate::docker_model::error::Result;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
+use skep_base::types::object::Service;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Kind, Object, Revision};
+use skep_transport::client::{Client, ClientError, Written};
 
 /// The version of `current`, if the request names one with the same spec.
 pub fn check(call: &mut Call<'_>, current: &Service) -> Result<Revision> {

@@ -19,15 +19,15 @@ use super::super::exchange::{Call, Reply};
 use super::super::version::ApiVersion;
 use super::networks::is_engines;
 use super::volumes_from;
-use crate::base::http::encode_path;
-use crate::base::sys::time::monotonic;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::network::EndpointState;
-use crate::front::docker_api::views::engine_view::{NETWORK_MODE_LABEL, network_mode};
-use crate::front::docker_model::error::{ApiError, Result, refuse_if};
-use crate::front::docker_model::json::{self, non_default};
-use crate::front::docker_model::network::{Connection, EndpointConfig};
-use crate::worker::docker::{Attachment, ExecutorView};
+use crate::docker_api::views::engine_view::{NETWORK_MODE_LABEL, network_mode};
+use crate::docker_model::error::{ApiError, Result, refuse_if};
+use crate::docker_model::json::{self, non_default};
+use crate::docker_model::network::{Connection, EndpointConfig};
+use skep_base::http::encode_path;
+use skep_base::sys::time::monotonic;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::network::EndpointState;
+use skep_worker::docker::{Attachment, ExecutorView};
 
 pub fn create(call: &mut Call<'_>) -> Result<Reply> {
     let (Some(engine), Ok(mut body)) = (call.engine(), serde_json::from_slice::<Value>(call.body)) else {

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::{builtin, remote};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::stream::{TaskAction, Usage};
-use crate::front::docker_model::error::Result;
-use crate::transport::client::ClientError;
-use crate::worker::executor::spec::Limits;
-use crate::worker::tasks::reach;
+use crate::docker_model::error::Result;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::stream::{TaskAction, Usage};
+use skep_transport::client::ClientError;
+use skep_worker::executor::spec::Limits;
+use skep_worker::tasks::reach;
 
 struct Subject {
     id: String,

@@ -4,17 +4,17 @@ use serde_json::json;
 
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::updated;
-use crate::base::pki::{JoinToken, UnlockKey};
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{self, Answer, Autolock, NewRoot, QueryKind, UnlockRequest, Write};
-use crate::base::types::object::{Cluster, Sensitive};
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Kind, Object, Role};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::front::docker_model::json::{model, non_default};
-use crate::front::docker_model::swarm::{CaConfig, JoinTokens, Swarm, SwarmSpec};
-use crate::transport::client::{given_root, own_root};
+use crate::docker_model::error::{ApiError, Result};
+use crate::docker_model::json::{model, non_default};
+use crate::docker_model::swarm::{CaConfig, JoinTokens, Swarm, SwarmSpec};
+use skep_base::pki::{JoinToken, UnlockKey};
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{self, Answer, Autolock, NewRoot, QueryKind, UnlockRequest, Write};
+use skep_base::types::object::{Cluster, Sensitive};
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Kind, Object, Role};
+use skep_transport::client::{given_root, own_root};
 
 model! {
     struct Join {

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::version::ApiVersion;
 use super::{nodes, swarm};
-use crate::base::types::api::{Filter, RaftState, ReportedState, StatusReport};
-use crate::base::types::{Kind, Object};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::front::docker_model::swarm::Swarm;
-use crate::manager::constraint;
-use crate::worker::container::ContainerView;
+use crate::docker_model::error::{ApiError, Result};
+use crate::docker_model::swarm::Swarm;
+use skep_base::types::api::{Filter, RaftState, ReportedState, StatusReport};
+use skep_base::types::{Kind, Object};
+use skep_manager::constraint;
+use skep_worker::container::ContainerView;
 
 /// The CLI gives a ping two seconds, and then assumes the oldest API.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);

@@ -4,31 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::{host_cidr, nodes, services};
-use crate::base::types::api::Filter;
-use crate::base::types::object::{self as stored, NetworkAttachment, PublishMode};
-use crate::base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
-use crate::base::types::{Kind, NodeId, ObjectId};
-use crate::front::docker_model::error::Result;
-use crate::front::docker_model::network::TaskNetwork;
-use crate::front::docker_model::task::Task;
-use crate::manager::constraint;
-use crate::manager::control::redact::values;
-use crate::manager::settings::TaskTemplate;
+use crate::docker_model::error::Result;
+use crate::docker_model::network::TaskNetwork;
+use crate::docker_model::task::Task;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{self as stored, NetworkAttachment, PublishMode};
+use skep_base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
+use skep_base::types::{Kind, NodeId, ObjectId};
+use skep_manager::constraint;
+use skep_manager::control::redact::values;
+use skep_manager::settings::TaskTemplate;
 
 /// With more objects than this, reading all is as cheap as naming them.
 const MAX_NAMED: usize = 100;
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "label", "service", "node", "desired-state", "runtime", UP_TO_DATE])?;
-    let filter = TaskFilter {
-        services: filters.values("service").to_vec(),
-        nodes: filters.values("node").to_vec(),
-        desired_states: filters.words("desired-state")?,
-        id_prefixes: filters.values("id").to_vec(),
-        name_prefixes: filters.values("name").to_vec(),
-        labels: filters.labels(),
-        ..TaskFilter::default()
-    };
+    let filter = TaskFilter::default()
+        .with_services(filters.values("service").to_vec())
+        .with_nodes(filters.values("node").to_vec())
+        .with_desired_states(filters.words("desired-state")?)
+        .with_id_prefixes(filters.values("id").to_vec())
+        .with_name_prefixes(filters.values("name").to_vec())
+        .with_labels(filters.labels());
     let mut tasks = call.manager()?.tasks_as(&filter, false, TIMEOUT, |summary| summary.task)?;
     tasks.retain(|task| {
         services::allows_runtime(&filters, &task.spec)

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::super::engine::Engine;
 use super::standalone::{field, has_mount, object};
-use crate::base::http::encode_path;
-use crate::front::docker_model::error::Result;
+use crate::docker_model::error::Result;
+use skep_base::http::encode_path;
 
 /// Rewrites the request to create a container. `files` is the directory of skep's files. Returns whether it was changed.
 pub fn expand(engine: &Engine, files: &Path, body: &mut Value) -> Result<bool> {

@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use serde_json::{Map, Value, json};
 
 use super::engine_view::health_check;
-use crate::base::types::Timestamp;
-use crate::base::types::object::{Mount, MountKind};
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::host_ports::protocol_name;
-use crate::base::types::workload::image;
-use crate::worker::container::Container;
-use crate::worker::executor::container::Binding;
-use crate::worker::network::overlay::mac;
-use crate::worker::network::sandbox::addresses::router;
-use crate::worker::oci::bundle::Plan;
+use skep_base::types::Timestamp;
+use skep_base::types::object::{Mount, MountKind};
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::host_ports::protocol_name;
+use skep_base::types::workload::image;
+use skep_worker::container::Container;
+use skep_worker::executor::container::Binding;
+use skep_worker::network::overlay::mac;
+use skep_worker::network::sandbox::addresses::router;
+use skep_worker::oci::bundle::Plan;
 
 pub fn listed(container: &Container, now_ms: u64) -> Value {
     let plan = &container.plan;

@@ -8,12 +8,12 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
-use crate::base::types::workload::network::{EndpointState, MTU_OPTION, OVERLAY_DRIVER, Overlay, VXLAN_ID_OPTION};
-use crate::base::types::{NodeId, Timestamp};
-use crate::front::docker_model::network::SWARM_SCOPE;
-use crate::worker::docker::{Attachment, CheckResult, ContainerHealth, EngineNetworks, HealthStatus};
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::status::ContainerEvent;
+use crate::docker_model::network::SWARM_SCOPE;
+use skep_base::types::workload::network::{EndpointState, MTU_OPTION, OVERLAY_DRIVER, Overlay, VXLAN_ID_OPTION};
+use skep_base::types::{NodeId, Timestamp};
+use skep_worker::docker::{Attachment, CheckResult, ContainerHealth, EngineNetworks, HealthStatus};
+use skep_worker::executor::health::HealthCheck;
+use skep_worker::executor::status::ContainerEvent;
 
 /// Names the overlays of an inspected or listed container, and hides what implements them.
 pub fn show_networks(container: &mut Value, own: &EngineNetworks, attachments: &[Attachment]) {
@@ -219,9 +219,9 @@ const LABELS: [&str; 2] = ["/Config/Labels", "/Labels"];
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::ObjectId;
-    use crate::base::types::object::TaskState;
-    use crate::base::types::workload::network::{OverlayEndpoint, OverlayNode, OverlayService};
+    use skep_base::types::ObjectId;
+    use skep_base::types::object::TaskState;
+    use skep_base::types::workload::network::{OverlayEndpoint, OverlayNode, OverlayService};
 
     fn own() -> EngineNetworks {
         EngineNetworks {
@@ -303,28 +303,22 @@ mod tests {
     fn a_network_shows_its_local_containers_its_nodes_and_its_ready_tasks() {
         let node = NodeId(9);
         let service = ObjectId(2);
-        let endpoint = |host: u8, state| OverlayEndpoint {
-            task: ObjectId(host.into()),
-            service: Some(service),
-            node,
-            address: [10, 0, 1, host].into(),
-            names: vec![format!("web.{host}")],
-            state,
+        let endpoint = |host: u8, state| {
+            OverlayEndpoint::new(
+                ObjectId(host.into()),
+                Some(service),
+                node,
+                [10, 0, 1, host].into(),
+                vec![format!("web.{host}")],
+                state,
+            )
         };
-        let overlay = Overlay {
-            id: ObjectId(1),
-            name: "public".to_owned(),
-            nodes: vec![OverlayNode { id: node, host: "192.0.2.1".to_owned(), address: [10, 0, 1, 3].into() }],
-            services: vec![OverlayService {
-                id: service,
-                names: vec!["web".to_owned()],
-                virtual_ip: Some([10, 0, 1, 2].into()),
-                lists_unready: false,
-                process_hosts: Vec::new(),
-            }],
-            endpoints: vec![endpoint(5, EndpointState::Ready), endpoint(6, EndpointState::Starting)],
-            ..Overlay::sample()
-        };
+        let overlay = Overlay::sample()
+            .with_id(ObjectId(1))
+            .with_name("public".to_owned())
+            .with_nodes(vec![OverlayNode::new(node, "192.0.2.1".to_owned(), [10, 0, 1, 3].into())])
+            .with_services(vec![OverlayService::new(service, vec!["web".to_owned()], Some([10, 0, 1, 2].into()))])
+            .with_endpoints(vec![endpoint(5, EndpointState::Ready), endpoint(6, EndpointState::Starting)]);
         let bridge = json!({ "Containers": { "c": { "Name": "web.5" } } });
         let mut shown = network(&overlay, &bridge);
         show_members(&mut shown, &overlay, &bridge, node, true);

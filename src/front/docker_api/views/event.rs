@@ -3,13 +3,13 @@
 use serde_json::json;
 
 use super::super::filters::Filters;
-use crate::base::types::api::{Action, WatchEvent};
-use crate::base::types::object::{ServiceMode, UpdateState};
-use crate::base::types::{Kind, Object, ObjectId};
-use crate::front::docker_model::Labels;
-use crate::front::docker_model::json::Words as _;
-use crate::front::docker_model::network::driver_name;
-use crate::worker::executor::status::ContainerEvent;
+use crate::docker_model::Labels;
+use crate::docker_model::json::Words as _;
+use crate::docker_model::network::driver_name;
+use skep_base::types::api::{Action, WatchEvent};
+use skep_base::types::object::{ServiceMode, UpdateState};
+use skep_base::types::{Kind, Object, ObjectId};
+use skep_worker::executor::status::ContainerEvent;
 
 /// Docker has no events for tasks.
 pub const KINDS: [Kind; 5] = [Kind::Service, Kind::Node, Kind::Secret, Kind::Config, Kind::Network];
@@ -126,7 +126,7 @@ fn tracked(object: &Object) -> Vec<(&'static str, Option<String>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::http::Query;
+    use skep_base::http::Query;
 
     #[test]
     fn a_health_event_is_filtered_like_those_of_the_engine() {

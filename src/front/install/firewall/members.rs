@@ -9,16 +9,16 @@ use std::fs;
 use std::path::Path;
 
 use super::{FirewallChange, Opened};
-use crate::base::sys::lookup;
-use crate::front::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR};
-use crate::front::command::exit::Failure;
-use crate::front::command::firewall::Source;
-use crate::front::install::changes::Changes;
-use crate::front::install::record::Record;
-use crate::front::install::systemd;
-use crate::front::setup::options;
-use crate::worker::network::node_list::SavedList;
-use crate::worker::shim::layout::Layout;
+use crate::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR};
+use crate::command::exit::Failure;
+use crate::command::firewall::Source;
+use crate::install::changes::Changes;
+use crate::install::record::Record;
+use crate::install::systemd;
+use crate::setup::options;
+use skep_base::sys::lookup;
+use skep_worker::network::node_list::SavedList;
+use skep_worker::shim::layout::Layout;
 
 /// Returns the list of the installed node.
 pub fn saved_list() -> Option<SavedList> {

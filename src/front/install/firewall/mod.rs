@@ -17,18 +17,17 @@ use serde::{Deserialize, Serialize};
 use self::program::Action;
 pub use self::rules::Purpose;
 use self::rules::Rule;
-use crate::base::sys::lookup;
-use crate::base::types::labels::FIREWALL;
-use crate::front::command::address;
-use crate::front::command::context::SYSTEM_DATA_DIR;
-use crate::front::command::exit::{Failure, refusal};
-use crate::front::command::firewall::{Firewall, LocalFirewall, Source, has_manual_vrrp_rule};
-use crate::front::command::sudo::as_root;
-use crate::front::daemon::advertise;
-use crate::front::setup::options::Flags;
-use crate::node;
-use crate::worker::linux::programs;
-use crate::worker::shim;
+use crate::command::address;
+use crate::command::context::SYSTEM_DATA_DIR;
+use crate::command::exit::{Failure, refusal};
+use crate::command::firewall::{Firewall, LocalFirewall, Source, has_manual_vrrp_rule};
+use crate::command::sudo::as_root;
+use crate::daemon::advertise;
+use crate::setup::options::Flags;
+use skep_base::sys::lookup;
+use skep_base::types::labels::FIREWALL;
+use skep_worker::linux::programs;
+use skep_worker::shim;
 
 pub mod members;
 mod program;
@@ -93,7 +92,7 @@ impl FirewallChange {
         let own = own_addresses(flags);
         let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
         let asked = &supported_purposes(&firewall, asked)?;
-        let subnets = node::addresses().unwrap_or_default().into_iter().filter(|it| own.contains(&it.addr()));
+        let subnets = skep_node::addresses().unwrap_or_default().into_iter().filter(|it| own.contains(&it.addr()));
         let earlier = before.iter().flat_map(|it| &it.sources);
         let sources = Source::merged(subnets.filter_map(Source::of_neighbours).chain(earlier.chain(further).copied()));
         let mut members = before.and_then(|it| it.members.clone());
@@ -240,7 +239,7 @@ fn machine_firewall() -> Option<(Firewall, String)> {
 /// Those at which other nodes reach this one, as the daemon will choose them.
 pub(super) fn own_addresses(flags: &Flags) -> Vec<IpAddr> {
     let local = advertise::interfaces();
-    let first = node::first_advertised(Path::new(SYSTEM_DATA_DIR));
+    let first = skep_node::first_advertised(Path::new(SYSTEM_DATA_DIR));
     let mut named =
         [flags.get("advertise"), flags.get("listen"), first.as_deref()].into_iter().flatten().flat_map(resolve);
     match named.find(|ip| local.contains(ip)) {
@@ -253,7 +252,7 @@ pub(super) fn own_addresses(flags: &Flags) -> Vec<IpAddr> {
 }
 
 fn link_of(addresses: &[IpAddr]) -> Option<String> {
-    node::link_addresses().ok()?.into_iter().find(|it| addresses.contains(&it.ip)).map(|it| it.link)
+    skep_node::link_addresses().ok()?.into_iter().find(|it| addresses.contains(&it.ip)).map(|it| it.link)
 }
 
 fn resolve(address: &str) -> Vec<IpAddr> {

@@ -11,10 +11,10 @@ use std::path::Path;
 use ipnet::IpNet;
 
 use super::rules::{self, Rule};
-use crate::base::sys::child::find_program;
-use crate::front::command::exit::Failure;
-use crate::front::command::firewall::{FIREWALL_CMD, Firewall};
-use crate::front::install::systemd;
+use crate::command::exit::Failure;
+use crate::command::firewall::{FIREWALL_CMD, Firewall};
+use crate::install::systemd;
+use skep_base::sys::child::find_program;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {

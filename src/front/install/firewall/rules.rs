@@ -11,11 +11,11 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::complete;
-use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
-use crate::base::types::workload::{addresses, tunnel};
-use crate::front::command::address;
-use crate::front::command::firewall::Source;
-use crate::front::setup::options::Flags;
+use crate::command::address;
+use crate::command::firewall::Source;
+use crate::setup::options::Flags;
+use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
+use skep_base::types::workload::{addresses, tunnel};
 
 /// Admits packets to a range of ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -11,19 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::verdict::Verdict;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::monotonic;
-use crate::base::types::NodeId;
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Kind, Node, Object};
-use crate::base::types::workload::node_list::{self, ListedNode, NodeList};
-use crate::base::types::workload::path_test::{PathReport, PathTest};
-use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{progress, warn};
-use crate::manager::dispatcher;
-use crate::transport::client::Client;
+use crate::command::exit::Failure;
+use crate::command::output::{progress, warn};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::monotonic;
+use skep_base::types::NodeId;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Kind, Node, Object};
+use skep_base::types::workload::node_list::{self, ListedNode, NodeList};
+use skep_base::types::workload::path_test::{PathReport, PathTest};
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
+use skep_manager::dispatcher;
+use skep_transport::client::Client;
 
 /// For how long a test is repeated, unless `--timeout` is given. It allows for ufw on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::base::types::workload::addresses::is_public;
-use crate::base::types::workload::node_list::{ListedNode, NodeList};
-use crate::base::types::workload::path_test::{PathReport, Probe, Reply};
-use crate::base::types::{Code, NodeId};
-use crate::front::command::exit::Failure;
-use crate::front::command::firewall::admit_command;
+use crate::command::exit::Failure;
+use crate::command::firewall::admit_command;
+use skep_base::types::workload::addresses::is_public;
+use skep_base::types::workload::node_list::{ListedNode, NodeList};
+use skep_base::types::workload::path_test::{PathReport, Probe, Reply};
+use skep_base::types::{Code, NodeId};
 
 /// The judgement of one test.
 #[derive(Debug, Default)]
@@ -190,7 +190,7 @@ const NAMED_NODES: usize = 5;
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::front::command::exit::Exit;
+    use crate::command::exit::Exit;
 
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);

@@ -6,20 +6,20 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use super::{Converter, deploy};
-use crate::base::codec::envelope;
-use crate::base::sys::order::Order as _;
-use crate::base::template;
-use crate::base::types::Status;
-use crate::base::types::object::{
+use crate::stack::fields::{self, Fields};
+use crate::stack::node::{Node, Value};
+use crate::stack::storage::name_volume;
+use crate::syntax::{ports, values};
+use skep_base::codec::envelope;
+use skep_base::sys::order::Order as _;
+use skep_base::template;
+use skep_base::types::Status;
+use skep_base::types::object::{
     Apparmor, ContainerSpec, Mount, MountKind, Privileges, PublishMode, RestartCondition, RestartPolicy, Runtime,
     Seccomp, ServiceMode, ServiceSpec, TmpfsOptions,
 };
-use crate::base::types::workload::devices::{Device, HostAccess, PortAddress};
-use crate::base::types::workload::volumes;
-use crate::front::stack::fields::{self, Fields};
-use crate::front::stack::node::{Node, Value};
-use crate::front::stack::storage::name_volume;
-use crate::front::syntax::{ports, values};
+use skep_base::types::workload::devices::{Device, HostAccess, PortAddress};
+use skep_base::types::workload::volumes;
 
 impl Converter<'_> {
     /// Applies Compose's own keys of the service `key` to `spec`. Call it after the spec has its container and its

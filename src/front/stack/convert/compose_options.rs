@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::Converter;
-use crate::base::types::Status;
-use crate::base::types::labels::DISCONNECT_WAIT;
-use crate::base::types::object::{PortConfig, ServiceSpec};
-use crate::front::stack::node::{Location, Node};
-use crate::front::syntax::ports;
-use crate::manager::settings;
+use crate::stack::node::{Location, Node};
+use crate::syntax::ports;
+use skep_base::types::Status;
+use skep_base::types::labels::DISCONNECT_WAIT;
+use skep_base::types::object::{PortConfig, ServiceSpec};
+use skep_manager::settings;
 
 /// The facts about a service that are in its Compose file, but cannot be seen in its spec.
 #[derive(Clone, Default)]

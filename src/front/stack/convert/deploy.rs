@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::Status;
-use crate::base::types::object::{
+use crate::stack::fields::{self, Fields};
+use crate::stack::node::Node;
+use crate::syntax::values;
+use skep_base::types::Status;
+use skep_base::types::object::{
     EndpointSpec, GenericResource, Placement, ResourceLimits, ResourceRequirements, ResourceReservations,
     RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig,
 };
-use crate::front::stack::fields::{self, Fields};
-use crate::front::stack::node::Node;
-use crate::front::syntax::values;
 
 /// Reads a service's `deploy`. Returns a partly filled spec, and separately the labels from `deploy.labels`.
 ///

@@ -21,10 +21,10 @@ use super::{
     Condition, DataDefinition, Dialect, Files, NAMESPACE_LABEL, NetworkDefinition, Project, ServiceDefinition, Stack,
     build,
 };
-use crate::base::types::object::VolumeOptions;
-use crate::base::types::{Code, Kind, Status};
-use crate::manager::control::workload::check_network;
-use crate::manager::settings;
+use skep_base::types::object::VolumeOptions;
+use skep_base::types::{Code, Kind, Status};
+use skep_manager::control::workload::check_network;
+use skep_manager::settings;
 
 /// Converts a project to the stack `name`. If `files` is `None`, the data of secrets and configs is not read.
 pub fn stack(

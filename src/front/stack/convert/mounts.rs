@@ -1,15 +1,15 @@
 //! Converts the keys that put files into a service's containers: `volumes`, `secrets` and `configs`.
 
 use super::{Converter, undeclared};
-use crate::base::codec::envelope;
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{BindOptions, FileTarget, Mount, MountKind, TmpfsOptions, VolumeOptions};
-use crate::base::types::{Kind, Status};
-use crate::front::stack::fields::{self, Fields};
-use crate::front::stack::node::Node;
-use crate::front::syntax::mounts::{CONSISTENCIES, PROPAGATIONS};
-use crate::front::syntax::values::{self, choice};
-use crate::manager::settings::limits::MAX_SPEC_BYTES;
+use crate::stack::fields::{self, Fields};
+use crate::stack::node::Node;
+use crate::syntax::mounts::{CONSISTENCIES, PROPAGATIONS};
+use crate::syntax::values::{self, choice};
+use skep_base::codec::envelope;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{BindOptions, FileTarget, Mount, MountKind, TmpfsOptions, VolumeOptions};
+use skep_base::types::{Kind, Status};
+use skep_manager::settings::limits::MAX_SPEC_BYTES;
 
 impl Converter<'_> {
     /// Reads a service's `volumes`.

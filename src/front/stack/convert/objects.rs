@@ -5,15 +5,15 @@ use std::path::Path;
 
 use super::compose_options::{MAX_DATA_NAME_LENGTH, MAX_NAME_LENGTH};
 use super::{Converter, VolumeDefinition, refused_at};
-use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
-use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, NetworkSpec, Sensitive, VolumeOptions};
-use crate::base::types::workload::network::OVERLAY_DRIVER;
-use crate::base::types::{Kind, Status};
-use crate::front::stack::fields::{self, Fields};
-use crate::front::stack::node::{Node, Value};
-use crate::front::stack::storage::DeclaredVolume;
-use crate::front::stack::{DataDefinition, DataSpec, Files, NetworkDefinition};
-use crate::manager::control::workload as checks;
+use crate::stack::fields::{self, Fields};
+use crate::stack::node::{Node, Value};
+use crate::stack::storage::DeclaredVolume;
+use crate::stack::{DataDefinition, DataSpec, Files, NetworkDefinition};
+use skep_base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
+use skep_base::types::object::{Annotations, Driver, Ipam, IpamConfig, NetworkSpec, Sensitive, VolumeOptions};
+use skep_base::types::workload::network::OVERLAY_DRIVER;
+use skep_base::types::{Kind, Status};
+use skep_manager::control::workload as checks;
 
 impl Converter<'_> {
     pub(super) fn network(&mut self, key: &str, node: &Node) -> Result<NetworkDefinition, Status> {

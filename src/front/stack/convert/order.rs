@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::Status;
-use crate::base::types::object::ServiceSpec;
-use crate::front::stack::fields;
-use crate::front::stack::node::{Node, Warnings};
-use crate::front::stack::{Condition, Project, ServiceDefinition};
-use crate::front::syntax::values::choice;
-use crate::manager::settings::Settings;
+use crate::stack::fields;
+use crate::stack::node::{Node, Warnings};
+use crate::stack::{Condition, Project, ServiceDefinition};
+use crate::syntax::values::choice;
+use skep_base::types::Status;
+use skep_base::types::object::ServiceSpec;
+use skep_manager::settings::Settings;
 
 /// Returns the key of each service that `service` depends on, with the condition that the dependency must reach.
 ///

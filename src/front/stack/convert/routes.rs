@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::{Converter, refused_at, undeclared};
-use crate::base::types::labels::{CONCURRENT_VOLUMES, PROBE};
-use crate::base::types::object::{Runtime, ServiceSpec};
-use crate::base::types::workload::https::{mounted, route};
-use crate::base::types::{Kind, Status};
-use crate::front::stack::node::Node;
-use crate::manager::https::users;
+use crate::stack::node::Node;
+use skep_base::types::labels::{CONCURRENT_VOLUMES, PROBE};
+use skep_base::types::object::{Runtime, ServiceSpec};
+use skep_base::types::workload::https::{mounted, route};
+use skep_base::types::{Kind, Status};
+use skep_manager::https::users;
 
 impl Converter<'_> {
     /// Moves the route labels from the container to the service. Call this function before the spec is checked.
@@ -35,7 +35,7 @@ impl Converter<'_> {
     /// If `text` has `auth=SECRET`, then `SECRET` is changed from the secret's key to the secret's name in the swarm.
     fn resolve_route(&mut self, at: &Node, key: &str, text: &mut String) -> Result<(), Status> {
         let single_label = BTreeMap::from([(key.to_owned(), text.clone())]);
-        crate::base::types::labels::check(&single_label).map_err(refused_at(&at.location))?;
+        skep_base::types::labels::check(&single_label).map_err(refused_at(&at.location))?;
         self.resolve_login(text);
 
         let Some(secret_key) = route::syntax::auth_secret(text) else { return Ok(()) };
@@ -78,7 +78,7 @@ pub(super) fn check_labels_of_merged_service(service: &Node, spec: &ServiceSpec)
     for (key, text) in &spec.annotations.labels {
         let at = service.at_path(&["deploy", "labels", key]).unwrap_or_else(|| label_node(service, key));
         let single_label = BTreeMap::from([(key.clone(), text.clone())]);
-        crate::base::types::labels::check(&single_label).map_err(refused_at(&at.location))?;
+        skep_base::types::labels::check(&single_label).map_err(refused_at(&at.location))?;
     }
     Ok(())
 }

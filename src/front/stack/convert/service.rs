@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Converter, deploy, refused_at, routes, undeclared};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{
+use crate::stack::fields::{self, Fields};
+use crate::stack::node::{Node, Value, Warnings};
+use crate::stack::short_forms::{WITH_COMPOSE, WITHOUT_ADDRESS};
+use crate::stack::{Condition, IMAGE_LABEL, NAMESPACE_LABEL, ServiceDefinition};
+use crate::syntax::ports::{self, PUBLISH_MODES};
+use crate::syntax::values::{self, choice};
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, NetworkAttachmentConfig,
     PortConfig, Privileges, Runtime, SecretReference, ServiceSpec, Ulimit,
 };
-use crate::base::types::workload::network::{BRIDGE_NETWORK, HOST_NETWORK, HOST_NETWORK_ID};
-use crate::base::types::{Kind, ObjectId, Status};
-use crate::front::stack::fields::{self, Fields};
-use crate::front::stack::node::{Node, Value, Warnings};
-use crate::front::stack::short_forms::{WITH_COMPOSE, WITHOUT_ADDRESS};
-use crate::front::stack::{Condition, IMAGE_LABEL, NAMESPACE_LABEL, ServiceDefinition};
-use crate::front::syntax::ports::{self, PUBLISH_MODES};
-use crate::front::syntax::values::{self, choice};
-use crate::manager::control::workload as checks;
+use skep_base::types::workload::network::{BRIDGE_NETWORK, HOST_NETWORK, HOST_NETWORK_ID};
+use skep_base::types::{Kind, ObjectId, Status};
+use skep_manager::control::workload as checks;
 
 impl Converter<'_> {
     /// Converts and checks the service `key`. The parameter `after` lists the services on which this service depends.
@@ -279,7 +279,7 @@ impl Converter<'_> {
             let is_external = network.spec.is_none();
             if is_external && network.name == BRIDGE_NETWORK {
                 if entries.len() > 1 {
-                    self.warnings.add(&settings.location, crate::manager::settings::warnings::BRIDGE_WITH_OTHERS);
+                    self.warnings.add(&settings.location, skep_manager::settings::warnings::BRIDGE_WITH_OTHERS);
                 }
                 continue;
             }

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use super::Converter;
 use super::service::{COMPOSE_KEYS, IGNORED_KEYS};
-use crate::base::types::Kind;
-use crate::base::types::object::ServiceSpec;
-use crate::front::stack::NAMESPACE_LABEL;
-use crate::front::stack::node::{Node, Value};
-use crate::front::syntax::values;
-use crate::manager::settings;
+use crate::stack::NAMESPACE_LABEL;
+use crate::stack::node::{Node, Value};
+use crate::syntax::values;
+use skep_base::types::Kind;
+use skep_base::types::object::ServiceSpec;
+use skep_manager::settings;
 
 impl Converter<'_> {
     /// Warns of the values of `service` that have no effect. `spec` is the result of its conversion.

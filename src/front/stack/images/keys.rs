@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::image::platform::Platform;
-use crate::base::types::Status;
-use crate::base::types::object::ServiceSpec;
-use crate::front::stack::node::Warnings;
-use crate::front::stack::{Project, build, fields};
-use crate::front::syntax::values;
+use crate::stack::node::Warnings;
+use crate::stack::{Project, build, fields};
+use crate::syntax::values;
+use skep_base::image::platform::Platform;
+use skep_base::types::Status;
+use skep_base::types::object::ServiceSpec;
 
 /// The keys of a service that concern its image. Each is `None` if the file does not set it.
 #[derive(Clone, Debug, Default)]

@@ -5,20 +5,20 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use super::{Declared, KnownImages};
-use crate::base::image::declared::declared_in_registry;
-use crate::base::image::platform::Platform;
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::types::object::{ContainerSpec, Sensitive};
-use crate::base::types::workload::TaskFilter;
-use crate::base::types::workload::image::{is_pinned, without_digest};
-use crate::base::types::workload::pushed::ImageSummary;
-use crate::base::types::workload::survey::{self, Query};
-use crate::base::types::workload::volumes::system::volume_targets;
-use crate::front::stack::{Swarm, stack_labels};
-use crate::transport::client::ClientError;
-use crate::transport::manager_slot::ManagerSlot;
-use crate::transport::pushed::{Pushed, config_of_pushed};
+use crate::stack::{Swarm, stack_labels};
+use skep_base::image::declared::declared_in_registry;
+use skep_base::image::platform::Platform;
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::types::object::{ContainerSpec, Sensitive};
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::workload::image::{is_pinned, without_digest};
+use skep_base::types::workload::pushed::ImageSummary;
+use skep_base::types::workload::survey::{self, Query};
+use skep_base::types::workload::volumes::system::volume_targets;
+use skep_transport::client::ClientError;
+use skep_transport::manager_slot::ManagerSlot;
+use skep_transport::pushed::{Pushed, config_of_pushed};
 
 /// The result of a look-up for each image, by the image's name. An error is a reason to show to the user.
 pub type Answers<T> = BTreeMap<String, Result<T, String>>;
@@ -81,7 +81,7 @@ impl Swarm<'_> {
 
     /// Returns the volumes of images that the stack has run. The stack's nodes are asked before the registries, because
     /// the nodes need no login.
-    pub(in crate::front::stack) fn read_former_images(
+    pub(in crate::stack) fn read_former_images(
         &mut self,
         stack: &str,
         containers: &[ContainerSpec],
@@ -92,7 +92,7 @@ impl Swarm<'_> {
         }
 
         // Ask the nodes that have tasks of the stack. A node that fails to answer is skipped.
-        let filter = TaskFilter { labels: stack_labels(Some(stack)), ..TaskFilter::default() };
+        let filter = TaskFilter::default().with_labels(stack_labels(Some(stack)));
         let task_nodes = self.client.tasks_as(&filter, false, self.timeout, |listed| listed.task.node_id)?;
         let assigned_nodes = task_nodes.into_iter().flatten();
         let level_by_node = assigned_nodes.map(|node| (node, survey::LEVEL)).collect();

@@ -22,8 +22,8 @@ pub(super) use keys::read_keys;
 pub use keys::{ImageKeys, PullPolicy};
 
 use super::{Stack, keep_digest};
-use crate::base::image::platform::Platform;
-use crate::base::types::object::{ContainerSpec, Node, ServiceSpec};
+use skep_base::image::platform::Platform;
+use skep_base::types::object::{ContainerSpec, Node, ServiceSpec};
 
 /// What an image declares in its index and its configuration, which can be read without its layers.
 #[derive(Clone, Debug, Default)]

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::{KnownImages, image_of, keeps_image};
-use crate::base::image::platform::Platform;
-use crate::base::types::api::Filter;
-use crate::base::types::object::{self, Node, Service, ServiceMode, ServiceSpec};
-use crate::base::types::workload::image::{is_pinned, without_digest};
-use crate::base::types::{Code, Kind, Object, Status};
-use crate::front::stack::node::Warnings;
-use crate::front::stack::{ServiceDefinition, Stack, Swarm, keep_digest};
-use crate::manager::constraint::{Constraint, has_platform, platforms};
-use crate::transport::client::ClientError;
+use crate::stack::node::Warnings;
+use crate::stack::{ServiceDefinition, Stack, Swarm, keep_digest};
+use skep_base::image::platform::Platform;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{self, Node, Service, ServiceMode, ServiceSpec};
+use skep_base::types::workload::image::{is_pinned, without_digest};
+use skep_base::types::{Code, Kind, Object, Status};
+use skep_manager::constraint::{Constraint, has_platform, platforms};
+use skep_transport::client::ClientError;
 
 impl Swarm<'_> {
     /// Returns the nodes, or `None` if the swarm's feature level is too low to place tasks by their images.

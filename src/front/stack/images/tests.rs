@@ -1,13 +1,13 @@
 //! Deploys of one service to a PC and an ARM board.
 
 use super::*;
-use crate::base::types::object::Service;
-use crate::base::types::workload::survey::{Found, Survey};
-use crate::base::types::{NodeId, Role};
-use crate::front::stack::Warnings;
-use crate::front::stack::storage::{Facts, name_image_volumes};
-use crate::front::stack::tests::load;
-use crate::manager::constraint::platforms;
+use crate::stack::Warnings;
+use crate::stack::storage::{Facts, name_image_volumes};
+use crate::stack::tests::load;
+use skep_base::types::object::Service;
+use skep_base::types::workload::survey::{Found, Survey};
+use skep_base::types::{NodeId, Role};
+use skep_manager::constraint::platforms;
 
 /// Each row has a name, the platforms and the `VOLUME` paths.
 const IMAGES: [(&str, &str, &str); 6] = [

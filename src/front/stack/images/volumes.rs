@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::{KnownImages, image_of};
-use crate::base::types::object::{Mount, MountKind, Runtime, ServiceSpec, VolumeOptions};
-use crate::base::types::workload::image::without_digest;
-use crate::base::types::workload::volumes::{self, system};
-use crate::front::stack::storage::name_volume;
+use crate::stack::storage::name_volume;
+use skep_base::types::object::{Mount, MountKind, Runtime, ServiceSpec, VolumeOptions};
+use skep_base::types::workload::image::without_digest;
+use skep_base::types::workload::volumes::{self, system};
 
 /// How the `VOLUME`s of a service's next image differ from those of the image that it runs.
 #[derive(Debug, Default)]

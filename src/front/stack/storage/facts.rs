@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use super::old_spec;
 use super::sources::claimable;
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Node, NodeState, Service, Task, TaskState};
-use crate::base::types::workload::survey::{self, Found, Query, Survey};
-use crate::base::types::workload::volumes::paths::{Absence, has_only_placeholders};
-use crate::base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
-use crate::base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
-use crate::base::types::{Kind, NodeId, Object};
-use crate::front::stack::{Dialect, IMAGE_LABEL, Stack, stack_labels};
-use crate::manager::volumes::search::{can_be_asked, may_have_volumes};
-use crate::transport::client::{Client, ClientError};
+use crate::stack::{Dialect, IMAGE_LABEL, Stack, stack_labels};
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Node, NodeState, Service, Task, TaskState};
+use skep_base::types::workload::survey::{self, Found, Query, Survey};
+use skep_base::types::workload::volumes::paths::{Absence, has_only_placeholders};
+use skep_base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
+use skep_base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
+use skep_base::types::{Kind, NodeId, Object};
+use skep_manager::volumes::search::{can_be_asked, may_have_volumes};
+use skep_transport::client::{Client, ClientError};
 
 /// The claims of the swarm, and the nodes' answers about the volumes and paths of one stack.
 #[derive(Default)]
@@ -91,7 +91,7 @@ impl Facts {
             }
         }
 
-        let filter = TaskFilter { labels: stack_labels(Some(&stack.name)), ..TaskFilter::default() };
+        let filter = TaskFilter::default().with_labels(stack_labels(Some(&stack.name)));
         let listed_tasks = client.tasks_as(&filter, false, timeout, |summary| keep_if_live(summary.task))?;
         facts.tasks = listed_tasks.into_iter().flatten().collect();
         Ok(facts)

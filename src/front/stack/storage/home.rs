@@ -3,20 +3,20 @@
 
 use super::sources::{DataSource, Group, slots_of};
 use super::{NODE_CONSTRAINT, NewClaim, StoragePlanner, constraints};
-use crate::base::types::object::{Node, ServiceSpec};
-use crate::base::types::workload::devices::HostAccess;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::survey::Adoption;
-use crate::base::types::workload::volumes;
-use crate::base::types::workload::volumes::paths::link_refusal;
-use crate::base::types::{Code, NodeId, Status};
-use crate::front::stack::ServiceDefinition;
-use crate::front::stack::images::volumes::mounts;
-use crate::front::stack::node::Warnings;
-use crate::manager::constraint::{Constraint, has_platform, platforms};
-use crate::manager::scheduler::Obstacle;
-use crate::manager::volumes::search::{DataLocation, conflicting_writer, is_released, stop_command, takes_tasks};
-use crate::manager::volumes::{affinity, names};
+use crate::stack::ServiceDefinition;
+use crate::stack::images::volumes::mounts;
+use crate::stack::node::Warnings;
+use skep_base::types::object::{Node, ServiceSpec};
+use skep_base::types::workload::devices::HostAccess;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::survey::Adoption;
+use skep_base::types::workload::volumes;
+use skep_base::types::workload::volumes::paths::link_refusal;
+use skep_base::types::{Code, NodeId, Status};
+use skep_manager::constraint::{Constraint, has_platform, platforms};
+use skep_manager::scheduler::Obstacle;
+use skep_manager::volumes::search::{DataLocation, conflicting_writer, is_released, stop_command, takes_tasks};
+use skep_manager::volumes::{affinity, names};
 
 /// The result of choosing a node for a group.
 pub(super) struct NodeChoice {

@@ -5,15 +5,15 @@ use super::owners::mounts;
 use super::past::EarlierDeploys;
 use super::places::{Placer, Places};
 use super::{Facts, StoragePlan, losses};
-use crate::base::types::object::Service;
-use crate::base::types::workload::survey::Survey;
-use crate::base::types::workload::volumes::paths::{self, Absence, StackData};
-use crate::base::types::workload::volumes::{self, STACK_LABEL};
-use crate::base::types::{Code, Kind, Status};
-use crate::front::stack::node::Warnings;
-use crate::front::stack::{Action, Stack, Step, Swarm};
-use crate::manager::volumes::stacks::data_mounts;
-use crate::transport::client::ClientError;
+use crate::stack::node::Warnings;
+use crate::stack::{Action, Stack, Step, Swarm};
+use skep_base::types::object::Service;
+use skep_base::types::workload::survey::Survey;
+use skep_base::types::workload::volumes::paths::{self, Absence, StackData};
+use skep_base::types::workload::volumes::{self, STACK_LABEL};
+use skep_base::types::{Code, Kind, Status};
+use skep_manager::volumes::stacks::data_mounts;
+use skep_transport::client::ClientError;
 
 /// What `keep_data` has read and decided.
 #[derive(Default)]
@@ -34,7 +34,7 @@ pub struct Origin {
 
 impl Swarm<'_> {
     /// Turns the relative paths that `stack` mounts into absolute paths on the nodes. It writes nothing to the swarm.
-    pub(in crate::front::stack) fn keep_data(
+    pub(in crate::stack) fn keep_data(
         &mut self,
         stack: &mut Stack,
         services: &[Service],

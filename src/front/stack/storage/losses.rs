@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use super::Facts;
 use super::past::{EarlierDeploys, joined};
 use super::places::Places;
-use crate::base::types::labels::DISPOSABLE_VOLUMES;
-use crate::base::types::object::ServiceSpec;
-use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::paths::DataMount;
-use crate::front::stack::images::volumes::{self as images, has_given_name};
-use crate::front::stack::{ServiceDefinition, Stack};
-use crate::manager::volumes::stacks::{data_mounts, written_mounts};
+use crate::stack::images::volumes::{self as images, has_given_name};
+use crate::stack::{ServiceDefinition, Stack};
+use skep_base::types::labels::DISPOSABLE_VOLUMES;
+use skep_base::types::object::ServiceSpec;
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::workload::volumes::paths::DataMount;
+use skep_manager::volumes::stacks::{data_mounts, written_mounts};
 
 /// Describes each pinned volume or path whose data the deploy would leave behind. Call it only after the last change to
 /// the mounts of `stack`.

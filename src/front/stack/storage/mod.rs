@@ -49,10 +49,10 @@ use std::collections::BTreeMap;
 use self::sources::Group;
 use super::node::{Location, Warnings};
 use super::{ServiceDefinition, Stack};
-use crate::base::types::object::{Service, ServiceSpec};
-use crate::base::types::workload::survey::{self, Adoption};
-use crate::base::types::workload::volumes::paths::StackData;
-use crate::base::types::{NodeId, Status};
+use skep_base::types::object::{Service, ServiceSpec};
+use skep_base::types::workload::survey::{self, Adoption};
+use skep_base::types::workload::volumes::paths::StackData;
+use skep_base::types::{NodeId, Status};
 
 /// What a deploy does about the data of a stack before it writes any service.
 #[derive(Default)]

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use super::StoragePlanner;
 use super::sources::DataSource;
-use crate::base::types::object::{Mount, MountKind, ServiceSpec};
-use crate::base::types::workload::survey::AnonymousVolume;
-pub use crate::base::types::workload::volumes::DIRECTORY_LABEL;
-use crate::base::types::workload::volumes::{STACK_LABEL, path_name};
-use crate::base::types::{Code, NodeId, Status};
-use crate::front::stack::ServiceDefinition;
-use crate::front::stack::node::Warnings;
+use crate::stack::ServiceDefinition;
+use crate::stack::node::Warnings;
+use skep_base::types::object::{Mount, MountKind, ServiceSpec};
+use skep_base::types::workload::survey::AnonymousVolume;
+pub use skep_base::types::workload::volumes::DIRECTORY_LABEL;
+use skep_base::types::workload::volumes::{STACK_LABEL, path_name};
+use skep_base::types::{Code, NodeId, Status};
 
 impl StoragePlanner<'_> {
     /// Returns a refusal for each volume that has the same name as a volume of another stack or Compose project. If

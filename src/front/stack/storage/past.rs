@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use crate::base::types::object::Service;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::workload::volumes::paths::{DataMount, StackData, has_parent_step, managed_directory};
-use crate::manager::volumes::stacks::{data_mounts, written_mounts};
+use skep_base::types::object::Service;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::volumes::paths::{DataMount, StackData, has_parent_step, managed_directory};
+use skep_manager::volumes::stacks::{data_mounts, written_mounts};
 
 /// Maps paths relative to the project to paths on a node.
 pub(super) type PlaceMap = BTreeMap<PathBuf, PathBuf>;

@@ -13,15 +13,15 @@ use std::path::{Path, PathBuf};
 
 use super::Facts;
 use super::past::{EarlierDeploys, PlaceMap, joined, place_by_child, place_by_parent, relative_to, without_end};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Mount, MountKind, Runtime};
-use crate::base::types::workload::survey::Found;
-use crate::base::types::workload::volumes::paths::{self, DataMount, MANAGED_ROOT, StackData, has_parent_step, quoted};
-use crate::base::types::workload::volumes::{self, DIRECTORY_LABEL};
-use crate::base::types::{Code, NodeId, Status};
-use crate::front::stack::node::Warnings;
-use crate::front::stack::{ServiceDefinition, Stack};
-use crate::manager::volumes::mounts::host_path;
+use crate::stack::node::Warnings;
+use crate::stack::{ServiceDefinition, Stack};
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Mount, MountKind, Runtime};
+use skep_base::types::workload::survey::Found;
+use skep_base::types::workload::volumes::paths::{self, DataMount, MANAGED_ROOT, StackData, has_parent_step, quoted};
+use skep_base::types::workload::volumes::{self, DIRECTORY_LABEL};
+use skep_base::types::{Code, NodeId, Status};
+use skep_manager::volumes::mounts::host_path;
 
 /// The absolute paths on the nodes that one deploy has chosen for the project's relative paths.
 #[derive(Default)]

@@ -7,12 +7,12 @@ use serde::Serialize;
 use super::StoragePlanner;
 use super::owners::mounts;
 use super::sources::{DataSource, claimable, is_on_every_node};
-use crate::base::types::NodeId;
-use crate::base::types::object::{Mount, MountKind};
-use crate::base::types::workload::survey::Adoption;
-use crate::base::types::workload::volumes;
-use crate::front::stack::ServiceDefinition;
-use crate::manager::volumes::names;
+use crate::stack::ServiceDefinition;
+use skep_base::types::NodeId;
+use skep_base::types::object::{Mount, MountKind};
+use skep_base::types::workload::survey::Adoption;
+use skep_base::types::workload::volumes;
+use skep_manager::volumes::names;
 
 /// One row of the table of mounts that a deploy shows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::{NODE_CONSTRAINT, StoragePlanner, constraints};
-use crate::base::types::NodeId;
-use crate::base::types::labels::CONCURRENT_VOLUMES;
-use crate::base::types::object::{Mount, MountKind, Runtime, Service, ServiceMode, ServiceSpec, UpdateOrder};
-use crate::base::types::workload::devices::HostAccess;
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::survey::{self, SourceKind};
-pub(super) use crate::base::types::workload::volumes::system::{is_data, is_on_every_node};
-use crate::base::types::workload::volumes::{self, Claim};
-use crate::front::stack::{ServiceDefinition, Stack};
-use crate::manager::records::Rules as _;
-use crate::manager::volumes::mounts::device_of;
-use crate::manager::volumes::{names, sample, slots};
+use crate::stack::{ServiceDefinition, Stack};
+use skep_base::types::NodeId;
+use skep_base::types::labels::CONCURRENT_VOLUMES;
+use skep_base::types::object::{Mount, MountKind, Runtime, Service, ServiceMode, ServiceSpec, UpdateOrder};
+use skep_base::types::workload::devices::HostAccess;
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::survey::{self, SourceKind};
+pub(super) use skep_base::types::workload::volumes::system::{is_data, is_on_every_node};
+use skep_base::types::workload::volumes::{self, Claim};
+use skep_manager::records::Rules as _;
+use skep_manager::volumes::mounts::device_of;
+use skep_manager::volumes::{names, sample, slots};
 
 /// A volume or a path that has a claim, or gets one.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ impl Stack {
 impl ServiceDefinition {
     /// Returns whether the service needs the host that its Compose file was written for. It does if it mounts files of
     /// that host, or publishes a port on one of the host's addresses.
-    pub(in crate::front::stack) fn needs_one_machine(&self) -> bool {
+    pub(in crate::stack) fn needs_one_machine(&self) -> bool {
         let labels = &self.spec.annotations.labels;
         let is_local_bind = |mount: &Mount| {
             matches!(mount.kind, MountKind::Bind(_)) && !is_on_every_node(mount) && !volumes::is_shared(labels, mount)

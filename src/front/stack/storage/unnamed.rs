@@ -5,14 +5,14 @@ use std::path::Path;
 
 use super::sources::{DataSource, Group, claimable};
 use super::{Facts, StoragePlanner, old_spec};
-use crate::base::types::object::{Mount, MountKind, Service, ServiceMode, ServiceSpec};
-use crate::base::types::workload::survey::{Adoption, AnonymousVolume};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, NodeId, Status};
-use crate::front::stack::images::volumes::{self, Difference, Hidden};
-use crate::front::stack::images::{KnownImages, image_of, keeps_image};
-use crate::front::stack::node::Warnings;
-use crate::front::stack::{IMAGE_LABEL, ServiceDefinition, Stack};
+use crate::stack::images::volumes::{self, Difference, Hidden};
+use crate::stack::images::{KnownImages, image_of, keeps_image};
+use crate::stack::node::Warnings;
+use crate::stack::{IMAGE_LABEL, ServiceDefinition, Stack};
+use skep_base::types::object::{Mount, MountKind, Service, ServiceMode, ServiceSpec};
+use skep_base::types::workload::survey::{Adoption, AnonymousVolume};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, NodeId, Status};
 
 /// The problems that the `VOLUME` instructions of a stack's images cause for its deploy.
 #[derive(Default)]

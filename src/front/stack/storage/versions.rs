@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use super::Facts;
-use crate::base::types::object::{Runtime, Service};
-use crate::base::types::workload::image;
-use crate::base::types::workload::survey::Survey;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::front::stack::node::Warnings;
-use crate::front::stack::{Dialect, IMAGE_LABEL, Stack};
+use crate::stack::node::Warnings;
+use crate::stack::{Dialect, IMAGE_LABEL, Stack};
+use skep_base::types::object::{Runtime, Service};
+use skep_base::types::workload::image;
+use skep_base::types::workload::survey::Survey;
+use skep_base::types::workload::volumes::STACK_LABEL;
 
 impl Facts {
     /// Finds the node on which this project has run under Compose, and returns that node's survey. Returns `None` if

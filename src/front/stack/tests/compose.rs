@@ -1,9 +1,9 @@
 //! Compose's dialect.
 
 use super::*;
-use crate::base::types::object::{MountKind, PublishMode, RestartCondition, Seccomp};
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::manager::settings;
+use skep_base::types::object::{MountKind, PublishMode, RestartCondition, Seccomp};
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_manager::settings;
 
 /// `services` is the content of that key, in flow style. `rest` has other sections.
 fn composed(services: &str, rest: &str) -> Result<(Stack, Vec<String>), String> {
@@ -53,7 +53,7 @@ fn restarts_limits_and_replicas_mean_what_they_mean_to_compose() {
     assert_eq!((limits.nano_cpus, limits.memory_bytes, limits.pids), (500_000_000, 8 << 20, 9));
     assert_eq!(
         (resources.swap_bytes, own.mode),
-        (Some(4 << 20), crate::base::types::object::ServiceMode::Replicated { replicas: 3 })
+        (Some(4 << 20), skep_base::types::object::ServiceMode::Replicated { replicas: 3 })
     );
 }
 
@@ -63,7 +63,7 @@ fn the_templates_of_other_programs_stay_text_and_an_empty_entrypoint_clears_the_
         "entrypoint: [], environment: {A: '{{range .}}{{.Service.Name}}{{end}}', B: '{{{ \"x\" }}', C: '{{.Task.Slot}}'}",
     );
     let mut container = own.task.container().unwrap().clone();
-    crate::base::template::Context::new(&Default::default(), &Default::default()).expand_spec(&mut container).unwrap();
+    skep_base::template::Context::new(&Default::default(), &Default::default()).expand_spec(&mut container).unwrap();
     assert_eq!(container.env[..2], ["A={{range .}}{{.Service.Name}}{{end}}", "B={{{ \"x\" }}"]);
     assert!(!container.env[2].contains('{') && container.command == [""]);
 }

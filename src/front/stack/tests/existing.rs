@@ -1,12 +1,12 @@
 //! Which services behave as under Compose.
 
 use super::*;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{Network, PublishMode, Service};
-use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::{Convergence, ServiceSummary};
-use crate::front::stack::existing::{SwarmProperties, adapt, runs_again};
-use crate::manager::settings::{self, TaskTemplate};
+use crate::stack::existing::{SwarmProperties, adapt, runs_again};
+use skep_base::types::ObjectId;
+use skep_base::types::object::{Network, PublishMode, Service};
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_manager::settings::{self, TaskTemplate};
 
 const SECTIONS: &str = "volumes: {v: }\nnetworks: {n: {ipam: {config: [subnet: 172.20.0.0/24]}}}";
 
@@ -136,7 +136,13 @@ fn a_deploy_runs_again_what_has_ended_unless_it_is_older_or_scheduled() {
         let service = Service { spec: stack.services.remove(0).spec, ..Service::default() };
         let tasks = Convergence::Converged;
         let update = Convergence::Converged;
-        runs_again(&ServiceSummary { service, running, desired: 1, completed, up_to_date: running, tasks, update })
+        runs_again(
+            &ServiceSummary::new(service, tasks, update)
+                .with_running(running)
+                .with_desired(1)
+                .with_completed(completed)
+                .with_up_to_date(running),
+        )
     };
     let service = "a: {image: a}";
     let job = "a: {image: a, deploy: {mode: replicated-job}}";
@@ -151,15 +157,12 @@ fn a_deploy_repeats_a_failed_job_unless_it_has_a_schedule() {
     for (labels, is_repeated) in [("", true), ("skep.schedule: '0 3 * * *'", false)] {
         let mut stack =
             deployed(&format!("a: {{image: a, deploy: {{mode: replicated-job, labels: {{{labels}}}}}}}"), None);
-        let summary = ServiceSummary {
-            service: Service { spec: stack.services.remove(0).spec, ..Service::default() },
-            running: 0,
-            desired: 1,
-            completed: 0,
-            up_to_date: 0,
-            tasks: Convergence::Failed { reason: "exit code 1".to_owned(), task: None },
-            update: Convergence::Converged,
-        };
+        let summary = ServiceSummary::new(
+            Service { spec: stack.services.remove(0).spec, ..Service::default() },
+            Convergence::Failed { reason: "exit code 1".to_owned(), task: None },
+            Convergence::Converged,
+        )
+        .with_desired(1);
         assert_eq!(runs_again(&summary), is_repeated, "{labels}");
     }
 }

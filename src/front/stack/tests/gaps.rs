@@ -4,12 +4,12 @@ use UpdateOrder::{StartFirst, StopFirst};
 
 use super::compose_stack;
 use super::up::deployed;
-use crate::base::types::object::{Service, ServiceSpec, UpdateOrder};
-use crate::front::stack::node::Warnings;
-use crate::front::stack::plan::{DeployPlan, Existing};
-use crate::front::stack::step::Step;
-use crate::manager::settings::gaps::{GapCause, Gaps};
-use crate::manager::settings::{self, warnings};
+use crate::stack::node::Warnings;
+use crate::stack::plan::{DeployPlan, Existing};
+use crate::stack::step::Step;
+use skep_base::types::object::{Service, ServiceSpec, UpdateOrder};
+use skep_manager::settings::gaps::{GapCause, Gaps};
+use skep_manager::settings::{self, warnings};
 
 fn site(keys: &str, old: Option<&ServiceSpec>) -> ServiceSpec {
     let keys = format!("labels: {{skep.route: 'a.example.com:80'}}, healthcheck: {{test: check}}, {keys}");

@@ -9,7 +9,7 @@ mod rollbacks;
 mod up;
 
 use super::*;
-use crate::base::types::Code;
+use skep_base::types::Code;
 
 /// The files beside the stack file, which is in `/srv/app`.
 pub(super) struct Directory;

@@ -1,12 +1,12 @@
 //! Plans against a swarm that is only a value.
 
 use super::*;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{Endpoint, Network, PortConfig, Runtime, Service, UpdateState, UpdateStatus};
-use crate::front::stack::plan::{Existing, StoredData};
-use crate::front::stack::step::Operation;
-use crate::front::stack::versions::{FOLLOWED_LABEL, VERSION_OF_LABEL};
-use crate::manager::allocator::{choose_ports, rival_modes};
+use crate::stack::plan::{Existing, StoredData};
+use crate::stack::step::Operation;
+use crate::stack::versions::{FOLLOWED_LABEL, VERSION_OF_LABEL};
+use skep_base::types::ObjectId;
+use skep_base::types::object::{Endpoint, Network, PortConfig, Runtime, Service, UpdateState, UpdateStatus};
+use skep_manager::allocator::{choose_ports, rival_modes};
 
 #[derive(Default)]
 struct FakeSwarm {
@@ -113,7 +113,7 @@ fn a_forced_update_and_a_pinned_digest_stay_and_a_paused_update_resumes() {
         swarm.deploy("services: {a: {image: i}}").unwrap(),
         ["update s_a clears the status of the last rollback"]
     );
-    assert_eq!(serde_json::json!(crate::front::stack::step::Change::UpdateStatus(state)), "update_status");
+    assert_eq!(serde_json::json!(crate::stack::step::Change::UpdateStatus(state)), "update_status");
     assert_eq!(swarm.deploy("services: {a: {image: 'i:2'}}").unwrap(), ["update s_a image"]);
 }
 
@@ -211,8 +211,7 @@ fn external_data_follows_a_version_that_its_owner_has_made_by_hand() {
     swarm.deploy_as("m", &using_tls("content: one")).unwrap();
     swarm.deploy(&using_tls("external: true")).unwrap();
     let update = |swarm: &mut FakeSwarm, number: u128, stack: &str| {
-        let labels =
-            [(VERSION_OF_LABEL, "tls"), (FOLLOWED_LABEL, "true"), (crate::front::stack::NAMESPACE_LABEL, stack)];
+        let labels = [(VERSION_OF_LABEL, "tls"), (FOLLOWED_LABEL, "true"), (crate::stack::NAMESPACE_LABEL, stack)];
         let mut annotations = swarm.existing.data[0].annotations.clone();
         annotations.name = format!("tls.v{number}");
         annotations.labels.extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));

@@ -2,12 +2,12 @@
 
 use super::super::rollback_plan::SwarmSnapshot;
 use super::*;
-use crate::base::types::object::{
+use skep_base::types::object::{
     ContainerSpec, EndpointSpec, FileTarget, MountKind, PortConfig, Runtime, Secret, SecretReference, Service,
 };
-use crate::base::types::workload::revision::{RevisionSpec, StackHistory};
-use crate::base::types::workload::{Convergence, ServiceSummary};
-use crate::base::types::{ObjectId, Timestamp};
+use skep_base::types::workload::revision::{RevisionSpec, StackHistory};
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_base::types::{ObjectId, Timestamp};
 
 fn spec(name: &str, image: &str, change: impl FnOnce(&mut ContainerSpec)) -> ServiceSpec {
     let mut spec = ServiceSpec::default();
@@ -33,14 +33,15 @@ fn with_data(name: &str, image: &str) -> ServiceSpec {
 }
 
 fn running(specs: Vec<ServiceSpec>) -> SwarmSnapshot {
-    let summary = |(spec, id)| ServiceSummary {
-        service: Service { id: ObjectId(id), spec, ..Service::default() },
-        running: 1,
-        desired: 1,
-        completed: 0,
-        up_to_date: 1,
-        tasks: Convergence::Converged,
-        update: Convergence::Converged,
+    let summary = |(spec, id)| {
+        ServiceSummary::new(
+            Service { id: ObjectId(id), spec, ..Service::default() },
+            Convergence::Converged,
+            Convergence::Converged,
+        )
+        .with_running(1)
+        .with_desired(1)
+        .with_up_to_date(1)
     };
     SwarmSnapshot { services: specs.into_iter().zip(1..).map(summary).collect(), ..SwarmSnapshot::default() }
 }

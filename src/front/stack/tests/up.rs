@@ -1,12 +1,12 @@
 //! What `skep up` reads from a file, and its defaults.
 
 use super::*;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{Service, UpdateOrder};
-use crate::front::stack::existing::{SwarmProperties, adapt};
-use crate::front::stack::step::Operation;
-use crate::front::stack::up_defaults::next_to_changes;
-use crate::manager::settings;
+use crate::stack::existing::{SwarmProperties, adapt};
+use crate::stack::step::Operation;
+use crate::stack::up_defaults::next_to_changes;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{Service, UpdateOrder};
+use skep_manager::settings;
 
 fn read(files: &[&str], is_up: bool) -> Result<Stack, String> {
     let warnings = &mut Warnings::default();

@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::base::types::Kind;
-use crate::base::types::labels::{BACKUP_EXCLUDE, DISPOSABLE_VOLUMES};
-use crate::base::types::object::ServiceSpec;
-use crate::base::types::workload::backup::coverage::{Gap, Reason};
-use crate::base::types::workload::backup::labels::Choice;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::status::{PartStatus, Problem, ProblemKind};
-use crate::base::types::workload::volumes::system;
-use crate::consensus::store::State;
+use skep_base::types::Kind;
+use skep_base::types::labels::{BACKUP_EXCLUDE, DISPOSABLE_VOLUMES};
+use skep_base::types::object::ServiceSpec;
+use skep_base::types::workload::backup::coverage::{Gap, Reason};
+use skep_base::types::workload::backup::labels::Choice;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::status::{PartStatus, Problem, ProblemKind};
+use skep_base::types::workload::volumes::system;
+use skep_consensus::store::State;
 
 /// Returns a status row for each anonymous volume that a node found during the last backup of one of `parts`. A volume
 /// is skipped if its service is gone, or if it no longer needs a warning (see `accounts_for`).

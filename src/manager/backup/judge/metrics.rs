@@ -1,10 +1,10 @@
 //! Renders the status of the backups as Prometheus metrics.
 
-use crate::base::sys::metrics_text::write_family;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, ProblemKind};
-use crate::consensus::store::State;
-use crate::manager::backup::{judge, settings};
+use crate::backup::{judge, settings};
+use skep_base::sys::metrics_text::write_family;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, ProblemKind};
+use skep_consensus::store::State;
 
 /// Returns the metrics in Prometheus's text format. The text is empty while backups are off.
 pub fn of(state: &State) -> String {
@@ -57,7 +57,7 @@ const FAMILIES: [(&str, Figure); 6] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::backup::repository::Part;
+    use skep_base::types::workload::backup::repository::Part;
 
     #[test]
     fn a_part_without_a_good_copy_has_an_age_and_no_size() {

@@ -9,18 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::tz::TimeZone;
 
 use super::{coverage, is_on_standby, settings};
-use crate::base::types::Timestamp;
-use crate::base::types::api::PAGE_BYTES;
-use crate::base::types::duration::{ago, short_duration};
-use crate::base::types::labels::schedule::{Schedule, time_zone};
-use crate::base::types::workload::backup::coverage::{Covered, DAILY_SCHEDULE, Reason};
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
-use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::consensus::store::State;
-use crate::manager::records::{self, Rules as _};
-use crate::manager::volumes;
+use crate::records::{self, Rules as _};
+use crate::volumes;
+use skep_base::types::Timestamp;
+use skep_base::types::api::PAGE_BYTES;
+use skep_base::types::duration::{ago, short_duration};
+use skep_base::types::labels::schedule::{Schedule, time_zone};
+use skep_base::types::workload::backup::coverage::{Covered, DAILY_SCHEDULE, Reason};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
+use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_consensus::store::State;
 
 /// Returns the status of all parts. `now_ms` is the time on the wall clock.
 pub fn status(state: &State, now_ms: u64) -> BackupStatus {
@@ -238,9 +238,9 @@ const MOST_GRACE_MS: u64 = 6 * HOUR_MS;
 mod tests {
     use super::ProblemKind::{AwaitsLoad, Blocked, CheckFailed, Failed, Overdue, RetentionFailed};
     use super::*;
-    use crate::base::types::workload::backup::Attempt;
-    use crate::base::types::workload::backup::coverage::Gap;
-    use crate::base::types::workload::backup::repository::GoodCopy;
+    use skep_base::types::workload::backup::Attempt;
+    use skep_base::types::workload::backup::coverage::Gap;
+    use skep_base::types::workload::backup::repository::GoodCopy;
 
     /// Judges a volume at `hour`, and returns the age of its copy in hours and its problems. The volume has generation
     /// 2 and a good copy from 03:00, unless `change` alters that.

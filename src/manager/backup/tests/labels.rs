@@ -2,14 +2,14 @@
 
 use super::DUMP;
 use super::swarm::*;
-use crate::base::types::object::{Sensitive, ServiceMode};
-use crate::base::types::workload::backup::coverage::Covered;
-use crate::base::types::workload::backup::repository::RecoveryKey;
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Retention, Standby, Work};
-use crate::base::types::{Code, Operation};
-use crate::manager::backup::coverage;
-use crate::manager::records::Rules;
-use crate::manager::settings::backup;
+use crate::backup::coverage;
+use crate::records::Rules;
+use crate::settings::backup;
+use skep_base::types::object::{Sensitive, ServiceMode};
+use skep_base::types::workload::backup::coverage::Covered;
+use skep_base::types::workload::backup::repository::RecoveryKey;
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Retention, Standby, Work};
+use skep_base::types::{Code, Operation};
 
 /// The claims are on n3. Each row is a name with its method and group, or with its reason.
 #[track_caller]

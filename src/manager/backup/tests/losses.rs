@@ -1,9 +1,9 @@
 //! Promises 24 and 25: data that has begun anew is noticed, and nothing leaves the backups in silence.
 
 use super::*;
-use crate::base::types::workload::backup::loss::Continuity;
-use crate::base::types::workload::backup::status::ProblemKind;
-use crate::manager::backup::judge;
+use crate::backup::judge;
+use skep_base::types::workload::backup::loss::Continuity;
+use skep_base::types::workload::backup::status::ProblemKind;
 
 #[test]
 fn the_first_copy_after_a_removal_or_a_release_is_marked_unless_a_restore_came_first() {

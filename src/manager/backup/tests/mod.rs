@@ -5,18 +5,18 @@ mod losses;
 mod swarm;
 
 use self::swarm::*;
-use crate::base::types::object::{NodeState, TaskState, UpdateState};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::backup::coverage::{Cost, SlowBackups};
-use crate::base::types::workload::backup::order::{Job, Reply, Save};
-use crate::base::types::workload::backup::{
+use crate::records;
+use crate::volumes::holds;
+use skep_base::types::object::{NodeState, TaskState, UpdateState};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::backup::coverage::{Cost, SlowBackups};
+use skep_base::types::workload::backup::order::{Job, Reply, Save};
+use skep_base::types::workload::backup::{
     Attempt, BackupSettings, BackupState, Cause, Fault, Method, Retention, Standby, Work,
 };
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::volumes::transfer::Hold;
-use crate::base::types::{Kind, Lineage, NodeId, ObjectId, Operation, Role, Timestamp};
-use crate::manager::records;
-use crate::manager::volumes::holds;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::transfer::Hold;
+use skep_base::types::{Kind, Lineage, NodeId, ObjectId, Operation, Role, Timestamp};
 
 const SAVE: &str = "save data on n3";
 const NOTHING: [&str; 0] = [];

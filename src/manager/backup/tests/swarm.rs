@@ -7,25 +7,25 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 
 use super::super::machine::{Backups, JobRunner};
-use crate::base::types::log::Command;
-use crate::base::types::object::{
+use crate::controller::{Machine, Now};
+use crate::records::{self, Rules};
+use crate::term::Ended;
+use crate::volumes::{self, holds};
+use skep_base::types::log::Command;
+use skep_base::types::object::{
     Cluster, ContainerSpec, Mount, MountKind, Node, NodeState, Profile, RootCa, Runtime, Sensitive, Service,
     ServiceMode, Task, TaskState, UpdateState, UpdateStatus,
 };
-use crate::base::types::workload::backup::order::{Event, Job, Order, Outcome, Progress, Reply};
-use crate::base::types::workload::backup::repository::{GoodCopy, Location, Part, RecoveryKey};
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Cause, Fault, Method, Work};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{
+use skep_base::types::workload::backup::order::{Event, Job, Order, Outcome, Progress, Reply};
+use skep_base::types::workload::backup::repository::{GoodCopy, Location, Part, RecoveryKey};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Cause, Fault, Method, Work};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::{
     self, Change, ChangeId, ClusterId, Code, Kind, Lineage, NodeId, ObjectId, Operation, Role, Status, Term, Timestamp,
     record,
 };
-use crate::consensus::apply::{self, Applier};
-use crate::consensus::store::{State, Store};
-use crate::manager::controller::{Machine, Now};
-use crate::manager::records::{self, Rules};
-use crate::manager::term::Ended;
-use crate::manager::volumes::{self, holds};
+use skep_consensus::apply::{self, Applier};
+use skep_consensus::store::{State, Store};
 
 pub const SECOND: u64 = 1000;
 pub const MINUTE: u64 = 60 * SECOND;

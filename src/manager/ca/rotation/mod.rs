@@ -16,13 +16,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::codec::digest128;
-use crate::base::pki;
-use crate::base::types::object::{Cluster, IssuanceState, Node, RootRotation, RotationProgress, Standing};
-use crate::base::types::{Change, ChangeId, Kind, MemberRole, NodeId, Object, Operation, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::term::{Effect, Event, LeaderLoop};
-use crate::manager::users::roots;
+use crate::term::{Effect, Event, LeaderLoop};
+use crate::users::roots;
+use skep_base::codec::digest128;
+use skep_base::pki;
+use skep_base::types::object::{Cluster, IssuanceState, Node, RootRotation, RotationProgress, Standing};
+use skep_base::types::{Change, ChangeId, Kind, MemberRole, NodeId, Object, Operation, Timestamp};
+use skep_consensus::store::State;
 
 /// The leader's loop that drives a root rotation. It keeps only timers and proposals; all progress is in the store.
 #[derive(Debug, Default)]

@@ -1,13 +1,11 @@
 //! Tests of the rate limiter and the garbage collector.
 
 use super::*;
-use crate::base::types::MemberChange;
-use crate::base::types::RaftId;
-use crate::manager::ca::gc::{
-    CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, SIGNED_JOIN_MS, TERM_GRACE_MS, WAITING_JOIN_MS,
-};
-use crate::manager::ca::rate_limiter::{MAX_UNFINISHED_MANAGERS, MAX_UNFINISHED_WORKERS};
-use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
+use crate::ca::gc::{CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, SIGNED_JOIN_MS, TERM_GRACE_MS, WAITING_JOIN_MS};
+use crate::ca::rate_limiter::{MAX_UNFINISHED_MANAGERS, MAX_UNFINISHED_WORKERS};
+use crate::term::{Effect, Ended, Event, LeaderLoop};
+use skep_base::types::MemberChange;
+use skep_base::types::RaftId;
 
 /// A garbage collector whose term began long ago.
 fn collector(seed: u64) -> GarbageCollector {

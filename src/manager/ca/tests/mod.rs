@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::base::codec::envelope;
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::api::{Call, IssueRequest};
-use crate::base::types::object::{AcceptancePolicy, Annotations, CaSettings, Profile};
-use crate::base::types::{
+use crate::testing::Swarm;
+use skep_base::codec::envelope;
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::types::api::{Call, IssueRequest};
+use skep_base::types::object::{AcceptancePolicy, Annotations, CaSettings, Profile};
+use skep_base::types::{
     Caller, Change, Index, Lineage, ObjectId, Operation, Outcome, Position, Refusal, Revision, Term,
 };
-use crate::consensus::store::tests::swarm::Swarm;
-use crate::transport::net::routes;
+use skep_transport::net::routes;
 
 /// 2026-01-01T00:00:00Z.
 const NOW_MS: u64 = 1_767_225_600_000;
@@ -221,7 +221,7 @@ fn handshake(manager: &NodeIdentity, identity: Option<&NodeIdentity>, root_pem: 
 
 #[test]
 fn a_worker_token_makes_a_worker_that_connects_and_may_not_write() {
-    let now_ms = crate::base::sys::time::wall_ms();
+    let now_ms = skep_base::sys::time::wall_ms();
     let (mut swarm, manager) = Swarm::founded_at(now_ms);
     let root_pem = swarm.root_pem();
     let stranger = handshake(&manager, None, &root_pem, now_ms);

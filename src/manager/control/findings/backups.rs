@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 
 use super::round::{Round, Verdict};
 use super::services::{ServiceTroubles, is_switched_off, service_named};
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey};
-use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
-use crate::base::types::workload::backup::{self as backups, repository::Part};
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::base::types::{NodeId, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::{backup, volumes};
+use crate::{backup, volumes};
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey};
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
+use skep_base::types::workload::backup::{self as backups, repository::Part};
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_base::types::{NodeId, Timestamp};
+use skep_consensus::store::State;
 
 /// Adds a verdict on the backups of the swarm and of each volume, and a verdict on the repository.
 pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use super::round::{Round, Timer, Verdict};
 use super::services::{is_switched_off, stack_of};
-use crate::base::sys::order::Order as _;
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey, Impact};
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::https::status::{self, HttpsStatus, Problem, Severity};
-use crate::manager::https::judge::{self as https, HostCertificate};
+use crate::https::judge::{self as https, HostCertificate};
+use skep_base::sys::order::Order as _;
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::https::status::{self, HttpsStatus, Problem, Severity};
 
 /// Adds a verdict on the certificate of each host that has a route.
 pub(super) fn judge(round: &mut Round<'_>) {

@@ -7,12 +7,12 @@
 //! own spec names it.
 
 use super::services::{ServiceTroubles, is_switched_off, service_named, serving_tasks, stack_of};
-use crate::base::types::finding::{Cause, Finding};
-use crate::base::types::labels::DEPENDS_ON;
-use crate::base::types::object::{Node, Service};
-use crate::base::types::workload::https::route;
-use crate::consensus::store::State;
-use crate::manager::volumes;
+use crate::volumes;
+use skep_base::types::finding::{Cause, Finding};
+use skep_base::types::labels::DEPENDS_ON;
+use skep_base::types::object::{Node, Service};
+use skep_base::types::workload::https::route;
+use skep_consensus::store::State;
 
 /// The failures of services that may explain why a site is down.
 pub(super) struct Suspects<'a> {

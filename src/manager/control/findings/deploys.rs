@@ -3,11 +3,11 @@
 use super::round::{Round, Timer, Verdict};
 use super::services::{self, ServiceTroubles, is_being_deployed, is_switched_off, stack_of, subject_of, update_state};
 use super::tracker::ServiceHealth;
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey};
-use crate::base::types::object::{Service, UpdateState};
-use crate::base::types::workload::revision::{DeployOutcome, StackHistory, StackLease};
-use crate::manager::records;
+use crate::records;
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey};
+use skep_base::types::object::{Service, UpdateState};
+use skep_base::types::workload::revision::{DeployOutcome, StackHistory, StackLease};
 
 /// Adds a verdict on whether the last deploy of each stack was rolled back.
 pub(super) fn judge_stacks(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {

@@ -1,11 +1,11 @@
 //! Turns the problems of DNS-01 into findings: a manager without a fit lego, and a wildcard that no route names.
 
 use super::round::{Round, Verdict};
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey};
-use crate::base::types::workload::https::status::{self, Severity};
-use crate::manager::https::judge as https;
-use crate::manager::records;
+use crate::https::judge as https;
+use crate::records;
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey};
+use skep_base::types::workload::https::status::{self, Severity};
 
 /// Adds the verdicts on DNS-01. The round must already have the verdicts on the certificates of routes.
 pub(super) fn judge(round: &mut Round<'_>) {

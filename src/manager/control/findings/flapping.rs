@@ -5,14 +5,14 @@
 
 use super::round::{LastingFailure, Round, Timer, Verdict};
 use super::services::{is_switched_off, subject_of, why_and_logs};
-use crate::base::types::alert::{AlertKind, Subject};
-use crate::base::types::finding::{Cause, Finding, FindingKey};
-use crate::base::types::flaps::{Flaps, REPEATS};
-use crate::base::types::labels::ROUTE;
-use crate::base::types::object::Availability;
-use crate::base::types::{NodeId, Role};
-use crate::consensus::store::State;
-use crate::manager::records;
+use crate::records;
+use skep_base::types::alert::{AlertKind, Subject};
+use skep_base::types::finding::{Cause, Finding, FindingKey};
+use skep_base::types::flaps::{Flaps, REPEATS};
+use skep_base::types::labels::ROUTE;
+use skep_base::types::object::Availability;
+use skep_base::types::{NodeId, Role};
+use skep_consensus::store::State;
 
 /// Adds a verdict on each series of short failures.
 pub(super) fn judge(round: &mut Round<'_>) {

@@ -4,13 +4,13 @@
 
 use super::round::{Round, list};
 use super::services::is_switched_off;
-use crate::base::sys::order::Order as _;
-use crate::base::types::alert::{AlertSettings, Subject};
-use crate::base::types::finding::{Cause, Finding, FindingKey};
-use crate::base::types::workload::image::without_digest;
-use crate::base::types::workload::outdated::{CheckFailure, ImageReport};
-use crate::manager::outdated::select;
-use crate::manager::records;
+use crate::outdated::select;
+use crate::records;
+use skep_base::sys::order::Order as _;
+use skep_base::types::alert::{AlertSettings, Subject};
+use skep_base::types::finding::{Cause, Finding, FindingKey};
+use skep_base::types::workload::image::without_digest;
+use skep_base::types::workload::outdated::{CheckFailure, ImageReport};
 
 /// A service, and what the detail of its finding says about it.
 type Affected<'a> = (&'a str, String);

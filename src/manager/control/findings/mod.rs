@@ -41,13 +41,13 @@ use std::cmp::Reverse;
 
 use self::round::{LastingFailure, Round, Verdict, in_key_order};
 use self::tracker::ServiceTracker;
-use crate::base::sys::order::Order as _;
-use crate::base::types::alert::{AlertSettings, Subject};
-use crate::base::types::finding::{Cause, Finding, FindingKey, Impact, Judgement, Site};
-use crate::base::types::receiver::Delivery;
-use crate::consensus::store::State;
-use crate::manager::controller::Clock;
-use crate::manager::{backup, previews, records};
+use crate::controller::Clock;
+use crate::{backup, previews, records};
+use skep_base::sys::order::Order as _;
+use skep_base::types::alert::{AlertSettings, Subject};
+use skep_base::types::finding::{Cause, Finding, FindingKey, Impact, Judgement, Site};
+use skep_base::types::receiver::Delivery;
+use skep_consensus::store::State;
 
 /// Adds a verdict on each subject to `round`, and returns the state of each site.
 pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {

@@ -2,13 +2,13 @@
 
 use super::round::{Round, Verdict};
 use super::services::{is_switched_off, subject_of};
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey, Impact};
-use crate::base::types::object::Service;
-use crate::base::types::workload::https::mounted;
-use crate::base::types::workload::https::status::{self, Severity};
-use crate::manager::https::judge::{self as https, MountProblem};
-use crate::manager::orchestrator::renewal::{self, Lag};
+use crate::https::judge::{self as https, MountProblem};
+use crate::orchestrator::renewal::{self, Lag};
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
+use skep_base::types::object::Service;
+use skep_base::types::workload::https::mounted;
+use skep_base::types::workload::https::status::{self, Severity};
 
 /// Adds a verdict on each running service that mounts a certificate.
 pub(super) fn judge(round: &mut Round<'_>) {

@@ -2,12 +2,12 @@
 
 use super::round::{Round, list};
 use super::services::{is_switched_off, subject_of};
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey, Impact};
-use crate::base::types::object::{Node, NodeState, Service};
-use crate::consensus::store::State;
-use crate::manager::allocator::{networks, port_name};
-use crate::manager::encryption;
+use crate::allocator::{networks, port_name};
+use crate::encryption;
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
+use skep_base::types::object::{Node, NodeState, Service};
+use skep_consensus::store::State;
 
 /// Adds a verdict on the ports and addresses of each service, and one on the tunnel.
 pub(super) fn judge(round: &mut Round<'_>) {

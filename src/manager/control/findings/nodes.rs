@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 
 use super::round::{LastingFailure, Round, Timer, Verdict, Wait, list};
 use super::services::{HeldUpServices, ServiceTroubles, serving_tasks, subject_of};
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey, Impact};
-use crate::base::types::object::{Availability, Node, NodeState};
-use crate::base::types::workload::disk::DiskReport;
-use crate::base::types::{NodeId, Role};
-use crate::consensus::store::State;
-use crate::manager::control::workload::lost;
-use crate::manager::previews;
-use crate::manager::{records, volumes};
+use crate::control::workload::lost;
+use crate::previews;
+use crate::{records, volumes};
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
+use skep_base::types::object::{Availability, Node, NodeState};
+use skep_base::types::workload::disk::DiskReport;
+use skep_base::types::{NodeId, Role};
+use skep_consensus::store::State;
 
 /// Adds a verdict on whether each node is up.
 pub(super) fn judge<'a>(round: &mut Round<'a>, troubles: &ServiceTroubles<'a>) {

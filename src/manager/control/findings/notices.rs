@@ -2,11 +2,11 @@
 
 use super::round::Round;
 use super::services::subject_of;
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey, OPEN_LOGIN_WORDS};
-use crate::base::types::object::Service;
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::https::status::{self, Problem, RouteStatus};
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey, OPEN_LOGIN_WORDS};
+use skep_base::types::object::Service;
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::https::status::{self, Problem, RouteStatus};
 
 /// Adds the verdicts on the service's routes that can only be notices.
 pub(super) fn judge(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus]) {

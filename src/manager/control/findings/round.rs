@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::alert::{self, Alert, AlertKind};
-use crate::base::types::finding::{Cause, Finding, FindingKey};
-use crate::base::types::{Kind, ObjectId};
-use crate::consensus::store::State;
-use crate::manager::controller::Clock;
-use crate::manager::records;
+use crate::controller::Clock;
+use crate::records;
+use skep_base::sys::order::Order as _;
+use skep_base::types::alert::{self, Alert, AlertKind};
+use skep_base::types::finding::{Cause, Finding, FindingKey};
+use skep_base::types::{Kind, ObjectId};
+use skep_consensus::store::State;
 
 /// The input and the results of one pass over all subjects.
 pub struct Round<'a> {

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::deploys;
 use super::round::{LastingFailure, Round, Timer, Verdict};
 use super::tracker::{ServiceHealth, ServiceTracker};
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey, Impact};
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Node, Service, ServiceMode, Task, UpdateState};
-use crate::base::types::workload::Reason;
-use crate::base::types::workload::revision::StackLease;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::{Kind, NodeId, ObjectId, Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::control::workload::{self, causes, lost};
-use crate::manager::orchestrator::progress;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::records;
+use crate::control::workload::{self, causes, lost};
+use crate::orchestrator::progress;
+use crate::orchestrator::record::Record;
+use crate::records;
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{Node, Service, ServiceMode, Task, UpdateState};
+use skep_base::types::workload::Reason;
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::{Kind, NodeId, ObjectId, Selector, Timestamp};
+use skep_consensus::store::State;
 
 /// What the verdicts on nodes, stacks and backups need to know about the services.
 #[derive(Default)]

@@ -10,15 +10,15 @@ use super::services::{
     ServiceTroubles, deploy_began, is_switched_off, stack_of, subject_of, update_state, why_and_logs,
 };
 use super::{certificates, notices};
-use crate::base::types::Selector;
-use crate::base::types::alert::Subject;
-use crate::base::types::finding::{Cause, Finding, FindingKey, Impact, NAMED_SITES, Site, SiteState};
-use crate::base::types::object::{Service, TaskState, UpdateState};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::workload::https::status::{self, HttpsStatus, Problem, RouteStatus, Severity};
-use crate::manager::https::judge as https;
-use crate::manager::records;
+use crate::https::judge as https;
+use crate::records;
+use skep_base::types::Selector;
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, FindingKey, Impact, NAMED_SITES, Site, SiteState};
+use skep_base::types::object::{Service, TaskState, UpdateState};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::https::status::{self, HttpsStatus, Problem, RouteStatus, Severity};
 
 /// Adds the verdicts on sites and entry nodes, and returns the state of each site.
 ///

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::round::Round;
 use super::services::is_switched_off;
-use crate::base::types::alert::AlertSettings;
-use crate::base::types::finding::FindingKey;
-use crate::base::types::object::{Node, Service, Task};
-use crate::base::types::workload::Convergence;
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::{NodeId, ObjectId, Selector};
-use crate::consensus::store::State;
-use crate::manager::controller::{Changed, SLICE_TASKS};
-use crate::manager::orchestrator::health::{self, Lack, SlotHealth, SlotId};
+use crate::controller::Changed;
+use crate::orchestrator::health::{self, Lack, SlotHealth, SlotId};
+use skep_base::types::alert::AlertSettings;
+use skep_base::types::finding::FindingKey;
+use skep_base::types::object::{Node, Service, Task};
+use skep_base::types::workload::Convergence;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::{NodeId, ObjectId, Selector};
+use skep_consensus::store::State;
 
 /// Follows the store's events to learn which services and slots the next round must read.
 #[derive(Debug, Default)]
@@ -129,15 +129,15 @@ impl ServiceTracker {
         }
     }
 
-    /// Reads the next batch of changed slots, of about `SLICE_TASKS` slots. Returns true if no slots are left to read.
+    /// Reads the next batch of changed slots, of about `slice_slots` slots. Returns true if no slots are left to read.
     ///
     /// The other controllers run between two calls, so a large swarm does not block them.
     /// After the last call, the round reads only the slots that have changed in the meantime.
-    pub fn read_slice(&mut self, round: &mut Round<'_>) -> bool {
+    pub fn read_slice(&mut self, round: &mut Round<'_>, slice_slots: u64) -> bool {
         let state = round.state;
         let mut slots_read = 0;
         for (id, tracked) in self.tracked.range_mut(self.next_read..) {
-            if slots_read >= SLICE_TASKS {
+            if slots_read >= slice_slots {
                 self.next_read = *id;
                 return false;
             }
@@ -256,7 +256,7 @@ impl TrackedService {
             slots_read += 1;
             self.add_slot(round, slot);
         });
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         READS.set(READS.get() + slots_read);
 
         self.health.is_updating = matches!(update, Convergence::Converging { .. });
@@ -322,13 +322,13 @@ const MAX_SUSPECTS: usize = 256;
 /// With that pause, these reads take about 1 % of the controllers' time for a busy service.
 const SLOTS_PER_MS: u64 = 5;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 thread_local! {
     static READS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
 /// Returns how many slots the rounds on this thread have read since the last call.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub fn take_reads() -> u64 {
     READS.take()
 }

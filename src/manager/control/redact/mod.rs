@@ -3,16 +3,16 @@
 //! Secrets, tokens and the cluster are copied field by field. A new field therefore fails to compile until it is either
 //! shown or redacted here.
 
-pub(crate) mod values;
+pub mod values;
 
 use std::borrow::Cow;
 
-use crate::base::types::Object;
-use crate::base::types::object::{
+use skep_base::types::Object;
+use skep_base::types::object::{
     CaSettings, Cluster, ClusterSpec, JoinTokens, RootCa, RootRotation, Runtime, Secret, SecretSpec, Sensitive,
     TaskSpec, Token,
 };
-use crate::base::types::record::is_record;
+use skep_base::types::record::is_record;
 
 /// A copy of `object` without anything that must stay inside the managers.
 pub fn redact(object: &Object) -> Object {

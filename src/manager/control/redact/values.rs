@@ -4,8 +4,8 @@
 //! A status may quote any of those, or the output of a health check. The functions for specs list the fields that are
 //! shown, so a new one stays hidden until it is added here. Labels are shown.
 
-use crate::base::types::Object;
-use crate::base::types::object::{
+use skep_base::types::Object;
+use skep_base::types::object::{
     ContainerSpec, NetworkAttachmentConfig, Runtime, Service, ServiceSpec, Task, TaskSpec, UpdateStatus,
 };
 

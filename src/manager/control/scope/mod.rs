@@ -34,17 +34,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use crate::base::types::access::Principal;
-use crate::base::types::object::{Network, ServiceSpec};
-use crate::base::types::user::{User, UserRole};
-use crate::base::types::workload::https::{mounted, route};
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, Kind, Object, ObjectId, Selector, Status};
-use crate::consensus::store::{ResolveError, State, Stored};
-use crate::manager::control::redact::values;
-use crate::manager::users::{self, fields};
-use crate::transport::access::audit;
+use crate::control::redact::values;
+use crate::users::{self, fields};
+use skep_base::types::access::Principal;
+use skep_base::types::object::{Network, ServiceSpec};
+use skep_base::types::user::{User, UserRole};
+use skep_base::types::workload::https::{mounted, route};
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, Kind, Object, ObjectId, Selector, Status};
+use skep_consensus::store::{ResolveError, State, Stored};
+use skep_transport::access::audit;
 
 /// The limits on what one viewer or deployer may read and change.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ impl Scope {
             && Self::limits(by)
         {
             let mut user = users::get(state, &user)?;
-            let previews = crate::manager::previews::of(state, &user);
+            let previews = crate::previews::of(state, &user);
             user.stacks.extend(previews.iter().cloned());
             return Ok(Some(Self { user, previews }));
         }

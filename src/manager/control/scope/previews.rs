@@ -1,12 +1,12 @@
 //! Lets a deployer create the stacks that its patterns match, and delete the volumes of those previews.
 
 use super::Scope;
-use crate::base::types::workload::revision::Purpose;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Operation, Status};
-use crate::consensus::store::State;
-use crate::manager::users::fields;
-use crate::manager::{previews, volumes};
+use crate::users::fields;
+use crate::{previews, volumes};
+use skep_base::types::workload::revision::Purpose;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Operation, Status};
+use skep_consensus::store::State;
 
 impl Scope {
     /// Checks a write of services, networks, images or volumes. `scope` is `None` for a caller without limits.

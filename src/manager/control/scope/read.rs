@@ -1,34 +1,34 @@
 //! Answers the reads of a viewer or a deployer. Each read is answered as for an admin, and the answer is then narrowed.
 
 use super::Scope;
-use crate::base::types::alert::{Alert, AlertSettings};
-use crate::base::types::api::{Answer, QueryKind};
-use crate::base::types::finding::{Cause, Judgement};
-use crate::base::types::object::Service;
-use crate::base::types::preview::Preview;
-use crate::base::types::receiver::{Delivery, Receiver, Silence, SilenceScope};
-use crate::base::types::record::{Keys, Record, RecordRead};
-use crate::base::types::user::User;
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::failover::FailoverSettings;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::PrivateRoot;
-use crate::base::types::workload::https::status::RouteStatus;
-use crate::base::types::workload::pushed::PushedImage;
-use crate::base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::volumes::paths::StackData;
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use crate::base::types::workload::{Convergence, LogPosition, Reason, ReasonKind, ServiceSummary, TaskSummary};
-use crate::base::types::{Kind, Object, ObjectId, Status};
-use crate::consensus::store::State;
-use crate::manager::control::redact::values;
-use crate::manager::control::workload::{self, causes};
-use crate::manager::control::{self, Context, findings};
-use crate::manager::images::names;
-use crate::manager::records::requests::{self, RecordPage};
-use crate::manager::volumes;
+use crate::control::redact::values;
+use crate::control::workload::{self, causes};
+use crate::control::{self, Context, findings};
+use crate::images::names;
+use crate::records::requests::{self, RecordPage};
+use crate::volumes;
+use skep_base::types::alert::{Alert, AlertSettings};
+use skep_base::types::api::{Answer, QueryKind};
+use skep_base::types::finding::{Cause, Judgement};
+use skep_base::types::object::Service;
+use skep_base::types::preview::Preview;
+use skep_base::types::receiver::{Delivery, Receiver, Silence, SilenceScope};
+use skep_base::types::record::{Keys, Record, RecordRead};
+use skep_base::types::user::User;
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::PrivateRoot;
+use skep_base::types::workload::https::status::RouteStatus;
+use skep_base::types::workload::pushed::PushedImage;
+use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::paths::StackData;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::workload::{Convergence, LogPosition, Reason, ReasonKind, ServiceSummary, TaskSummary};
+use skep_base::types::{Kind, Object, ObjectId, Status};
+use skep_consensus::store::State;
 
 impl Scope {
     /// Answers a query like [`control::query`], with only the objects that the user may see.
@@ -297,7 +297,7 @@ fn remove_values(state: &State, now_ms: u64, what: &WorkloadRead, answer: &mut W
         WorkloadAnswer::Explanation(explanation) if explanation.reasons.is_empty() => {}
         WorkloadAnswer::Explanation(explanation) => {
             explanation.reasons = plain_reasons(state, now_ms, what)?;
-            explanation.reasons.push(Reason { text: NO_DETAILS.to_owned(), ..Reason::default() });
+            explanation.reasons.push(Reason::default().with_text(NO_DETAILS.to_owned()));
         }
         WorkloadAnswer::Reasons(all) => {
             let reasons = plain_reasons(state, now_ms, what)?;
@@ -342,9 +342,11 @@ fn remove_service_values(summary: &mut ServiceSummary) {
     summary.service = values::service(std::mem::take(&mut summary.service));
     for convergence in [&mut summary.tasks, &mut summary.update] {
         match convergence {
-            Convergence::Converged => {}
             Convergence::Converging { obstacle } => obstacle.clear(),
             Convergence::Failed { reason, .. } => NO_DETAILS.clone_into(reason),
+            Convergence::Converged => {}
+            // A new variant reveals nothing until it has an arm here.
+            _ => *convergence = Convergence::Converging { obstacle: String::new() },
         }
     }
 }

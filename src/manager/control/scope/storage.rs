@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::Scope;
-use crate::base::types::Status;
-use crate::base::types::object::{MountKind, Service};
-use crate::base::types::workload::devices::HostAccess;
-use crate::base::types::workload::pushed::{self, PushedImage, Version};
-use crate::base::types::workload::volumes::{self, PLACE_PREFIX};
-use crate::consensus::store::State;
-use crate::manager::users::fields;
-use crate::manager::{records, volumes as claims};
+use crate::users::fields;
+use crate::{records, volumes as claims};
+use skep_base::types::Status;
+use skep_base::types::object::{MountKind, Service};
+use skep_base::types::workload::devices::HostAccess;
+use skep_base::types::workload::pushed::{self, PushedImage, Version};
+use skep_base::types::workload::volumes::{self, PLACE_PREFIX};
+use skep_consensus::store::State;
 
 impl Scope {
     /// Returns the services of the stacks that the user deploys.

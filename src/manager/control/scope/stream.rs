@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::Scope;
-use crate::base::types::event::{self, Reading};
-use crate::base::types::object::{ServiceSpec, Task};
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::stream::{AccessQuery, EntryAction, Request, TaskAction, TaskUsage, VolumeAction};
-use crate::base::types::workload::survey::{Adoption, Query};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, Kind, ObjectId, Status};
-use crate::consensus::store::State;
-use crate::manager::images::names;
+use crate::images::names;
+use skep_base::types::event::{self, Reading};
+use skep_base::types::object::{ServiceSpec, Task};
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::stream::{AccessQuery, EntryAction, Request, TaskAction, TaskUsage, VolumeAction};
+use skep_base::types::workload::survey::{Adoption, Query};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, Kind, ObjectId, Status};
+use skep_consensus::store::State;
 
 impl Scope {
     /// Refuses the request that opens a stream, or narrows it to what the user may ask for.

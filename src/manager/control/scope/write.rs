@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::Scope;
-use crate::base::types::api::Write;
-use crate::base::types::object::{Annotations, Service, ServiceSpec};
-use crate::base::types::workload::revision::Purpose;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Kind, Object, Status};
-use crate::consensus::store::State;
-use crate::manager::control::workload::find_network;
-use crate::manager::previews;
-use crate::manager::settings::limits;
-use crate::manager::users::fields;
+use crate::control::workload::find_network;
+use crate::previews;
+use crate::settings::limits;
+use crate::users::fields;
+use skep_base::types::api::Write;
+use skep_base::types::object::{Annotations, Service, ServiceSpec};
+use skep_base::types::workload::revision::Purpose;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Kind, Object, Status};
+use skep_consensus::store::State;
 
 impl Scope {
     /// Checks a write of secrets, configs or the swarm's own objects.

@@ -1,11 +1,11 @@
 //! Tests of backup streams.
 
 use super::*;
-use crate::base::sys::time::Instant;
-use crate::base::types::api::{BackupInfo, BackupRequest};
-use crate::consensus::store::SnapshotDecoder;
-use crate::manager::control::Feed;
-use crate::transport::net::requests::Pull;
+use crate::control::Feed;
+use skep_base::sys::time::Instant;
+use skep_base::types::api::{BackupInfo, BackupRequest};
+use skep_consensus::store::SnapshotDecoder;
+use skep_transport::net::requests::Pull;
 
 fn begin(swarm: &Harness, stale: bool, confirmed: bool) -> Step<Feed> {
     let request = incoming(Call::Backup, envelope::encode(&BackupRequest { stale }));

@@ -18,12 +18,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::*;
-use crate::base::types::api::{Progress, Query, QueryKind, Write, WriteRequest};
-use crate::base::types::object::{AcceptancePolicy, Annotations, Cluster, Node, Profile, RootCa, Sensitive};
-use crate::base::types::*;
-use crate::consensus::store::State;
-use crate::consensus::store::tests::swarm::{Swarm, append};
-use crate::transport::net::handler::{ConnectionId, StreamId};
+use crate::testing::{Swarm, append};
+use skep_base::types::api::{Progress, Query, QueryKind, Write, WriteRequest};
+use skep_base::types::object::{AcceptancePolicy, Annotations, Cluster, Node, Profile, RootCa, Sensitive};
+use skep_base::types::*;
+use skep_consensus::store::State;
+use skep_transport::net::handler::{ConnectionId, StreamId};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 

@@ -1,7 +1,7 @@
 //! Tests of node updates and removals, and of their refusals.
 
 use super::*;
-use crate::base::types::object::{Availability, IssuanceState, MembershipState, NodeState};
+use skep_base::types::object::{Availability, IssuanceState, MembershipState, NodeState};
 
 /// A swarm with the reachable voters `m1`, `m2` and so on, and the worker `w` with id 9.
 fn swarm(managers: u64) -> Harness {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::types::api::{
+use skep_base::types::api::{
     Admin, FEATURE_LEVEL, Filter, JoinRequest, LeaveRequest, PAGE_BYTES, ResolveAddress, SetAddressRequest,
 };
-use crate::transport::net::requests::Order;
+use skep_transport::net::requests::Order;
 
 fn names(answer: &Answer) -> (Vec<String>, bool) {
     let Answer::Objects { objects, more } = answer else { panic!("{answer:?}") };

@@ -1,9 +1,9 @@
 //! Tests that the calls for resources cannot read or change a record, even one of a kind unknown to this version.
 
 use super::*;
-use crate::base::types::api::{Filter, WatchRequest};
-use crate::base::types::object::Resource;
-use crate::transport::net::requests::Pull;
+use skep_base::types::api::{Filter, WatchRequest};
+use skep_base::types::object::Resource;
+use skep_transport::net::requests::Pull;
 
 const KIND: &str = " skep.later";
 

@@ -1,11 +1,11 @@
 //! Tests that no list, inspection or watch reveals a secret.
 
 use super::*;
-use crate::base::types::api::{Filter, WatchRequest};
-use crate::base::types::object::{
+use skep_base::types::api::{Filter, WatchRequest};
+use skep_base::types::object::{
     EncryptionKey, JoinTokens, RootRotation, Runtime, Secret, Service, Task, TaskSpec, Token,
 };
-use crate::transport::net::requests::Pull;
+use skep_transport::net::requests::Pull;
 
 /// Stands in for every secret, and must appear in no output. It is ASCII, so it is recognisable in every encoding.
 const MARKER: &str = "HIDE-ME-0123456789";

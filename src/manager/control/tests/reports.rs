@@ -1,8 +1,8 @@
 //! Status, members, and the HTTP pages.
 
 use super::*;
-use crate::base::sys::metrics::Metrics;
-use crate::base::types::api::{DiskLevel, DiskSpace, StatusReport};
+use skep_base::sys::metrics::Metrics;
+use skep_base::types::api::{DiskLevel, DiskSpace, StatusReport};
 
 fn status(swarm: &Harness) -> StatusReport {
     match swarm.ask(QueryKind::Status) {

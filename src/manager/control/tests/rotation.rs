@@ -1,11 +1,11 @@
 //! Tests of requests for a root rotation, and of its reports.
 
 use super::*;
-use crate::base::pki::{self, RootCa};
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::api::{NewRoot, RootCaReport};
-use crate::base::types::object::{IssuanceState, JoinTokens, RootRotation, Standing};
-use crate::transport::client::{given_root, own_root};
+use skep_base::pki::{self, RootCa};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::types::api::{NewRoot, RootCaReport};
+use skep_base::types::object::{IssuanceState, JoinTokens, RootRotation, Standing};
+use skep_transport::client::{given_root, own_root};
 
 const YEAR_MS: u64 = 365 * 86_400_000;
 

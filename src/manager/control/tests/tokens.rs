@@ -1,10 +1,10 @@
 //! Join tokens and approval.
 
 use super::*;
-use crate::base::pki::JoinToken;
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::api::{Filter, WatchRequest};
-use crate::base::types::object::{IssuanceState, MembershipState, Token};
+use skep_base::pki::JoinToken;
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::types::api::{Filter, WatchRequest};
+use skep_base::types::object::{IssuanceState, MembershipState, Token};
 
 const ROOT: &str = "root";
 
@@ -12,7 +12,7 @@ fn swarm() -> Harness {
     let mut swarm = Harness::ready();
     set_cluster(&mut swarm, |cluster| {
         cluster.root_ca.certificate = ROOT.to_owned();
-        cluster.root_ca.digest = crate::base::pki::root_digest(ROOT);
+        cluster.root_ca.digest = skep_base::pki::root_digest(ROOT);
     });
     swarm
 }
@@ -141,16 +141,13 @@ fn a_token_with_conditions_is_made_listed_and_removed() {
         WatchRequest { kinds: vec![Kind::Token], filter: filter("a"), ..WatchRequest::default() },
     )
     .unwrap();
-    let crate::transport::net::requests::Pull::Part(part) =
+    let skep_transport::net::requests::Pull::Part(part) =
         watch.pull(swarm.control.store(), Instant::default(), usize::MAX)
     else {
         panic!()
     };
     let item = envelope::decode(&part, part.len()).unwrap();
-    assert!(
-        matches!(&item, crate::base::types::api::WatchItem::Snapshot { objects } if objects.len() == 1),
-        "{item:?}"
-    );
+    assert!(matches!(&item, skep_base::types::api::WatchItem::Snapshot { objects } if objects.len() == 1), "{item:?}");
 
     refused(swarm.write(create(&token, None, None)), Code::AlreadyExists, "already exists");
     let status =

@@ -1,8 +1,8 @@
 //! Tests of watch streams.
 
 use super::*;
-use crate::base::types::api::{Action, Filter, WatchItem, WatchRequest};
-use crate::transport::net::requests::Pull;
+use skep_base::types::api::{Action, Filter, WatchItem, WatchRequest};
+use skep_transport::net::requests::Pull;
 
 struct Watcher {
     watch: Watch,
@@ -417,7 +417,7 @@ fn queued_changes_survive_eviction_and_are_bounded() {
 #[test]
 fn changes_are_deferred_only_while_small_and_safe_from_eviction() {
     let create = |swarm: &mut Harness, bytes: usize, may_wait: bool| {
-        let mut config = crate::base::types::object::Config { id: ObjectId(swarm.changes), ..Default::default() };
+        let mut config = skep_base::types::object::Config { id: ObjectId(swarm.changes), ..Default::default() };
         config.spec.annotations.name = format!("c{}", swarm.changes);
         config.spec.data = vec![0; bytes];
         swarm.apply(vec![Operation::Create(config.into())]);

@@ -1,8 +1,8 @@
 //! Tests of writes: validation, retries and conflicts.
 
 use super::*;
-use crate::base::types::api::Autolock;
-use crate::base::types::object::{SecretReference, Service};
+use skep_base::types::api::Autolock;
+use skep_base::types::object::{SecretReference, Service};
 
 /// Sends each write, and checks that its result (`ok`, or the error) starts with the expected text.
 fn check(swarm: &mut Harness, script: Vec<(Write, &str)>) {
@@ -373,9 +373,8 @@ fn a_write_made_too_long_ago_is_of_unknown_outcome() {
 #[test]
 fn an_attempt_has_an_id_of_its_own() {
     let change = ChangeId(77);
-    assert_eq!(crate::manager::control::write::attempt_id(change, 0), change);
-    let ids: std::collections::BTreeSet<_> =
-        (0..9).map(|n| crate::manager::control::write::attempt_id(change, n)).collect();
+    assert_eq!(crate::control::write::attempt_id(change, 0), change);
+    let ids: std::collections::BTreeSet<_> = (0..9).map(|n| crate::control::write::attempt_id(change, n)).collect();
     assert_eq!(ids.len(), 9);
     assert_ne!(object_id(change, Kind::Config), object_id(change, Kind::Secret));
 }
@@ -470,7 +469,7 @@ fn the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off(
     );
     let stored = |swarm: &Harness| swarm.view(|state| state.cluster().unwrap().unlock_key().cloned());
     assert_eq!(stored(&swarm), Some(key(1)));
-    let told = |swarm: &Harness| swarm.view(|state| crate::manager::control::query::unlock_key(state).unwrap());
+    let told = |swarm: &Harness| swarm.view(|state| crate::control::query::unlock_key(state).unwrap());
     let version = swarm.view(|state| state.cluster().unwrap().meta.version);
     assert_eq!(told(&swarm), Answer::UnlockKey { key: Some(key(1)), version });
     check(

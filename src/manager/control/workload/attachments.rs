@@ -6,33 +6,27 @@
 use super::super::write::{Reject, nodes_attempt_id};
 use super::networks::{self, check_attachments, is_attachment};
 use super::validate::demand;
-use crate::base::codec::envelope;
-use crate::base::types::object::{
+use crate::allocator::networks::require;
+use crate::encryption;
+use skep_base::codec::envelope;
+use skep_base::types::object::{
     NetworkAttachment, NetworkAttachmentConfig, Runtime, Task, TaskSpec, TaskState, TaskStatus,
 };
-use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::workload::wire::{AttachmentAction, AttachmentProgress, AttachmentRequest};
-use crate::base::types::{Change, Code, NodeId, ObjectId, Operation, Outcome, Refusal, Selector, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::allocator::networks::require;
-use crate::manager::encryption;
-use crate::transport::net::requests::Step;
+use skep_base::types::workload::DOCKER_EXECUTOR;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::workload::wire::{AttachmentAction, AttachmentProgress, AttachmentRequest};
+use skep_base::types::{Change, Code, NodeId, ObjectId, Operation, Outcome, Refusal, Selector, Status, Timestamp};
+use skep_consensus::store::State;
+use skep_transport::net::requests::Step;
 
 /// Decides one attempt of `node`'s request. `state` must have been read after a read barrier.
-pub(crate) fn decide<W>(
-    state: &State,
-    node: NodeId,
-    request: &AttachmentRequest,
-    attempt: u32,
-    now_ms: u64,
-) -> Step<W> {
+pub fn decide<W>(state: &State, node: NodeId, request: &AttachmentRequest, attempt: u32, now_ms: u64) -> Step<W> {
     let next = match &request.action {
         AttachmentAction::Attach { task, names, address } => {
             // Hash the id, so that a node cannot choose an object's id.
             let id =
-                ObjectId(crate::base::codec::digest128(&[b"attachment", &node.0.to_le_bytes(), &task.to_le_bytes()]));
+                ObjectId(skep_base::codec::digest128(&[b"attachment", &node.0.to_le_bytes(), &task.to_le_bytes()]));
             let addresses = address.iter().map(ToString::to_string).collect();
             let config = NetworkAttachmentConfig { aliases: names.clone(), addresses, ..Default::default() };
             state
@@ -53,7 +47,7 @@ pub(crate) fn decide<W>(
 }
 
 /// Turns the outcome of the proposed change into the next step.
-pub(crate) fn ended<W>(outcome: &Outcome) -> Step<W> {
+pub fn ended<W>(outcome: &Outcome) -> Step<W> {
     match outcome {
         Outcome::Refused(Refusal::OutOfSequence { .. }) => Step::Rebuild,
         // The node asks again, and that request reads the result from the store.

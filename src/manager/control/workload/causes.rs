@@ -8,18 +8,18 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::Selector;
-use crate::base::types::finding;
-use crate::base::types::object::{NodeState, Service, Task, TaskState, UpdateState};
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::{Convergence, Reason};
-use crate::consensus::store::State;
-use crate::manager::allocator::{networks, port_name};
-use crate::manager::orchestrator::progress::{self, Holdup};
-use crate::manager::orchestrator::record::Record;
-use crate::manager::scheduler::{Loads, Needs};
-use crate::manager::{encryption, volumes};
+use crate::allocator::{networks, port_name};
+use crate::orchestrator::progress::{self, Holdup};
+use crate::orchestrator::record::Record;
+use crate::scheduler::{Loads, Needs};
+use crate::{encryption, volumes};
+use skep_base::sys::order::Order as _;
+use skep_base::types::Selector;
+use skep_base::types::finding;
+use skep_base::types::object::{NodeState, Service, Task, TaskState, UpdateState};
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::{Convergence, Reason};
+use skep_consensus::store::State;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
@@ -70,7 +70,7 @@ pub(crate) fn of(state: &State, now_ms: u64, service: &Service) -> Vec<(u64, Cau
 
 /// As [`of`], for a viewer's `service why`.
 pub(crate) fn reasons(state: &State, now_ms: u64, service: &Service) -> Vec<Reason> {
-    let reason = |(count, cause): (u64, Cause)| Reason { count, text: cause.to_string(), tasks: Vec::new() };
+    let reason = |(count, cause): (u64, Cause)| Reason::default().with_count(count).with_text(cause.to_string());
     of(state, now_ms, service).into_iter().map(reason).collect()
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn reasons(state: &State, now_ms: u64, service: &Service) -> Vec<Reas
 pub(crate) fn reasons_of_task(state: &State, now_ms: u64, task: &Task) -> Vec<Reason> {
     match task.service_id.and_then(|id| state.service(id)) {
         Some(service) if !task.status.state.is_terminal() => reasons(state, now_ms, service),
-        _ => vec![Reason { text: of_error(task), ..Reason::default() }],
+        _ => vec![Reason::default().with_text(of_error(task))],
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::object::{NodeState, Task, TaskState};
-use crate::base::types::workload::overview::{Phase, PhaseCounts};
-use crate::base::types::{NodeId, ObjectId};
-use crate::consensus::store::State;
-use crate::manager::orchestrator::record::Record;
+use crate::orchestrator::record::Record;
+use skep_base::types::object::{NodeState, Task, TaskState};
+use skep_base::types::workload::overview::{Phase, PhaseCounts};
+use skep_base::types::{NodeId, ObjectId};
+use skep_consensus::store::State;
 
 /// The current tasks of all services: every task that has not ended, and the newest task of each slot.
 pub(super) struct Census<'a> {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::validate::{Checked, demand};
-use crate::base::types::object::{ContainerSpec, MountKind, ServiceSpec};
-use crate::base::types::workload::devices::{self, HostAccess, MAX_PATHS};
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::volumes;
-use crate::base::types::{Code, Status, labels};
-use crate::consensus::store::State;
-use crate::manager::settings;
+use crate::settings;
+use skep_base::types::object::{ContainerSpec, MountKind, ServiceSpec};
+use skep_base::types::workload::devices::{self, HostAccess, MAX_PATHS};
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::volumes;
+use skep_base::types::{Code, Status, labels};
+use skep_consensus::store::State;
 
 pub(super) fn check(spec: &ServiceSpec) -> Checked {
     let access = HostAccess::of(&spec.annotations.labels);

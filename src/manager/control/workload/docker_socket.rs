@@ -3,8 +3,8 @@
 //! This module checks only the spec. The node checks the mounts again, against its own paths, symlinks and volumes.
 
 use super::validate::{Checked, demand};
-use crate::base::types::object::{MountKind, ServiceSpec};
-use crate::base::types::workload::docker_socket::{
+use skep_base::types::object::{MountKind, ServiceSpec};
+use skep_base::types::workload::docker_socket::{
     LABEL, USUAL_PATHS, clean, is_read_only, leads_to_usual_path, node_path,
 };
 

@@ -5,25 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lost;
 use super::read::{node_name, short_name};
-use crate::base::sys::order::Order as _;
-use crate::base::types::duration::short_duration;
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::https::status::Problem;
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason, ReasonKind};
-use crate::base::types::{NodeId, Revision, Selector};
-use crate::consensus::store::State;
-use crate::manager::allocator::{TaskPorts, fixed_address, links, networks, port_name};
-use crate::manager::backup::standby;
-use crate::manager::constraint::has_platform;
-use crate::manager::https::judge;
-use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
-use crate::manager::orchestrator::{isolation, renewal};
-use crate::manager::scheduler::{self, Loads, Needs, Obstacle};
-use crate::manager::settings::Settings;
-use crate::manager::{encryption, volumes};
+use crate::allocator::{TaskPorts, fixed_address, links, networks, port_name};
+use crate::backup::standby;
+use crate::constraint::has_platform;
+use crate::https::judge;
+use crate::orchestrator::progress::{self, CrashLoop, Holdup};
+use crate::orchestrator::{isolation, renewal};
+use crate::scheduler::{self, Loads, Needs, Obstacle};
+use crate::settings::Settings;
+use crate::{encryption, volumes};
+use skep_base::sys::order::Order as _;
+use skep_base::types::duration::short_duration;
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::https::status::Problem;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason, ReasonKind};
+use skep_base::types::{NodeId, Revision, Selector};
+use skep_consensus::store::State;
 
 /// An [`Explanation`] whose reasons have kinds.
 pub(super) struct Explained {
@@ -39,14 +39,17 @@ impl Explained {
         let mut seen = BTreeSet::new();
         let texts = routes.iter().flat_map(|route| &route.problems).map(Problem::sentence);
         let texts = texts.filter(|text| seen.insert(text.clone())).take(REASONS);
-        explanation.reasons.extend(texts.map(|text| Reason { text, ..Reason::default() }));
+        explanation.reasons.extend(texts.map(|text| Reason::default().with_text(text)));
         explanation
     }
 }
 
 impl From<Explained> for Explanation {
     fn from(Explained { summary, reasons }: Explained) -> Self {
-        Self { summary, reasons: reasons.into_iter().map(|(_, reason)| reason).collect() }
+        let mut explanation = Self::default();
+        explanation.summary = summary;
+        explanation.reasons = reasons.into_iter().map(|(_, reason)| reason).collect();
+        explanation
     }
 }
 
@@ -88,7 +91,7 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explaine
     match counts.update {
         Convergence::Converging { .. } => summary.push_str(&format!(", {} updated", counts.up_to_date)),
         Convergence::Failed { reason, .. } => explainer.add(None, reason),
-        Convergence::Converged => {}
+        _ => {}
     }
     if service.spec.mode.is_global() && counts.desired > 0 {
         let unfit = state.nodes().filter(|node| !has_platform(&service.spec.task, node)).count();
@@ -295,8 +298,7 @@ impl<'a> Explainer<'a> {
     }
 
     fn add_as(&mut self, kind: ReasonKind, task: Option<&Task>, text: String) {
-        let (_, reason) =
-            self.reasons.entry(text.clone()).or_insert_with(|| (kind, Reason { text, ..Reason::default() }));
+        let (_, reason) = self.reasons.entry(text.clone()).or_insert_with(|| (kind, Reason::default().with_text(text)));
         reason.count += u64::from(task.is_some());
         if reason.tasks.len() < NAMED_TASKS {
             reason.tasks.extend(task.map(short_name));

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use super::census::Census;
 use super::overview::health;
-use crate::base::sys::metrics_text::{label_set, write_gauges};
-use crate::base::types::alert::{Alert, Subject};
-use crate::base::types::finding::{Impact, Judgement, SiteState};
-use crate::base::types::object::{NodeState, TaskState};
-use crate::base::types::receiver::Delivery;
-use crate::base::types::workload::overview::Health;
-use crate::consensus::store::State;
-use crate::manager::orchestrator::progress;
-use crate::manager::records;
+use crate::orchestrator::progress;
+use crate::records;
+use skep_base::sys::metrics_text::{label_set, write_gauges};
+use skep_base::types::alert::{Alert, Subject};
+use skep_base::types::finding::{Impact, Judgement, SiteState};
+use skep_base::types::object::{NodeState, TaskState};
+use skep_base::types::receiver::Delivery;
+use skep_base::types::workload::overview::Health;
+use skep_consensus::store::State;
 
 /// Renders the gauges. Scans every task.
-pub(crate) fn gauges(state: &State, now_ms: u64) -> String {
+pub fn gauges(state: &State, now_ms: u64) -> String {
     let mut text = String::new();
     let sample = |name: &str, count: usize| (format!("{{state=\"{name}\"}}"), count as i128);
     let nodes = NODE_STATES
@@ -48,7 +48,7 @@ pub(crate) fn gauges(state: &State, now_ms: u64) -> String {
 }
 
 /// Renders the gauges of the findings and the sites.
-pub(crate) fn judgement_gauges(judgement: &Judgement) -> String {
+pub fn judgement_gauges(judgement: &Judgement) -> String {
     let mut text = String::new();
     let counts = Impact::ALL.map(|impact| {
         let count = judgement.findings.iter().filter(|finding| finding.impact == impact).count();

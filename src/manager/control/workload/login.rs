@@ -2,9 +2,9 @@
 //!
 //! Reads redact the login. A spec that a client reads and edits therefore has none, so the update must copy it.
 
-use crate::base::image::login::{holds_login, is_same_registry};
-use crate::base::image::reference::Reference;
-use crate::base::types::object::{ContainerSpec, Runtime, Service, ServiceSpec};
+use skep_base::image::login::{holds_login, is_same_registry};
+use skep_base::image::reference::Reference;
+use skep_base::types::object::{ContainerSpec, Runtime, Service, ServiceSpec};
 
 /// If `new` has no login, copies the login for the same registry from the service's current or previous spec.
 pub(super) fn carry_over(old: &Service, new: &mut ServiceSpec) {
@@ -26,7 +26,7 @@ pub(super) fn name_registry(spec: &mut ServiceSpec) {
 }
 
 /// Returns a warning if replacing the spec `read` with `new` drops the login, because the registry changes.
-pub(crate) fn warning(read: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+pub fn warning(read: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     let name = &read.annotations.name;
     let from = read.annotations.indices.get(INDEX)?;
     let to = registry(new.task.container().filter(|it| !it.is_host() && !holds_login(&it.registry_auth))?);

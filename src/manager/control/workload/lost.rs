@@ -1,18 +1,18 @@
 //! What `why` says of data that a backup can bring back.
 
 use super::transfers;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::{NodeState, Task, TaskState};
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::base::types::workload::volumes::transfer::Intent;
-use crate::base::types::workload::volumes::{Claim, vanished};
-use crate::base::types::{NodeId, Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::volumes::replicas;
-use crate::manager::{backup, records, volumes};
+use crate::volumes::replicas;
+use crate::{backup, records, volumes};
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::{NodeState, Task, TaskState};
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_base::types::workload::volumes::transfer::Intent;
+use skep_base::types::workload::volumes::{Claim, vanished};
+use skep_base::types::{NodeId, Selector, Timestamp};
+use skep_consensus::store::State;
 
 /// The command that restores lost data.
 pub(crate) struct Remedy {

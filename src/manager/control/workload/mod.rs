@@ -3,17 +3,17 @@
 //! Like all writes, these are decided on the leader's `net` thread. A write scans at most all services. A read may scan
 //! all tasks, so the node answers it from a snapshot on another thread.
 
-pub(crate) mod attachments;
+pub mod attachments;
 pub(crate) mod causes;
 mod census;
 mod devices;
 mod docker_socket;
 mod explain;
 mod gauges;
-pub(crate) mod login;
+pub mod login;
 pub(crate) mod lost;
 mod networks;
-pub(crate) mod node_requests;
+pub mod node_requests;
 mod one_off;
 mod overview;
 mod read;
@@ -21,8 +21,10 @@ mod transfers;
 mod validate;
 mod write;
 
-pub(crate) use gauges::{gauges, judgement_gauges};
-pub(crate) use networks::{check_spec as check_network, find as find_network};
-pub(crate) use read::{find_service, find_task, read, running};
-pub(crate) use validate::service as check_service;
-pub(crate) use write::{check_data, decide, ended};
+pub use gauges::{gauges, judgement_gauges};
+pub use networks::check_spec as check_network;
+pub(crate) use networks::find as find_network;
+pub(crate) use read::{find_service, find_task};
+pub use read::{read, running};
+pub use validate::service as check_service;
+pub use write::{check_data, decide, ended};

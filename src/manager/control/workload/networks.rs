@@ -10,21 +10,19 @@ use super::super::validate::attributes;
 use super::super::write::Reject;
 use super::super::{filter, refusal};
 use super::validate::{Checked, demand, invalid};
-use crate::base::codec::envelope;
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::{Filter, PAGE_BYTES};
-use crate::base::types::object::{
-    AddressFamily, IpamConfig, Network, NetworkSpec, NodeState, Task, TaskSpec, TaskState,
-};
-use crate::base::types::workload::network::{
+use crate::allocator::allocate_subnet;
+use crate::allocator::networks::{self, INGRESS_ID};
+use crate::encryption;
+use skep_base::codec::envelope;
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::{Filter, PAGE_BYTES};
+use skep_base::types::object::{AddressFamily, IpamConfig, Network, NetworkSpec, NodeState, Task, TaskSpec, TaskState};
+use skep_base::types::workload::network::{
     HOST_NETWORK_ID, MTU_OPTION, OVERLAY_DRIVER, REMOVED_NAME_LABEL, VXLAN_ID_OPTION,
 };
-use crate::base::types::workload::wire::Page;
-use crate::base::types::{Code, Expect, Kind, Object, ObjectId, Operation, Selector, Status};
-use crate::consensus::store::State;
-use crate::manager::allocator::allocate_subnet;
-use crate::manager::allocator::networks::{self, INGRESS_ID};
-use crate::manager::encryption;
+use skep_base::types::workload::wire::Page;
+use skep_base::types::{Code, Expect, Kind, Object, ObjectId, Operation, Selector, Status};
+use skep_consensus::store::State;
 
 pub(super) fn create(state: &State, id: ObjectId, spec: &NetworkSpec) -> Result<Vec<Operation>, Reject> {
     check_spec(spec)?;
@@ -156,7 +154,7 @@ pub(super) fn check_attachments(task: &TaskSpec) -> Checked {
     Ok(())
 }
 
-pub(crate) fn check_spec(spec: &NetworkSpec) -> Checked {
+pub fn check_spec(spec: &NetworkSpec) -> Checked {
     let name = &spec.annotations.name;
     let bytes = envelope::encoded_len(spec);
     let message = || format!("the network's spec has {bytes} bytes, and the limit is {MAX_SPEC_BYTES}");

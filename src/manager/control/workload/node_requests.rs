@@ -2,15 +2,15 @@
 
 use super::super::nodes;
 use super::super::write::{Reject, nodes_attempt_id};
-use crate::base::codec::envelope;
-use crate::base::types::record::ReportedRecord;
-use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Outcome, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::records::requests;
-use crate::transport::net::requests::Step;
+use crate::records::requests;
+use skep_base::codec::envelope;
+use skep_base::types::record::ReportedRecord;
+use skep_base::types::{Change, ChangeId, Code, Kind, NodeId, Outcome, Status, Timestamp};
+use skep_consensus::store::State;
+use skep_transport::net::requests::Step;
 
 /// Decides one attempt of `node`'s request to leave. `state` must have been read after a read barrier.
-pub(crate) fn decide_leave<W>(state: &State, node: NodeId, change: ChangeId, attempt: u32, now_ms: u64) -> Step<W> {
+pub fn decide_leave<W>(state: &State, node: NodeId, change: ChangeId, attempt: u32, now_ms: u64) -> Step<W> {
     let Some(stored) = state.get(Kind::Node, node.into()) else { return Step::Refuse(Status::removed(node)) };
     if state.member_of(node).is_some() {
         let status = Status::new(Code::FailedPrecondition, "this node is changing its role, and is in the Raft group");
@@ -27,7 +27,7 @@ pub(crate) fn decide_leave<W>(state: &State, node: NodeId, change: ChangeId, att
 }
 
 /// Turns the outcome of the proposed change into the node's answer.
-pub(crate) fn leave_ended<W>(outcome: &Outcome) -> Step<W> {
+pub fn leave_ended<W>(outcome: &Outcome) -> Step<W> {
     match outcome {
         Outcome::Committed(_) => Step::Answer(envelope::encode_v2(&()).into()),
         Outcome::Refused(_) | Outcome::Forgotten => {
@@ -37,7 +37,7 @@ pub(crate) fn leave_ended<W>(outcome: &Outcome) -> Step<W> {
 }
 
 /// Decides one attempt of `node`'s report. `state` must have been read after a read barrier.
-pub(crate) fn decide_record<W>(
+pub fn decide_record<W>(
     state: &State,
     node: NodeId,
     record: &ReportedRecord,
@@ -60,7 +60,7 @@ pub(crate) fn decide_record<W>(
 }
 
 /// Turns the outcome of the proposed change into the node's answer. After `Unavailable`, the node reports again.
-pub(crate) fn record_ended<W>(outcome: &Outcome) -> Step<W> {
+pub fn record_ended<W>(outcome: &Outcome) -> Step<W> {
     match outcome {
         Outcome::Committed(_) => stored(),
         Outcome::Refused(_) | Outcome::Forgotten => {

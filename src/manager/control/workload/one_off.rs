@@ -2,13 +2,13 @@
 
 use super::super::refusal;
 use super::super::write::{Reject, resolve};
-use crate::base::codec::envelope;
-use crate::base::types::object::{Service, Task, TaskState};
-use crate::base::types::workload::one_off::{Overrides, Step};
-use crate::base::types::{Code, Kind, NodeId, ObjectId, Operation, Status, record};
-use crate::consensus::store::State;
-use crate::manager::backup::standby;
-use crate::manager::orchestrator::one_off;
+use crate::backup::standby;
+use crate::orchestrator::one_off;
+use skep_base::codec::envelope;
+use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::workload::one_off::{Overrides, Step};
+use skep_base::types::{Code, Kind, NodeId, ObjectId, Operation, Status, record};
+use skep_consensus::store::State;
 
 /// `new_id` is for a task that the step creates.
 pub(super) fn write(

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::causes;
 use super::census::Census;
-use crate::base::sys::order::Order as _;
-use crate::base::types::NodeId;
-use crate::base::types::finding::Finding;
-use crate::base::types::object::{Availability, Node, NodeState, Service, Task};
-use crate::base::types::workload::overview::{
+use crate::allocator::port_name;
+use crate::control::findings;
+use crate::orchestrator::progress;
+use skep_base::sys::order::Order as _;
+use skep_base::types::NodeId;
+use skep_base::types::finding::Finding;
+use skep_base::types::object::{Availability, Node, NodeState, Service, Task};
+use skep_base::types::workload::overview::{
     Health, NodeRow, Overview, Phase, PhaseCounts, ServiceRow, TaskGroup, TaskTile,
 };
-use crate::base::types::workload::{Convergence, ServiceSummary};
-use crate::consensus::store::State;
-use crate::manager::allocator::port_name;
-use crate::manager::control::findings;
-use crate::manager::orchestrator::progress;
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_consensus::store::State;
 
 /// Builds the summary. Scans every task.
 pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
@@ -81,8 +81,8 @@ pub(super) fn health(summary: &ServiceSummary) -> Health {
     }
     let of = |convergence: &Convergence| match convergence {
         Convergence::Converged => Health::Converged,
-        Convergence::Converging { .. } => Health::Converging,
         Convergence::Failed { .. } => Health::Failed,
+        _ => Health::Converging,
     };
     of(&summary.tasks).min(of(&summary.update))
 }

@@ -5,22 +5,22 @@ use ring::digest::{SHA256, digest};
 use super::super::redact::redact_task_spec;
 use super::super::{filter, findings, refusal};
 use super::{explain, networks, transfers};
-use crate::base::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
-use crate::base::types::object::{NodeState, Service, ServiceMode, Task, TaskState};
-use crate::base::types::workload::wire::{Page, RunningTask, WorkloadAnswer, WorkloadRead};
-use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskMove, TaskSummary};
-use crate::base::types::{Code, Kind, NodeId, Object, ObjectId, Selector, Status};
-use crate::consensus::store::{ResolveError, State, Stored};
-use crate::manager::backup;
-use crate::manager::https::judge;
-use crate::manager::images::names;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::orchestrator::{progress, readiness};
-use crate::manager::scheduler::rebalance;
-use crate::manager::{records, volumes};
+use crate::backup;
+use crate::https::judge;
+use crate::images::names;
+use crate::orchestrator::record::Record;
+use crate::orchestrator::{progress, readiness};
+use crate::scheduler::rebalance;
+use crate::{records, volumes};
+use skep_base::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
+use skep_base::types::object::{NodeState, Service, ServiceMode, Task, TaskState};
+use skep_base::types::workload::wire::{Page, RunningTask, WorkloadAnswer, WorkloadRead};
+use skep_base::types::workload::{ServiceSummary, TaskFilter, TaskMove, TaskSummary};
+use skep_base::types::{Code, Kind, NodeId, Object, ObjectId, Selector, Status};
+use skep_consensus::store::{ResolveError, State, Stored};
 
 /// Answers a read from `state`. May scan every task of the swarm.
-pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
+pub fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
     Ok(match what {
         WorkloadRead::Services { filter, after } => WorkloadAnswer::Services(services(state, now_ms, filter, *after)?),
         WorkloadRead::Overview => WorkloadAnswer::Overview(Box::new(super::overview::overview(state, now_ms))),
@@ -174,7 +174,7 @@ fn running_tasks(state: &State, services: &[String], after: Option<ObjectId>) ->
 }
 
 /// Describes `task` if the store shows its program as running. Excludes a replaced task on a node that is down.
-pub(crate) fn running(state: &State, task: &Task) -> Option<RunningTask> {
+pub fn running(state: &State, task: &Task) -> Option<RunningTask> {
     let runs = matches!(task.status.state, TaskState::Starting | TaskState::Running) && task.service_id.is_some();
     if !runs {
         return None;
@@ -242,15 +242,12 @@ fn moves(state: &State, now_ms: u64, service: &Service) -> Result<Vec<TaskMove>,
             Status::new(Code::InvalidArgument, message).with_hint("only a replicated service has tasks to move")
         );
     }
-    let describe = |(task, to): (&Task, NodeId)| TaskMove {
-        task: task.id,
-        name: short_name(task),
-        from: node_name(state, task.node_id),
-        to: node_name(state, Some(to)),
+    let describe = |(task, to): (&Task, NodeId)| {
+        TaskMove::new(task.id, short_name(task), node_name(state, task.node_id), node_name(state, Some(to)))
     };
     let mut bytes = 0;
     let fits = |(task, _): &(&Task, NodeId)| {
-        bytes += crate::base::codec::envelope::encoded_len(task);
+        bytes += skep_base::codec::envelope::encoded_len(task);
         bytes <= MOVED_BYTES
     };
     Ok(rebalance::plan(state, service, now_ms).into_iter().take_while(fits).map(describe).collect())
@@ -272,7 +269,7 @@ fn task_summary(state: &State, task: &Task) -> TaskSummary {
     let sequence = Record::of(task).sequence;
     let mut task = task.clone();
     redact_task_spec(&mut task.spec);
-    TaskSummary { task, name, node_name, sequence }
+    TaskSummary::new(task, name, node_name, sequence)
 }
 
 pub(super) fn short_name(task: &Task) -> String {

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::object::{Node, NodeState, Task, TaskState};
-use crate::base::types::workload::volumes::transfer::{Hold, Intent, LEVEL, MAX_VOLUMES, Plan, Step};
-use crate::base::types::workload::volumes::{Claim, is_name, path_of};
-use crate::base::types::{Code, NodeId, Operation, Selector, Status, record};
-use crate::consensus::store::State;
-use crate::manager::backup;
-use crate::manager::orchestrator::isolation;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::records::{self, Writer};
-use crate::manager::scheduler::{Needs, NodeLoad, holds_resources};
-use crate::manager::settings::routes;
-use crate::manager::volumes::tied::{TiedVolumes, overlap};
-use crate::manager::volumes::{self, holds};
+use crate::backup;
+use crate::orchestrator::isolation;
+use crate::orchestrator::record::Record;
+use crate::records::{self, Writer};
+use crate::scheduler::{Needs, NodeLoad, holds_resources};
+use crate::settings::routes;
+use crate::volumes::tied::{TiedVolumes, overlap};
+use crate::volumes::{self, holds};
+use skep_base::types::object::{Node, NodeState, Task, TaskState};
+use skep_base::types::workload::volumes::transfer::{Hold, Intent, LEVEL, MAX_VOLUMES, Plan, Step};
+use skep_base::types::workload::volumes::{Claim, is_name, path_of};
+use skep_base::types::{Code, NodeId, Operation, Selector, Status, record};
+use skep_consensus::store::State;
 
 /// Refuses what the swarm's state rules out. A claim that is held is the client's to wait for.
 pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::super::validate::attributes;
-use crate::base::template::{Context, NodeFields};
-use crate::base::types::labels::{self, SCHEDULE};
-use crate::base::types::object::*;
-use crate::base::types::workload::https::mounted;
-use crate::base::types::workload::process::{
+use crate::constraint::{self, Constraint};
+use crate::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
+use crate::settings;
+use skep_base::template::{Context, NodeFields};
+use skep_base::types::labels::{self, SCHEDULE};
+use skep_base::types::object::*;
+use skep_base::types::workload::https::mounted;
+use skep_base::types::workload::process::{
     LOG_DRIVERS, Rotation, ULIMITS, check_ulimits, signal_number, unknown_log_options,
 };
-use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
-use crate::base::types::{Code, NodeId, Status};
-use crate::manager::constraint::{self, Constraint};
-use crate::manager::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
-use crate::manager::settings;
+use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use skep_base::types::{Code, NodeId, Status};
 
 const MAX_NAME_LENGTH: usize = 63;
 /// The maximum of any resource quantity, chosen so that sums of reservations cannot overflow.
@@ -39,7 +39,7 @@ pub(super) fn heartbeat(period_ms: u64) -> Checked {
     demand(HEARTBEAT_MS.contains(&period_ms), message, "a node is down after six periods; the default is 5s")
 }
 
-pub(crate) fn service(spec: &ServiceSpec) -> Checked {
+pub fn service(spec: &ServiceSpec) -> Checked {
     settings::limits::check(spec)?;
     name(&spec.annotations.name)?;
     attributes([&spec.annotations.labels])?;

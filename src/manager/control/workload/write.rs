@@ -3,34 +3,34 @@
 use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
 use super::super::{encode, refusal, validate as validate_data};
 use super::{login, networks, transfers, validate};
-use crate::base::codec::envelope;
-use crate::base::template;
-use crate::base::types::access::Principal;
-use crate::base::types::api::Answer;
-use crate::base::types::object::{
+use crate::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
+use crate::control::scope::Scope;
+use crate::encryption;
+use crate::https::claims;
+use crate::images::names;
+use crate::orchestrator::record::Record;
+use crate::orchestrator::update;
+use crate::{records, revisions, settings, volumes};
+use skep_base::codec::envelope;
+use skep_base::template;
+use skep_base::types::access::Principal;
+use skep_base::types::api::Answer;
+use skep_base::types::object::{
     Annotations, Cluster, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
 };
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
-use crate::base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
-use crate::base::types::{
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
+use skep_base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
+use skep_base::types::{
     Change, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp, record,
 };
-use crate::consensus::store::State;
-use crate::manager::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
-use crate::manager::control::scope::Scope;
-use crate::manager::encryption;
-use crate::manager::https::claims;
-use crate::manager::images::names;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::orchestrator::update;
-use crate::manager::{records, revisions, settings, volumes};
-use crate::transport::net::requests::Step;
+use skep_consensus::store::State;
+use skep_transport::net::requests::Step;
 
 /// Decides one attempt of a write. `outdated` lists the managers that are not known to support [`WORKLOAD_LEVEL`].
-pub(crate) fn decide<W>(
+pub fn decide<W>(
     state: &State,
     request: &WorkloadWriteRequest,
     by: Principal,
@@ -58,12 +58,7 @@ pub(crate) fn decide<W>(
 }
 
 /// Turns the outcome of an attempt into the next step. `object` is the id of the written object, if known.
-pub(crate) fn ended<W>(
-    state: &State,
-    request: &WorkloadWriteRequest,
-    object: Option<ObjectId>,
-    outcome: &Outcome,
-) -> Step<W> {
+pub fn ended<W>(state: &State, request: &WorkloadWriteRequest, object: Option<ObjectId>, outcome: &Outcome) -> Step<W> {
     match outcome {
         Outcome::Committed(revision) => {
             let id = match object {
@@ -336,8 +331,7 @@ fn mark_to_move(state: &State, service: &Service, tasks: &[ObjectId]) -> Vec<Ope
         tasks.filter(|task| is_movable && task.service_id == Some(service.id) && task.is_wanted()).map(|task| {
             Operation::Update(task.with_labels(Record { must_move: true, ..Record::of(task) }.labels()).into())
         });
-    let exists =
-        Operation::Require { kind: Kind::Service, id: service.id, expect: crate::base::types::Expect::Present };
+    let exists = Operation::Require { kind: Kind::Service, id: service.id, expect: skep_base::types::Expect::Present };
     std::iter::once(exists).chain(marked).collect()
 }
 
@@ -388,7 +382,7 @@ fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Resu
 const MAX_TASK_SPEC_MIB: u64 = 512;
 
 /// Validates a secret or config, independently of the store.
-pub(crate) fn check_data(
+pub fn check_data(
     kind: Kind,
     annotations: &Annotations,
     templating: Option<&Driver>,

@@ -18,14 +18,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::base::codec::digest128;
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::session::LEASE;
-pub use crate::base::types::session::{MISSED, VOUCH};
-use crate::base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::absences::AbsenceWatch;
-use crate::manager::term::{Effect, Event, LeaderLoop, MAX_UNDER_WAY};
+use crate::controller::absences::AbsenceWatch;
+use crate::term::{Effect, Event, LeaderLoop, MAX_UNDER_WAY};
+use skep_base::codec::digest128;
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::session::LEASE;
+pub use skep_base::types::session::{MISSED, VOUCH};
+use skep_base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
+use skep_consensus::store::State;
 
 pub use super::attendance::{Place, SessionTable};
 
@@ -34,7 +34,7 @@ mod monotonic;
 mod tests;
 mod transitions;
 
-pub(crate) use monotonic::MonotonicPresence;
+pub use monotonic::MonotonicPresence;
 use transitions::Transitions;
 
 // Released names.
@@ -305,7 +305,7 @@ impl LeaderLoop for Presence {
 }
 
 /// The swarm's heartbeat period.
-pub(crate) fn heartbeat(state: &State) -> Duration {
+pub fn heartbeat(state: &State) -> Duration {
     state.cluster().map_or(VOUCH, |cluster| Duration::from_millis(cluster.spec.heartbeat_period_ms.max(1)))
 }
 

@@ -2,9 +2,9 @@
 //! and leases early.
 
 use super::Presence;
-use crate::base::sys::time::Instant;
-use crate::base::types::{Kind, Timestamp};
-use crate::manager::term::{Effect, Event, LeaderLoop};
+use crate::term::{Effect, Event, LeaderLoop};
+use skep_base::sys::time::Instant;
+use skep_base::types::{Kind, Timestamp};
 
 pub struct MonotonicPresence<C> {
     presence: Presence,

@@ -2,11 +2,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::*;
-use crate::base::sys::time::Instant;
-use crate::base::types::{Lineage, MemberChange, Outcome, Position, RaftId, Role, Term};
-use crate::consensus::store::Store;
-use crate::manager::dispatcher::attendance::VouchSchedule;
-use crate::manager::term::Ended;
+use crate::dispatcher::attendance::VouchSchedule;
+use crate::term::Ended;
+use skep_base::sys::time::Instant;
+use skep_base::types::{Lineage, MemberChange, Outcome, Position, RaftId, Role, Term};
+use skep_consensus::store::Store;
 
 const ROUND_MS: u64 = VOUCH.as_millis() as u64;
 
@@ -295,9 +295,7 @@ fn a_node_gets_a_lease_or_is_marked_down_and_never_both() {
 fn a_lease_outlasts_a_short_heartbeat_period_and_a_change_of_leader() {
     for is_new_leader in [false, true] {
         let mut bench = Bench::new(1);
-        let Object::Cluster(mut cluster) = crate::consensus::store::samples::cluster() else {
-            panic!("it is a cluster")
-        };
+        let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
         cluster.spec.heartbeat_period_ms = 100;
         bench.apply(vec![Operation::Create(Object::Cluster(cluster))], 2);
         bench.look();

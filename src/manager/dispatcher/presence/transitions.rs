@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use log::Level;
 
-use crate::base::types::NodeId;
-use crate::base::types::object::{Node, NodeState};
-use crate::consensus::store::State;
+use skep_base::types::NodeId;
+use skep_base::types::object::{Node, NodeState};
+use skep_consensus::store::State;
 
 #[derive(Debug, Default)]
 pub struct Transitions {

@@ -18,18 +18,18 @@ use std::time::Duration;
 
 use super::attendance::SessionTable;
 use super::presence;
-use crate::base::codec::digest128;
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::session::VOUCH;
-use crate::base::types::workload::addresses::DEFAULT_TASK_PORTS;
-use crate::base::types::workload::failover::FailoverSettings;
-use crate::base::types::{Change, ChangeId, Kind, NodeId, Operation, Role, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::constraint::host;
-use crate::manager::controller::Changed;
-use crate::manager::orchestrator::early;
-use crate::manager::records;
-use crate::manager::term::{Effect, Event, LeaderLoop};
+use crate::constraint::host;
+use crate::controller::Changed;
+use crate::orchestrator::early;
+use crate::records;
+use crate::term::{Effect, Event, LeaderLoop};
+use skep_base::codec::digest128;
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::session::VOUCH;
+use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;
+use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::{Change, ChangeId, Kind, NodeId, Operation, Role, Timestamp};
+use skep_consensus::store::State;
 
 mod probes;
 #[cfg(test)]

@@ -1,8 +1,8 @@
 use super::*;
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::{Lineage, Outcome, Position, Term};
-use crate::manager::dispatcher::presence::Presence;
-use crate::manager::term::Ended;
+use crate::dispatcher::presence::Presence;
+use crate::term::Ended;
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::types::{Lineage, Outcome, Position, Term};
 
 /// A swarm of the nodes 1, 2, … on a virtual clock. Node 1 is the leader, and node N has the address 10.0.0.N.
 struct Bench {

@@ -4,9 +4,9 @@
 //! use at most three. A fourth attempt is allowed when the leader's own check of the host (`check.rs`) stops failing.
 
 use super::jobs::{JobFailure, Loss};
-use crate::base::sys::backoff::Backoff;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{Order, OrderCause, OrderFailure};
+use skep_base::sys::backoff::Backoff;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::{Order, OrderCause, OrderFailure};
 
 /// Records a failed attempt in the order, and sets the time of the retry. For a renewal, `expires_at` is the expiry of
 /// the current certificate.

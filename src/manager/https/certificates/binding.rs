@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::jobs::JobFailure;
-use crate::base::types::access::Permission;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::{AUTHORITY_LEVEL, ExternalAccount, OrderCause};
-use crate::base::types::{Code, Status};
-use crate::consensus::store::State;
-use crate::manager::https::settings::is_https_url;
-use crate::manager::records::{Limit, Rules};
+use crate::https::settings::is_https_url;
+use crate::records::{Limit, Rules};
+use skep_base::types::access::Permission;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::https::certificate::{AUTHORITY_LEVEL, ExternalAccount, OrderCause};
+use skep_base::types::{Code, Status};
+use skep_consensus::store::State;
 
 impl Rules for ExternalAccount {
     const NOUN: &'static str = "external account";

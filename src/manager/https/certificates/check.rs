@@ -16,14 +16,14 @@ use rustls::{ClientConnection, StreamOwned};
 use ureq::http::Uri;
 
 use super::jobs::JobFailure;
-use crate::base::outbound::{self, printable, tls};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::error::describe;
-use crate::base::sys::lookup;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::https::certificate::OrderCause;
-use crate::base::types::workload::https::status::is_public;
-use crate::base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
+use skep_base::outbound::{self, printable, tls};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::describe;
+use skep_base::sys::lookup;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::https::certificate::OrderCause;
+use skep_base::types::workload::https::status::is_public;
+use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
 
 /// The only ports to which an authority connects.
 #[derive(Clone, Copy)]

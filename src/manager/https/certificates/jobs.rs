@@ -1,14 +1,14 @@
 //! The jobs that the controller gives its runner, and their outcomes.
 
-use crate::base::codec::digest128;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::{
+use crate::records;
+use skep_base::codec::digest128;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::{
     AccountKey, AcmeAccount, Certificate, ExternalAccount, OrderCause, PlacedOrder, PrivateRoot,
 };
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::consensus::store::State;
-use crate::manager::records;
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_consensus::store::State;
 
 /// Runs jobs in the background. No method blocks, and each job that is started yields exactly one outcome.
 pub trait Runner: Send {

@@ -6,9 +6,9 @@
 use serde::Deserialize;
 
 use super::jobs::{JobFailure, Loss};
-use crate::base::outbound::printable_up_to;
-pub use crate::base::outbound::retry_after_ms;
-use crate::base::types::workload::https::certificate::OrderCause;
+use skep_base::outbound::printable_up_to;
+pub use skep_base::outbound::retry_after_ms;
+use skep_base::types::workload::https::certificate::OrderCause;
 
 /// The JSON with which an authority describes an error.
 #[derive(Clone, Debug, Default, Deserialize)]

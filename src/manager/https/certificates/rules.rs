@@ -1,21 +1,21 @@
 //! Says who may read and write the records of certificates, and which nodes receive them.
 
-use crate::base::pki::site;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::access::Permission;
-use crate::base::types::object::Sensitive;
-use crate::base::types::record::{Record as _, UPGRADE_HINT};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::https::certificate::{
+use crate::https::{is_entry, settings};
+use crate::records::{self, Limit, NodeFilter, Rules};
+use skep_base::pki::site;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::access::Permission;
+use skep_base::types::object::Sensitive;
+use skep_base::types::record::{Record as _, UPGRADE_HINT};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::https::certificate::{
     AUTHORITY_LEVEL, AccountKey, AcmeAccount, Certificate, FormerRoot, KeyRotation, Order, PlacedOrder, PrivateRoot,
     ROTATION_LEVEL, Source,
 };
-use crate::base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
-use crate::base::types::workload::https::{self, HttpsSettings};
-use crate::base::types::{Code, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::https::{is_entry, settings};
-use crate::manager::records::{self, Limit, NodeFilter, Rules};
+use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::workload::https::{self, HttpsSettings};
+use skep_base::types::{Code, Status, Timestamp};
+use skep_consensus::store::State;
 
 impl Rules for Certificate {
     const NOUN: &'static str = "certificate";

@@ -8,15 +8,15 @@ use super::acme::{self, AcmeClient};
 use super::check::{Ports, check};
 use super::jobs::{Authority, Job, JobFailure, JobOutcome, Runner, Subject};
 use super::lego;
-use crate::base::outbound::proxy::Proxies;
-use crate::base::pki::site;
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::OrderCause;
-use crate::manager::controller::JobThreads;
+use crate::controller::JobThreads;
+use skep_base::outbound::proxy::Proxies;
+use skep_base::pki::site;
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::OrderCause;
 
 /// The runner for one term of leadership. A job that outlasts the term runs to its end, and its outcome is dropped.
 /// Only lego is stopped, because it would remove the DNS record that the new leader has set.

@@ -1,12 +1,12 @@
 //! Judges the certificate of a host.
 
 use super::Judge;
-use crate::base::types::Timestamp;
-use crate::base::types::duration::short_duration;
-use crate::base::types::workload::https::certificate::{Certificate, OrderCause, Source, is_private, is_staging};
-use crate::base::types::workload::https::dns::wildcard_over;
-use crate::base::types::workload::https::renewal::RenewalAdvice;
-use crate::base::types::workload::https::status::{Cause, Problem, Scope, Severity};
+use skep_base::types::Timestamp;
+use skep_base::types::duration::short_duration;
+use skep_base::types::workload::https::certificate::{Certificate, OrderCause, Source, is_private, is_staging};
+use skep_base::types::workload::https::dns::wildcard_over;
+use skep_base::types::workload::https::renewal::RenewalAdvice;
+use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
 
 /// What keeps a host from getting a certificate.
 struct Obstacle {

@@ -1,15 +1,15 @@
 //! Judges DNS-01: the lego of each manager, and the wildcards of `--wildcard`.
 
 use super::{Facts, Judge, certificates, is_down};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::Node;
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::dns::{DnsStatus, ManagerStatus, WildcardStatus};
-use crate::base::types::workload::https::status::{Cause, Problem, Scope, Severity};
-use crate::base::types::{Revision, Role};
-use crate::consensus::store::State;
-use crate::manager::https::dns;
-use crate::manager::records::{self, Rules as _};
+use crate::https::dns;
+use crate::records::{self, Rules as _};
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::Node;
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::https::dns::{DnsStatus, ManagerStatus, WildcardStatus};
+use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
+use skep_base::types::{Revision, Role};
+use skep_consensus::store::State;
 
 /// Returns the state of DNS-01, or `None` while it is off.
 pub fn status(state: &State, now_ms: u64) -> Option<DnsStatus> {

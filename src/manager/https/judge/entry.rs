@@ -3,15 +3,13 @@
 use std::net::IpAddr;
 
 use super::{Facts, front, is_down};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Availability, Node};
-use crate::base::types::workload::addresses::is_relative;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, FloatingState};
-use crate::base::types::workload::https::status::{
-    Cause, EntryStatus, HttpsStatus, Problem, Scope, Severity, is_public,
-};
-use crate::base::types::workload::https::{FloatingIp, LEVEL};
-use crate::manager::constraint::host;
+use crate::constraint::host;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Availability, Node};
+use skep_base::types::workload::addresses::is_relative;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, FloatingState};
+use skep_base::types::workload::https::status::{Cause, EntryStatus, HttpsStatus, Problem, Scope, Severity, is_public};
+use skep_base::types::workload::https::{FloatingIp, LEVEL};
 
 /// Returns the state of each entry node, and the problems that belong to no single node.
 pub(super) fn status(facts: &Facts<'_>) -> HttpsStatus {

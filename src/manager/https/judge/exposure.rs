@@ -1,10 +1,10 @@
 //! Finds services that are more open than their owner probably intends.
 
 use super::guards::{Definitions, Guard};
-use crate::base::types::labels::PORT_ADDRESSES;
-use crate::base::types::object::{PortConfig, Protocol, Service};
-use crate::base::types::workload::https::route::{self, HttpRoute};
-use crate::base::types::workload::https::status::{Cause, Problem, Scope, Severity};
+use skep_base::types::labels::PORT_ADDRESSES;
+use skep_base::types::object::{PortConfig, Protocol, Service};
+use skep_base::types::workload::https::route::{self, HttpRoute};
+use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
 
 /// Returns a warning if a published port bypasses the route's protection or its proxy in front. For an open route, it
 /// warns if the service has a setting with which another proxy restricts access, because skep ignores that.
@@ -83,7 +83,7 @@ const fn warning(cause: Cause, text: String, hint: String) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{ContainerSpec, Endpoint, Runtime};
+    use skep_base::types::object::{ContainerSpec, Endpoint, Runtime};
 
     /// Makes a service from lines `KEY=VALUE`. A key in upper case is a variable, and any other is a label.
     fn service(lines: &[&str]) -> Service {

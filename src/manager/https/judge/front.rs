@@ -1,12 +1,12 @@
 //! Judges the routes that have a CDN, tunnel or load balancer in front of the entry nodes.
 
 use super::{Facts, Judge};
-use crate::base::types::object::Node;
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::entry::StuckProxy;
-use crate::base::types::workload::https::route::HttpRoute;
-use crate::base::types::workload::https::status::{Cause, Problem, Scope, Severity};
-use crate::base::types::workload::https::{FRONT_LEVEL, HttpsSettings};
+use skep_base::types::object::Node;
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::https::entry::StuckProxy;
+use skep_base::types::workload::https::route::HttpRoute;
+use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
+use skep_base::types::workload::https::{FRONT_LEVEL, HttpsSettings};
 
 /// Returns what keeps the visitors of a proxy from reaching the route.
 pub(super) fn problems(judge: &Judge<'_>, route: &HttpRoute) -> Vec<Problem> {

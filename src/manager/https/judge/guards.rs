@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::Service;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::Service;
 
 /// What the services of the swarm define for other proxies.
 #[derive(Default)]

@@ -2,11 +2,11 @@
 
 use super::options::failing_node;
 use super::{Judge, backends};
-use crate::base::types::Kind;
-use crate::base::types::workload::https::entry::LoginFault;
-use crate::base::types::workload::https::route::{self, HttpRoute, Login};
-use crate::base::types::workload::https::status::{Cause, Problem, Scope, Severity};
-use crate::consensus::store::State;
+use skep_base::types::Kind;
+use skep_base::types::workload::https::entry::LoginFault;
+use skep_base::types::workload::https::route::{self, HttpRoute, Login};
+use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
+use skep_consensus::store::State;
 
 /// Returns the gravest problem of the route's login, if the route has one.
 pub(super) fn problem(judge: &Judge<'_>, state: &State, route: &HttpRoute) -> Option<Problem> {

@@ -23,22 +23,22 @@ pub use self::entry::of_report;
 use self::guards::Definitions;
 pub use self::mounted::{MountProblem, mounts};
 use super::{backends, users};
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Node, NodeState, Service};
-use crate::base::types::record::{Record as _, StoredRecord};
-use crate::base::types::workload::Backend;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::{Certificate, Order, Source};
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::base::types::workload::https::entry::{BackendFault, EntryReport, FloatingState, ProbeResult, RouteFault};
-use crate::base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
-use crate::base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
-use crate::base::types::workload::https::status::{
+use crate::records;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Node, NodeState, Service};
+use skep_base::types::record::{Record as _, StoredRecord};
+use skep_base::types::workload::Backend;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::{Certificate, Order, Source};
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::https::entry::{BackendFault, EntryReport, FloatingState, ProbeResult, RouteFault};
+use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
+use skep_base::types::workload::https::status::{
     Cause, HttpsStatus, Problem, RouteStatus, Scope, ServedCertificate, Severity,
 };
-use crate::base::types::{NodeId, Revision, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::records;
+use skep_base::types::{NodeId, Revision, Timestamp};
+use skep_consensus::store::State;
 
 /// What the store says about HTTPS in the whole swarm.
 #[derive(Default)]

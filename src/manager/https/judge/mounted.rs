@@ -2,12 +2,12 @@
 
 use super::certificates::{issuer_or_expiry, missing};
 use super::{Facts, Judge};
-use crate::base::types::object::Service;
-use crate::base::types::workload::https::certificate::{Certificate, Source};
-use crate::base::types::workload::https::mounted;
-use crate::base::types::workload::https::status::{Cause, Problem, Scope, Severity};
-use crate::consensus::store::State;
-use crate::manager::https::mounted::Candidates;
+use crate::https::mounted::Candidates;
+use skep_base::types::object::Service;
+use skep_base::types::workload::https::certificate::{Certificate, Source};
+use skep_base::types::workload::https::mounted;
+use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
+use skep_consensus::store::State;
 
 /// What is wrong with the certificate of one host that a service names.
 pub struct MountProblem {

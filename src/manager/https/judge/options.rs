@@ -1,10 +1,10 @@
 //! Finds the entry nodes that cannot apply an option of a route.
 
 use super::{Judge, holds_floating_ip};
-use crate::base::types::workload::https::LEVEL;
-use crate::base::types::workload::https::entry::{EntryReport, LoginFault};
-use crate::base::types::workload::https::route::HttpRoute;
-use crate::base::types::workload::https::status::{Cause, Problem, Scope, Severity};
+use skep_base::types::workload::https::LEVEL;
+use skep_base::types::workload::https::entry::{EntryReport, LoginFault};
+use skep_base::types::workload::https::route::HttpRoute;
+use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
 
 /// Returns the gravest problem that an entry node has with the options of the route.
 pub(super) fn problem(judge: &Judge<'_>, route: &HttpRoute) -> Option<Problem> {
@@ -68,8 +68,8 @@ mod tests {
     use super::super::Facts;
     use super::super::tests::node;
     use super::*;
-    use crate::base::types::workload::https::HttpsSettings;
-    use crate::base::types::workload::https::route::syntax;
+    use skep_base::types::workload::https::HttpsSettings;
+    use skep_base::types::workload::https::route::syntax;
 
     /// Judges a route with these options on two entry nodes, which have sent these reports.
     fn check(options: &str, reports: [EntryReport; 2]) -> Option<(Cause, Severity)> {

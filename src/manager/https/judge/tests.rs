@@ -1,17 +1,17 @@
 use super::*;
-use crate::base::types::Role;
-use crate::base::types::object::Availability;
-use crate::base::types::workload::https::FloatingIp;
-use crate::base::types::workload::https::certificate::{OrderCause, OrderFailure, Source};
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState, Probes, StuckProxy};
-use crate::base::types::workload::https::status::state;
+use skep_base::types::Role;
+use skep_base::types::object::Availability;
+use skep_base::types::workload::https::FloatingIp;
+use skep_base::types::workload::https::certificate::{OrderCause, OrderFailure, Source};
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState, Probes, StuckProxy};
+use skep_base::types::workload::https::status::state;
 
 const DAY_MS: u64 = 86_400_000;
 const NOW_MS: u64 = 1000 * DAY_MS;
 const HOST: &str = "shop.example.com";
 
 /// The manager `nN` at 10.0.0.N, which can serve.
-pub(in crate::manager::https) fn node(number: u8) -> Node {
+pub(in crate::https) fn node(number: u8) -> Node {
     let mut node = Node::new(NodeId(number.into()), Role::Manager);
     node.status.state = NodeState::Ready;
     node.status.addr = format!("10.0.0.{number}:4242");

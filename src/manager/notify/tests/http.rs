@@ -11,13 +11,13 @@ use super::super::jobs::{Job, Outcome};
 use super::super::message::Message;
 use super::super::rules::check_receiver;
 use super::super::send::send;
-use crate::base::outbound::proxy::Proxies;
-use crate::base::types::Timestamp;
-use crate::base::types::alert::Alert;
-use crate::base::types::object::Sensitive;
-use crate::base::types::receiver::{DeliveryEntry, Format, Receiver};
-use crate::base::types::record::Record as _;
-use crate::manager::records::Rules as _;
+use crate::records::Rules as _;
+use skep_base::outbound::proxy::Proxies;
+use skep_base::types::Timestamp;
+use skep_base::types::alert::Alert;
+use skep_base::types::object::Sensitive;
+use skep_base::types::receiver::{DeliveryEntry, Format, Receiver};
+use skep_base::types::record::Record as _;
 
 pub fn receiver(format: Format, url: &str) -> Receiver {
     Receiver { name: "ops".to_owned(), format, url: Sensitive(url.into()), ..Receiver::default() }

@@ -8,8 +8,8 @@ use super::super::jobs::{Job, Outcome};
 use super::super::mail::header_words;
 use super::super::send::send;
 use super::http::{entry, message, receiver};
-use crate::base::outbound::proxy::Proxies;
-use crate::base::types::receiver::Format;
+use skep_base::outbound::proxy::Proxies;
+use skep_base::types::receiver::Format;
 
 /// Returns the outcome, and all that the server has read.
 fn exchange(login: &str, options: &str, replies: &str) -> (Outcome, String) {

@@ -8,14 +8,14 @@ mod words;
 
 use self::swarm::*;
 use super::jobs::Outcome;
-use crate::base::history::Recorder;
-use crate::base::types::Timestamp;
-use crate::base::types::alert::{Alert, AlertSettings, MAX_OPEN};
-use crate::base::types::finding::Impact;
-use crate::base::types::receiver::{Delivery, Format, Receiver, Silence, SilenceScope};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::backup::Standby;
-use crate::manager::records::{self, Rules as _};
+use crate::records::{self, Rules as _};
+use skep_base::history::Recorder;
+use skep_base::types::Timestamp;
+use skep_base::types::alert::{Alert, AlertSettings, MAX_OPEN};
+use skep_base::types::finding::Impact;
+use skep_base::types::receiver::{Delivery, Format, Receiver, Silence, SilenceScope};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::backup::Standby;
 
 #[test]
 fn alerts_that_open_together_are_one_message_and_each_end_follows_once() {

@@ -2,12 +2,12 @@
 
 use super::super::outage::{ManagerView, Outage, Trouble};
 use super::swarm::*;
-use crate::base::history::Recorder;
-use crate::base::types::alert::AlertSettings;
-use crate::base::types::receiver::{Format, Silence, SilenceScope};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::{NodeId, Timestamp};
-use crate::manager::controller::Now;
+use crate::controller::Now;
+use skep_base::history::Recorder;
+use skep_base::types::alert::AlertSettings;
+use skep_base::types::receiver::{Format, Silence, SilenceScope};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::{NodeId, Timestamp};
 
 /// Two managers of five, with one store.
 struct Minority {

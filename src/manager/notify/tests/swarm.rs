@@ -8,17 +8,17 @@ use raft::eraftpb::Entry;
 
 use super::super::Notifier;
 use super::super::jobs::{Job, Outcome, Runner};
-use crate::base::history::Recorder;
-use crate::base::types::alert::{Alert, AlertKind, Subject};
-use crate::base::types::log::Command;
-use crate::base::types::object::{Cluster, Profile, RootCa, Sensitive};
-use crate::base::types::receiver::{Delivery, Format, Receiver, Resend};
-use crate::base::types::{self, *};
-use crate::consensus::apply::{self, Applier};
-use crate::consensus::store::{State, Store};
-use crate::manager::controller::{Machine, Now};
-use crate::manager::records::{self, Rules};
-use crate::manager::term::Ended;
+use crate::controller::{Machine, Now};
+use crate::records::{self, Rules};
+use crate::term::Ended;
+use skep_base::history::Recorder;
+use skep_base::types::alert::{Alert, AlertKind, Subject};
+use skep_base::types::log::Command;
+use skep_base::types::object::{Cluster, Profile, RootCa, Sensitive};
+use skep_base::types::receiver::{Delivery, Format, Receiver, Resend};
+use skep_base::types::{self, *};
+use skep_consensus::apply::{self, Applier};
+use skep_consensus::store::{State, Store};
 
 pub const SECOND: u64 = 1000;
 pub const MINUTE: u64 = 60 * SECOND;

@@ -2,9 +2,9 @@
 
 use super::super::text::{inert, shortened_hint};
 use super::http::{body, entry, message};
-use crate::base::types::Timestamp;
-use crate::base::types::finding::{Cause, Impact};
-use crate::base::types::receiver::{DeliveryEntry, Format, Resend};
+use skep_base::types::Timestamp;
+use skep_base::types::finding::{Cause, Impact};
+use skep_base::types::receiver::{DeliveryEntry, Format, Resend};
 
 fn failure(cause: Cause, impact: Impact, summary: &str) -> DeliveryEntry {
     let mut entry = entry(summary, "", None);

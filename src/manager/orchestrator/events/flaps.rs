@@ -6,16 +6,16 @@ use super::folds::{Folds, Topic};
 use super::nodes;
 use super::report::{Report, describe, of_service, of_task};
 use super::series::{Flap, Tally};
-use crate::base::history::Recorder;
-use crate::base::types::event::{Event, Kind};
-use crate::base::types::finding::Cause;
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::record::StoredRecord;
-use crate::base::types::workload::https::entry::EntryReport;
-use crate::base::types::{ObjectId, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::absences::AbsenceInbox;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
+use crate::controller::absences::AbsenceInbox;
+use crate::controller::{Batch, Changed, Clock, Controller};
+use skep_base::history::Recorder;
+use skep_base::types::event::{Event, Kind};
+use skep_base::types::finding::Cause;
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::record::StoredRecord;
+use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::{ObjectId, Timestamp};
+use skep_consensus::store::State;
 
 /// The controller that writes the `Flaps` records.
 pub struct FlapCounter {

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use super::report::Report;
 use super::tasks::Failure;
-use crate::base::types::duration::short_duration;
-use crate::base::types::event::{Event, Level};
-use crate::base::types::finding::Cause;
-use crate::base::types::{ObjectId, Revision, Timestamp};
-use crate::manager::controller::{Batch, Dirty};
+use crate::controller::{Batch, Dirty};
+use skep_base::types::duration::short_duration;
+use skep_base::types::event::{Event, Level};
+use skep_base::types::finding::Cause;
+use skep_base::types::{ObjectId, Revision, Timestamp};
 
 #[derive(Default)]
 pub(super) struct Folds {

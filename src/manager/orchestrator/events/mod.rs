@@ -32,9 +32,9 @@ mod updates;
 pub use self::flaps::FlapCounter;
 use self::report::Report;
 pub use self::report::Sink;
-use crate::base::history::Recorder;
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
+use crate::controller::{Batch, Changed, Clock, Controller};
+use skep_base::history::Recorder;
+use skep_consensus::store::State;
 
 /// A controller that writes nothing to the store.
 pub struct EventLog {

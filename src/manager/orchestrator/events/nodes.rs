@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use super::report::Report;
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::object::{Availability, Node, NodeState, Task};
-use crate::base::types::{NodeId, Role, Selector};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Dirty};
-use crate::manager::scheduler::holds_resources;
+use crate::controller::{Batch, Dirty};
+use crate::scheduler::holds_resources;
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::object::{Availability, Node, NodeState, Task};
+use skep_base::types::{NodeId, Role, Selector};
+use skep_consensus::store::State;
 
 #[derive(Default)]
 pub(super) struct Nodes {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, of_service};
-use crate::base::types::event::{Kind, Level};
-use crate::base::types::object::Service;
-use crate::base::types::workload::https::route::protection::{self, Loss};
-use crate::base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
+use skep_base::types::event::{Kind, Level};
+use skep_base::types::object::Service;
+use skep_base::types::workload::https::route::protection::{self, Loss};
+use skep_base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
 
 #[derive(Default)]
 pub(super) struct Protections {

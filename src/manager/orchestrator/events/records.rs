@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::report::Report;
-use crate::base::types::ObjectId;
-use crate::base::types::alert::{Alert, AlertKind};
-use crate::base::types::duration::short_duration;
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::finding::Impact;
-use crate::base::types::record::{Record, StoredRecord};
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::https::certificate::{Certificate, Order, Source};
-use crate::base::types::workload::revision::{LEASE_MS, StackLease};
-use crate::consensus::store::State;
-use crate::manager::{records, volumes};
+use crate::{records, volumes};
+use skep_base::types::ObjectId;
+use skep_base::types::alert::{Alert, AlertKind};
+use skep_base::types::duration::short_duration;
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::finding::Impact;
+use skep_base::types::record::{Record, StoredRecord};
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::https::certificate::{Certificate, Order, Source};
+use skep_base::types::workload::revision::{LEASE_MS, StackLease};
+use skep_consensus::store::State;
 
 #[derive(Default)]
 pub(super) struct Records {

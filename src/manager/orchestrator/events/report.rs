@@ -1,10 +1,10 @@
 //! Takes the lines for the log and the events for the history.
 
-use crate::base::history::Recorder;
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::object::{Annotations, Task};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::consensus::store::State;
+use skep_base::history::Recorder;
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::object::{Annotations, Task};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_consensus::store::State;
 
 /// Takes the lines.
 pub type Sink = Box<dyn FnMut(log::Level, String) + Send>;

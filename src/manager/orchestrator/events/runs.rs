@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::report::{Report, describe, of_service, of_task};
 use super::tasks::Failure;
-use crate::base::types::ObjectId;
-use crate::base::types::duration::short_duration;
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Service, Task, TaskState};
-use crate::consensus::store::State;
-use crate::manager::controller::Clock;
-use crate::manager::orchestrator::jobs::{self, Phase};
-use crate::manager::orchestrator::progress;
-use crate::manager::orchestrator::restart::Exhausted;
-use crate::manager::orchestrator::view::{Slot, View};
+use crate::controller::Clock;
+use crate::orchestrator::jobs::{self, Phase};
+use crate::orchestrator::progress;
+use crate::orchestrator::restart::Exhausted;
+use crate::orchestrator::view::{Slot, View};
+use skep_base::types::ObjectId;
+use skep_base::types::duration::short_duration;
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{Service, Task, TaskState};
+use skep_consensus::store::State;
 
 #[derive(Default)]
 pub(super) struct Runs {

@@ -6,21 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::records::typed;
-use crate::base::types::access::Permission;
-use crate::base::types::alert::{Alert, AlertSettings};
-use crate::base::types::finding::{Cause, FindingKey, LEVEL};
-use crate::base::types::flaps::{Flaps, REPEATS};
-use crate::base::types::object::{Service, Task, UpdateState};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{BackupState, Work};
-use crate::base::types::workload::revision::StackLease;
-use crate::base::types::workload::volumes::{Claim, STACK_LABEL};
-use crate::base::types::{ObjectId, Selector, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Dirty};
-use crate::manager::records::{self, Limit, Rules};
-use crate::manager::{backup, volumes};
+use crate::controller::{Batch, Changed, Clock, Dirty};
+use crate::records::{self, Limit, Rules};
+use crate::{backup, volumes};
+use skep_base::types::access::Permission;
+use skep_base::types::alert::{Alert, AlertSettings};
+use skep_base::types::finding::{Cause, FindingKey, LEVEL};
+use skep_base::types::flaps::{Flaps, REPEATS};
+use skep_base::types::object::{Service, Task, UpdateState};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupState, Work};
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::{Claim, STACK_LABEL};
+use skep_base::types::{ObjectId, Selector, Timestamp};
+use skep_consensus::store::State;
 
 /// One short failure.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

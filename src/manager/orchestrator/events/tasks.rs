@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use super::folds::{Folds, Topic};
 use super::report::{Report, describe, of_task};
-use crate::base::types::ObjectId;
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::details::TaskCause;
-use crate::consensus::store::State;
-use crate::manager::controller::Batch;
-use crate::manager::orchestrator::record::Record;
-use crate::manager::volumes;
+use crate::controller::Batch;
+use crate::orchestrator::record::Record;
+use crate::volumes;
+use skep_base::types::ObjectId;
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::details::TaskCause;
+use skep_consensus::store::State;
 
 #[derive(Default)]
 pub(super) struct Tasks {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, of_service};
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Service, ServiceMode, ServiceSpec, UpdateState};
-use crate::base::types::workload::revision::comparable;
-use crate::base::types::{ObjectId, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::settings::changed_fields;
+use crate::settings::changed_fields;
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{Service, ServiceMode, ServiceSpec, UpdateState};
+use skep_base::types::workload::revision::comparable;
+use skep_base::types::{ObjectId, Timestamp};
+use skep_consensus::store::State;
 
 #[derive(Default)]
 pub(super) struct Updates {

@@ -5,12 +5,12 @@
 //! admin decides what runs in a service that mounts a certificate. A deployer may still scale, stop and restart it.
 
 use super::{Denial, Inventory, denied, specs, volumes};
-use crate::base::types::ObjectId;
-use crate::base::types::object::{Mount, MountKind, Runtime, ServiceSpec};
-use crate::base::types::user::User;
-use crate::base::types::workload::https::mounted::is_mounted;
-use crate::base::types::workload::pushed;
-use crate::manager::settings::TaskTemplate;
+use crate::settings::TaskTemplate;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{Mount, MountKind, Runtime, ServiceSpec};
+use skep_base::types::user::User;
+use skep_base::types::workload::https::mounted::is_mounted;
+use skep_base::types::workload::pushed;
 
 /// Refuses a deployer's change of what the tasks of a service with a certificate run.
 ///

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use super::restricted::{self, Restricted};
 use super::{Deployer, labels, stack_of};
-use crate::base::types::object::ServiceSpec;
-use crate::base::types::preview::matches_host;
-use crate::base::types::workload::https::dns::wildcard_over;
-use crate::base::types::workload::https::mounted;
-use crate::base::types::workload::https::route::{self, HttpRoute};
-use crate::base::types::{Kind, ObjectId};
+use skep_base::types::object::ServiceSpec;
+use skep_base::types::preview::matches_host;
+use skep_base::types::workload::https::dns::wildcard_over;
+use skep_base::types::workload::https::mounted;
+use skep_base::types::workload::https::route::{self, HttpRoute};
+use skep_base::types::{Kind, ObjectId};
 
 pub(super) const OUTSIDE_GRANT: &str = "its host is a wildcard, or is not among the user's hosts";
 

@@ -7,11 +7,11 @@
 
 use super::restricted::Restricted;
 use super::{Denial, Deployer, Edit, specs, stack_of};
-use crate::base::image::login::{holds_login, is_same_registry};
-use crate::base::image::reference::{DOCKER_HUB, Reference};
-use crate::base::outbound::dial::split_port;
-use crate::base::types::object::{ContainerSpec, ServiceSpec};
-use crate::base::types::workload::{image, pushed};
+use skep_base::image::login::{holds_login, is_same_registry};
+use skep_base::image::reference::{DOCKER_HUB, Reference};
+use skep_base::outbound::dial::split_port;
+use skep_base::types::object::{ContainerSpec, ServiceSpec};
+use skep_base::types::workload::{image, pushed};
 
 /// Checks that the deployer may use the image and the registry login of `spec`.
 pub(super) fn check(deployer: &Deployer<'_>, spec: &ServiceSpec) -> Result<(), Denial> {

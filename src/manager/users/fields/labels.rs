@@ -2,8 +2,8 @@
 
 use super::Labels;
 use super::restricted::Restricted;
-use crate::base::types::labels::*;
-use crate::base::types::workload::volumes::{DIRECTORY_LABEL, STACK_LABEL};
+use skep_base::types::labels::*;
+use skep_base::types::workload::volumes::{DIRECTORY_LABEL, STACK_LABEL};
 
 /// The label that marks a secret or config as a version of another one. Its value is the name of the original.
 pub(super) const VERSION_OF: &str = "skep.stack.version-of";

@@ -5,8 +5,8 @@
 //! visitors' passwords.
 
 use super::{Denial, Deployer, denied, specs};
-use crate::base::types::object::ServiceSpec;
-use crate::base::types::workload::https::route::{self, HttpRoute, Login};
+use skep_base::types::object::ServiceSpec;
+use skep_base::types::workload::https::route::{self, HttpRoute, Login};
 
 /// Checks that the deployer may write `new`, in place of `old` or as a new service.
 pub(super) fn check(deployer: &Deployer<'_>, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), Denial> {

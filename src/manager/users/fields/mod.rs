@@ -44,15 +44,15 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::restricted::Restricted;
-use crate::base::types::object::{Annotations, Driver, NetworkSpec, Service, ServiceSpec};
-use crate::base::types::user::{User, UserRole};
-use crate::base::types::workload::defaults::ServiceDefaults;
-use crate::base::types::workload::network::MTU_OPTION;
-use crate::base::types::workload::tunnel;
-use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL};
-use crate::base::types::{Code, Kind, ObjectId, Status};
-use crate::consensus::store::State;
-use crate::manager::{previews, records};
+use crate::{previews, records};
+use skep_base::types::object::{Annotations, Driver, NetworkSpec, Service, ServiceSpec};
+use skep_base::types::user::{User, UserRole};
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::network::MTU_OPTION;
+use skep_base::types::workload::tunnel;
+use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL};
+use skep_base::types::{Code, Kind, ObjectId, Status};
+use skep_consensus::store::State;
 
 pub type Labels = BTreeMap<String, String>;
 
@@ -235,7 +235,7 @@ impl Inventory for State {
     }
 
     fn is_pushed(&self, image: &str) -> bool {
-        crate::manager::images::names::find(self, image).is_some()
+        crate::images::names::find(self, image).is_some()
     }
 
     fn is_preview(&self, stack: &str) -> bool {
@@ -251,7 +251,7 @@ impl Inventory for State {
                     stacks.extend(claim.stack);
                 }
             }
-        } else if let Some(claim) = crate::manager::volumes::history(self, source) {
+        } else if let Some(claim) = crate::volumes::history(self, source) {
             stacks.extend(claim.stack);
         }
         stacks

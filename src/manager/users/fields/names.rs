@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use super::{Inventory, stack_of};
-use crate::base::types::ObjectId;
-use crate::base::types::object::ServiceSpec;
+use skep_base::types::ObjectId;
+use skep_base::types::object::ServiceSpec;
 
 /// The DNS names that other stacks' services may rely on, for one network that those services have joined.
 pub(super) struct ForeignNames {

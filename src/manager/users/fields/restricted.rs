@@ -7,15 +7,15 @@ use std::fmt::Debug;
 
 use super::names::ForeignNames;
 use super::{Inventory, certificates, labels, stack_of, volumes};
-use crate::base::types::labels::VOLUMES;
-use crate::base::types::object::*;
-use crate::base::types::workload::archive;
-use crate::base::types::workload::docker_socket::clean;
-use crate::base::types::workload::https::{mounted, route};
-use crate::base::types::workload::network::HOST_NETWORK_ID;
-use crate::base::types::workload::volumes::{DIRECTORY_LABEL, system};
-use crate::base::types::{Kind, ObjectId};
-use crate::manager::volumes::mounts;
+use crate::volumes::mounts;
+use skep_base::types::labels::VOLUMES;
+use skep_base::types::object::*;
+use skep_base::types::workload::archive;
+use skep_base::types::workload::docker_socket::clean;
+use skep_base::types::workload::https::{mounted, route};
+use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::volumes::{DIRECTORY_LABEL, system};
+use skep_base::types::{Kind, ObjectId};
 
 /// A setting in a spec that only an admin may write, such as one published port or one bind mount.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,10 +5,10 @@
 //! claim belongs to a stack only if no other stack mounts it.
 
 use super::{Inventory, check_name, specs};
-use crate::base::types::Kind;
-use crate::base::types::object::{Annotations, Mount, MountKind};
-use crate::base::types::workload::volumes::is_name;
-use crate::manager::volumes::mounts;
+use crate::volumes::mounts;
+use skep_base::types::Kind;
+use skep_base::types::object::{Annotations, Mount, MountKind};
+use skep_base::types::workload::volumes::is_name;
 
 pub(super) const NOT_OWN: &str = "the stack's own volumes are named STACK_NAME, have its label, and are nobody else's";
 

@@ -13,35 +13,35 @@ mod tests;
 use serde::de::DeserializeOwned;
 
 pub use self::subjects::describe;
-use crate::base::codec::{DecodeError, envelope};
-use crate::base::types::access::Permission::{
+use skep_base::codec::{DecodeError, envelope};
+use skep_base::types::access::Permission::{
     self, Administer, Attach, Deploy, Exec, Manager, Node, Observe, Operate, Pull, Push, Read, ReadKeys, View,
 };
-use crate::base::types::alert::AlertSettings;
-use crate::base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
-use crate::base::types::object::Sensitive;
-use crate::base::types::receiver::{Receiver, Silence};
-use crate::base::types::record::{Edit, Record as _, RecordRead, RecordWrite};
-use crate::base::types::user::User;
-use crate::base::types::workload::backup::order::{self, Job};
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::base::types::workload::one_off;
-use crate::base::types::workload::revision::{DeniedDeploy, DeployStep, LeaseAction};
-use crate::base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
-use crate::base::types::workload::survey::Adoption;
-use crate::base::types::workload::volumes::transfer::{self, Step};
-use crate::base::types::workload::wire::{
+use skep_base::types::alert::AlertSettings;
+use skep_base::types::api::{Admin, Call, LeaveRequest, Query, QueryKind, WatchRequest, Write, WriteRequest};
+use skep_base::types::object::Sensitive;
+use skep_base::types::receiver::{Receiver, Silence};
+use skep_base::types::record::{Edit, Record as _, RecordRead, RecordWrite};
+use skep_base::types::user::User;
+use skep_base::types::workload::backup::order::{self, Job};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::one_off;
+use skep_base::types::workload::revision::{DeniedDeploy, DeployStep, LeaseAction};
+use skep_base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
+use skep_base::types::workload::survey::Adoption;
+use skep_base::types::workload::volumes::transfer::{self, Step};
+use skep_base::types::workload::wire::{
     AttachmentAction, NodeCall, NodeReport, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
-use crate::base::types::{Code, Kind, Role, Status, event};
-use crate::manager::records::requests::{read_permission, write_permission};
-use crate::transport::access::Operation;
-use crate::transport::access::audit::{Action, Logged, quoted};
-use crate::transport::access::witness::Subject;
-use crate::transport::net::routes;
+use skep_base::types::{Code, Kind, Role, Status, event};
+use skep_manager::records::requests::{read_permission, write_permission};
+use skep_transport::access::Operation;
+use skep_transport::access::audit::{Action, Logged, quoted};
+use skep_transport::access::witness::Subject;
+use skep_transport::net::routes;
 
 type Rule = (Permission, Option<Action>);
 

@@ -6,24 +6,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::api::{Admin, Call, Write};
-use crate::base::types::event::{Event, Kind, Level};
-use crate::base::types::object::Availability;
-use crate::base::types::record::Record as _;
-use crate::base::types::user::User;
-use crate::base::types::workload::backup::order::{self, Job};
-use crate::base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
-use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, Order, PrivateRoot};
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose, StackLease};
-use crate::base::types::workload::stream::{Request, VolumeAction};
-use crate::base::types::workload::volumes::{STACK_LABEL, transfer};
-use crate::base::types::workload::wire::{NodeReport, WorkloadWrite};
-use crate::base::types::{self, Object};
-use crate::consensus::store::State;
-use crate::manager::{records, volumes};
-use crate::transport::access::audit::{Action, quoted};
-use crate::transport::access::witness::{Subject, Target};
+use skep_base::types::api::{Admin, Call, Write};
+use skep_base::types::event::{Event, Kind, Level};
+use skep_base::types::object::Availability;
+use skep_base::types::record::Record as _;
+use skep_base::types::user::User;
+use skep_base::types::workload::backup::order::{self, Job};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
+use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, Order, PrivateRoot};
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose, StackLease};
+use skep_base::types::workload::stream::{Request, VolumeAction};
+use skep_base::types::workload::volumes::{STACK_LABEL, transfer};
+use skep_base::types::workload::wire::{NodeReport, WorkloadWrite};
+use skep_base::types::{self, Object};
+use skep_consensus::store::State;
+use skep_manager::{records, volumes};
+use skep_transport::access::audit::{Action, quoted};
+use skep_transport::access::witness::{Subject, Target};
 
 /// For the calls whose body does not matter.
 pub(super) fn of_call(call: Call) -> Subject {

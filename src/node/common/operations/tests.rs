@@ -1,12 +1,12 @@
 use super::*;
-use crate::base::types::api::Filter;
-use crate::base::types::object::Sensitive;
-use crate::base::types::record::{Keys, Record as _};
-use crate::base::types::workload::stream::{AccessQuery, ExecSpec};
-use crate::base::types::workload::wire::{AttachmentRequest, StatusBatch};
-use crate::base::types::{ChangeId, NodeId, ObjectId, Revision};
-use crate::manager::records::testing::Note;
-use crate::transport::access::tests::allowed;
+use skep_base::types::api::Filter;
+use skep_base::types::object::Sensitive;
+use skep_base::types::record::{Keys, Record as _};
+use skep_base::types::workload::stream::{AccessQuery, ExecSpec};
+use skep_base::types::workload::wire::{AttachmentRequest, StatusBatch};
+use skep_base::types::{ChangeId, NodeId, ObjectId, Revision};
+use skep_manager::records::testing::Note;
+use skep_transport::access::testing::allowed;
 
 const VIEWERS: &str = "daemon account task read-only manager";
 const ADMINS: &str = "daemon account task manager";

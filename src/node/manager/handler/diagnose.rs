@@ -2,7 +2,7 @@
 //! disk, and before the node has joined.
 
 use super::*;
-use crate::base::types::api::{Diagnosis, QueueReport};
+use skep_base::types::api::{Diagnosis, QueueReport};
 
 impl NodeHandler {
     pub(super) fn diagnose(&mut self, now: Instant) -> Diagnosis {

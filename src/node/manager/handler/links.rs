@@ -1,8 +1,8 @@
 //! Handles events on the links to other managers: hellos, rejections, connection changes and pings.
 
 use super::*;
-use crate::manager::backup::standby;
-use crate::manager::roles::level;
+use skep_manager::backup::standby;
+use skep_manager::roles::level;
 
 /// How long this node must be leaderless before it stops because of a rejection by a manager whose node id is unknown,
 /// such as one from `--peer`.
@@ -36,7 +36,7 @@ impl NodeHandler {
     /// Turns away the nodes that a swarm on standby does not serve. `skep status` names the former workers among them.
     pub(super) fn check_standby(&mut self, node: NodeId) -> Result<(), Status> {
         let Some(member) = &self.member else { return Ok(()) };
-        let name = |state: &crate::consensus::store::State| {
+        let name = |state: &skep_consensus::store::State| {
             Some(state.node(node).filter(|it| it.role == Role::Worker)?.description.hostname.clone())
         };
         let Some(status) = member.store.view(|state| standby::refusal(state, node)) else {

@@ -2,7 +2,7 @@
 //! addresses, and reports this manager's own address changes.
 
 use super::*;
-use crate::base::types::object::{Node, NodeState};
+use skep_base::types::object::{Node, NodeState};
 
 /// How long a removed member keeps its connections, so that the answer to its leave request can reach it.
 const REMOVAL_GRACE: Duration = Duration::from_millis(500);
@@ -98,7 +98,7 @@ impl NodeHandler {
                 call: Call::ResolveAddress,
                 deadline_ms: OWN_DEADLINE_MS,
                 forwarded: None,
-                body: crate::base::codec::envelope::encode(&ResolveAddress { raft_id }).into(),
+                body: skep_base::codec::envelope::encode(&ResolveAddress { raft_id }).into(),
             });
         }
         if dial {
@@ -110,7 +110,7 @@ impl NodeHandler {
     /// lookup found. The address that just `failed` is not retried before the one in the member list.
     pub(super) fn resolved(&mut self, node: NodeId, failed: Option<&str>, reply: Reply, out: &mut Outbox) {
         let Reply::Answer { body, .. } = reply else { return };
-        let Ok(Answer::Address(addr)) = crate::base::codec::envelope::decode(&body, body.len()) else { return };
+        let Ok(Answer::Address(addr)) = skep_base::codec::envelope::decode(&body, body.len()) else { return };
         let alive = self.links.get(&node).is_some_and(|link| link.alive);
         let known = self.peers.iter().find(|member| member.node_id == node);
         let hint = self.hints.get(&node).filter(|hint| self.met.get(&node) != Some(*hint));
@@ -216,7 +216,7 @@ impl NodeHandler {
             call: Call::SetAddress,
             deadline_ms: OWN_DEADLINE_MS,
             forwarded: None,
-            body: crate::base::codec::envelope::encode(&SetAddressRequest { addr }).into(),
+            body: skep_base::codec::envelope::encode(&SetAddressRequest { addr }).into(),
         });
     }
 }

@@ -19,36 +19,36 @@ use super::snapshots::{Job, Transfer};
 use super::stale_lineage::{Reaction, StaleLineage};
 use super::users::Users;
 use super::workloads::Workloads;
-use crate::base::codec::raft_message;
-use crate::base::codec::request::Ping;
-use crate::base::pki;
-use crate::base::sys::metrics::{Histogram, Metrics};
-use crate::base::sys::queue::Sender;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::access::Principal;
-use crate::base::types::api::{
+use crate::common::startup_server::{Joiner, Progress, StartupHandler as _};
+use crate::common::stop::{StopCell, Stopped};
+use skep_base::codec::raft_message;
+use skep_base::codec::request::Ping;
+use skep_base::pki;
+use skep_base::sys::metrics::{Histogram, Metrics};
+use skep_base::sys::queue::Sender;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::access::Principal;
+use skep_base::types::api::{
     Admin, Answer, Call, DiskLevel, FEATURE_LEVEL, Hello, LinkReport, PROTOCOL, Query, ResolveAddress,
     SetAddressRequest, SnapshotRequest,
 };
-use crate::base::types::user::{Rights, UserRef};
-use crate::base::types::{
+use skep_base::types::user::{Rights, UserRef};
+use skep_base::types::{
     Caller, ClusterId, Code, Index, Lineage, Member, NodeId, Position, RaftId, Revision, Role, Standing, Status,
 };
-use crate::consensus::raft::run::Handle;
-use crate::consensus::raft::{self, FetchSnapshot, Order, OrderResult};
-use crate::consensus::store::{State, Store};
-use crate::manager::ca::{self, Skew};
-use crate::manager::control::{self, Context, Control};
-use crate::manager::dispatcher::presence::SessionTable;
-use crate::manager::dispatcher::takeover::Claim;
-use crate::manager::logbroker::LogBroker;
-use crate::node::common::startup_server::{Joiner, Progress, StartupHandler as _};
-use crate::node::common::stop::{StopCell, Stopped};
-use crate::transport::net::handler::{
+use skep_consensus::raft::run::Handle;
+use skep_consensus::raft::{self, FetchSnapshot, Order, OrderResult};
+use skep_consensus::store::{State, Store};
+use skep_manager::ca::{self, Skew};
+use skep_manager::control::{self, Context, Control};
+use skep_manager::dispatcher::presence::SessionTable;
+use skep_manager::dispatcher::takeover::Claim;
+use skep_manager::logbroker::LogBroker;
+use skep_transport::net::handler::{
     Command, ConnectionId, Demotion, Handler, Incoming, ManagerClaim, Outbox, Reply, StreamId, Target, serves_no_user,
 };
-use crate::transport::net::requests::{Effect, Event, Leadership, Limits, NotProposed, ProposalResult, Requests};
-use crate::worker::agent::SharedIdentity;
+use skep_transport::net::requests::{Effect, Event, Leadership, Limits, NotProposed, ProposalResult, Requests};
+use skep_worker::agent::SharedIdentity;
 
 mod completions;
 mod diagnose;
@@ -367,7 +367,7 @@ impl NodeHandler {
     }
 
     /// Raft's report, which is at most a tick old, with `reachable` taken from the handler's fresher link state.
-    fn report(&self) -> crate::base::types::api::RaftReport {
+    fn report(&self) -> skep_base::types::api::RaftReport {
         let mut report = self.raft.report();
         let up = self.links.values().filter(|link| link.alive).map(|link| link.node_id);
         report.reachable = up.chain([self.identity.node_id]).collect();

@@ -1,7 +1,7 @@
 //! Drives the `Requests` state machine: carries out its effects, and feeds it raft's replies.
 
 use super::*;
-use crate::base::codec::envelope;
+use skep_base::codec::envelope;
 
 /// The largest effects buffer that is kept for reuse. A completed ReadIndex round yields one effect for each waiting
 /// read.
@@ -47,13 +47,13 @@ impl NodeHandler {
                 if let Some(member) = &self.member
                     && let Some(level) = member.store.view(|state| Some(state.cluster()?.feature_level))
                     && let Err(status) =
-                        crate::manager::records::requests::check_forwardable(level, request.call, &request.body)
+                        skep_manager::records::requests::check_forwardable(level, request.call, &request.body)
                 {
                     return out.refuse(request.stream, status);
                 }
             }
             Call::Admin => {
-                let admin: Result<Admin, _> = crate::base::codec::envelope::decode(&request.body, request.body.len());
+                let admin: Result<Admin, _> = skep_base::codec::envelope::decode(&request.body, request.body.len());
                 if matches!((&admin, by), (Ok(Admin::Leave { .. }), Principal::User(_))) {
                     // A context names several managers, and any of them may be the one that answers.
                     let status = Status::new(Code::PermissionDenied, "a manager leaves only by its own socket");
@@ -170,7 +170,7 @@ impl NodeHandler {
             }
             Effect::Abandon { token } => out.commands.push(Command::Abandon { token }),
             Effect::BackDial { token, node, addr } => {
-                let body = crate::base::codec::envelope::encode(&()).into();
+                let body = skep_base::codec::envelope::encode(&()).into();
                 out.commands.push(Command::Call {
                     token,
                     to: Target::Address(node, addr),

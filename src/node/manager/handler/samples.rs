@@ -3,9 +3,9 @@
 use ::raft::eraftpb::{Message, MessageType};
 
 use super::*;
-use crate::base::codec::envelope;
-use crate::base::types::workload::overview::{MessageCounts, RaftSample};
-use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadQuery};
+use skep_base::codec::envelope;
+use skep_base::types::workload::overview::{MessageCounts, RaftSample};
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadQuery};
 
 const EVENTS: usize = 30;
 

@@ -2,7 +2,7 @@
 //! writes the files.
 
 use super::*;
-use crate::base::sys::backoff::Backoff;
+use skep_base::sys::backoff::Backoff;
 
 /// A fetch is aborted after this many consecutive attempts that receive nothing.
 const FETCH_ATTEMPTS: u32 = 6;
@@ -12,7 +12,7 @@ const FETCH_PAUSE: Duration = Duration::from_millis(100);
 const FETCH_DEADLINE_MS: u32 = 600_000;
 /// Extra initial credit, which widens the sender's window to 1 MiB. With one chunk in flight, the network and both CPUs
 /// would wait for each other, especially at high latency.
-const EXTRA_CREDIT: u32 = (1 << 20) - crate::base::codec::frame::INITIAL_CREDIT;
+const EXTRA_CREDIT: u32 = (1 << 20) - skep_base::codec::frame::INITIAL_CREDIT;
 
 /// A snapshot fetch in progress.
 pub(super) struct Fetching {
@@ -28,7 +28,7 @@ pub(super) struct Fetching {
 impl NodeHandler {
     pub(super) fn serve_snapshot(&mut self, request: &Incoming, out: &mut Outbox) {
         let (Some(member), Some(node)) = (&self.member, request.caller.node_id()) else { return };
-        let wanted: SnapshotRequest = match crate::base::codec::envelope::decode(&request.body, request.body.len()) {
+        let wanted: SnapshotRequest = match skep_base::codec::envelope::decode(&request.body, request.body.len()) {
             Ok(wanted) => wanted,
             Err(error) => {
                 let status = Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}"));
@@ -83,7 +83,7 @@ impl NodeHandler {
             call: Call::Snapshot,
             deadline_ms: FETCH_DEADLINE_MS,
             forwarded: None,
-            body: crate::base::codec::envelope::encode(&request).into(),
+            body: skep_base::codec::envelope::encode(&request).into(),
         });
         out.commands.push(Command::Grant { token, bytes: EXTRA_CREDIT });
     }

@@ -2,13 +2,13 @@
 //! the instance that claims the node.
 
 use super::*;
-use crate::base::codec::envelope;
-use crate::base::types::object::Node;
-use crate::base::types::workload::instance::Instance;
-use crate::base::types::workload::log_details;
-use crate::base::types::workload::wire::WorkloadAnswer;
-use crate::manager::dispatcher::takeover::{self, Claim, Holder};
-use crate::manager::logbroker::LogRead;
+use skep_base::codec::envelope;
+use skep_base::types::object::Node;
+use skep_base::types::workload::instance::Instance;
+use skep_base::types::workload::log_details;
+use skep_base::types::workload::wire::WorkloadAnswer;
+use skep_manager::dispatcher::takeover::{self, Claim, Holder};
+use skep_manager::logbroker::LogRead;
 
 impl NodeHandler {
     /// Takes a request that the router has found to make a claim.

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use super::*;
-use crate::base::pki::testing;
-use crate::base::sys::queue::{Receiver, bounded};
-use crate::base::types::api::SnapshotRequest;
-use crate::base::types::log::Configuration;
-use crate::base::types::{Change, ChangeId, MemberRole, ObjectId, Operation, Timestamp};
-use crate::consensus::raft::run::{Inbox, queues};
-use crate::consensus::store::State;
+use skep_base::pki::testing;
+use skep_base::sys::queue::{Receiver, bounded};
+use skep_base::types::api::SnapshotRequest;
+use skep_base::types::log::Configuration;
+use skep_base::types::{Change, ChangeId, MemberRole, ObjectId, Operation, Timestamp};
+use skep_consensus::raft::run::{Inbox, queues};
+use skep_consensus::store::State;
 
 /// Node 1 of the members 1, 2 and 3.
 struct Node {
@@ -30,7 +30,7 @@ fn own() -> SharedIdentity {
 impl Node {
     fn new() -> Self {
         let metrics = Metrics::default();
-        let (raft, inbox) = queues(crate::node::manager::assemble::empty_report(), &metrics);
+        let (raft, inbox) = queues(crate::manager::assemble::empty_report(), &metrics);
         let identity = Identity {
             node_id: NodeId(1),
             cluster_id: ClusterId(5),
@@ -117,7 +117,7 @@ fn dialled(commands: &[Command]) -> Option<String> {
 fn question(commands: &[Command]) -> Option<(u64, NodeId, RaftId)> {
     commands.iter().find_map(|command| match command {
         Command::Call { token, to: Target::Node(to), call: Call::ResolveAddress, body, .. } => {
-            let asked: ResolveAddress = crate::base::codec::envelope::decode(body, 100).unwrap();
+            let asked: ResolveAddress = skep_base::codec::envelope::decode(body, 100).unwrap();
             Some((*token, *to, asked.raft_id))
         }
         _ => None,
@@ -225,8 +225,8 @@ fn a_member_that_was_taken_out_and_has_not_heard_of_it_is_told() {
 
 #[test]
 fn a_certificate_asked_for_on_the_local_socket_is_this_nodes_own() {
-    use crate::base::types::api::IssueRequest;
-    use crate::transport::net::handler::ConnectionId;
+    use skep_base::types::api::IssueRequest;
+    use skep_transport::net::handler::ConnectionId;
     let mut node = Node::new();
     // Make the node a follower, so that the forwarded request reveals the caller.
     let leadership = Leadership { leader: Some(NodeId(2)), serving: false, no_majority: None };
@@ -236,10 +236,10 @@ fn a_certificate_asked_for_on_the_local_socket_is_this_nodes_own() {
             change: ChangeId(1),
             after: Revision(0),
             csr: "a request".to_owned(),
-            token: crate::base::types::object::Sensitive::default(),
-            description: crate::base::types::object::NodeDescription::default(),
+            token: skep_base::types::object::Sensitive::default(),
+            description: skep_base::types::object::NodeDescription::default(),
             role: None,
-            availability: crate::base::types::object::Availability::Active,
+            availability: skep_base::types::object::Availability::Active,
         };
         let incoming = Incoming {
             stream: StreamId { connection: ConnectionId(9), stream },
@@ -248,7 +248,7 @@ fn a_certificate_asked_for_on_the_local_socket_is_this_nodes_own() {
             forwarded: false,
             call: Call::Issue,
             deadline: node.begun + Duration::from_secs(5),
-            body: crate::base::codec::envelope::encode(&request).into(),
+            body: skep_base::codec::envelope::encode(&request).into(),
         };
         let commands = node.act(|handler, out, now| handler.request(now, incoming, out));
         commands.into_iter().find_map(|command| match command {
@@ -276,7 +276,7 @@ fn leave_over_a_link_that_breaks(reason: Option<Status>) -> (Node, Vec<Command>)
         forwarded: false,
         call: Call::Admin,
         deadline: node.begun + Duration::from_secs(5),
-        body: crate::base::codec::envelope::encode(&Admin::Leave { force: false }).into(),
+        body: skep_base::codec::envelope::encode(&Admin::Leave { force: false }).into(),
     };
     let commands = node.act(|handler, out, now| handler.request(now, request, out));
     let forwarded = commands.iter().find_map(|command| match command {
@@ -327,8 +327,8 @@ fn why_a_manager_turns_this_one_away_is_in_its_status_until_they_are_connected()
 fn a_snapshot_that_is_offered_again_is_fetched_on_and_another_one_from_its_beginning() {
     let mut node = Node::new();
     let mut offer = |from: u64, index: u64| {
-        let mark = crate::consensus::raft::storage::SnapshotMark {
-            position: Position { term: crate::base::types::Term(2), index: Index(index) },
+        let mark = skep_consensus::raft::storage::SnapshotMark {
+            position: Position { term: skep_base::types::Term(2), index: Index(index) },
             configuration: Configuration::default(),
             bytes: 0,
         };
@@ -343,7 +343,7 @@ fn a_snapshot_that_is_offered_again_is_fetched_on_and_another_one_from_its_begin
             .iter()
             .find_map(|command| match command {
                 Command::Call { token, call: Call::Snapshot, body, .. } => {
-                    Some((*token, crate::base::codec::envelope::decode::<SnapshotRequest>(body, 100).unwrap()))
+                    Some((*token, skep_base::codec::envelope::decode::<SnapshotRequest>(body, 100).unwrap()))
                 }
                 _ => None,
             })
@@ -371,7 +371,7 @@ fn a_snapshot_that_is_offered_again_is_fetched_on_and_another_one_from_its_begin
     let (abandoned, fourth, offset, told) = offer(3, 60);
     assert_eq!((abandoned, offset, told), (Some(third), 0, vec!["begin", "part"]));
     // A late `FetchEnded` from an earlier fetch of the same position aborts the current fetch cleanly.
-    let ended = Completion::FetchEnded(Position { term: crate::base::types::Term(2), index: Index(60) });
+    let ended = Completion::FetchEnded(Position { term: skep_base::types::Term(2), index: Index(60) });
     let commands = node.act(|handler, out, now| handler.completed(now, vec![ended], out));
     assert!(matches!(&commands[..], [Command::Abandon { token }] if *token == fourth), "{commands:?}");
     assert!(matches!(node.transfers.try_recv(), Some(Transfer::Abort)));
@@ -387,7 +387,7 @@ fn only_the_changes_of_another_manager_on_this_host_are_written_nearby() {
         store.write(|state| {
             let applied = state.applied();
             state.advance(Position { index: applied.index.next(), ..applied });
-            let mut config = crate::base::types::object::Config::default();
+            let mut config = skep_base::types::object::Config::default();
             config.id = ObjectId(applied.index.0.into());
             config.spec.annotations.name = format!("c{}", applied.index);
             let id = ChangeId(config.id.0);

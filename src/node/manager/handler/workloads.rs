@@ -2,11 +2,11 @@
 //! events to the streams that send nodes their assignments.
 
 use super::*;
-use crate::base::types::workload::wire::{NodeCall, WorkloadQuery};
-use crate::manager::control::scope;
-use crate::manager::logbroker::{self, LogRead};
-use crate::node::manager::workloads::decode;
-use crate::node::manager::{queries, streams};
+use crate::manager::workloads::decode;
+use crate::manager::{queries, streams};
+use skep_base::types::workload::wire::{NodeCall, WorkloadQuery};
+use skep_manager::control::scope;
+use skep_manager::logbroker::{self, LogRead};
 
 impl NodeHandler {
     /// Serves a request about services or tasks (envelope version 2) that the `Requests` state machine has left to the

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::workloads::{AssignmentFeed, Workloads};
-use crate::base::codec::envelope;
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::time::{Instant, monotonic, wall_ms};
-use crate::base::types::access::Principal;
-use crate::base::types::api::{Answer, Call, IssueRequest, Query};
-use crate::base::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status, session};
-use crate::consensus::store::{RecentChanges, State, Store};
-use crate::manager::ca::{self, Decision, IssueKind, RateLimiter};
-use crate::manager::control::{self, Control};
-use crate::manager::dispatcher;
-use crate::manager::dispatcher::presence::SessionTable;
-use crate::manager::dispatcher::takeover::{Claim, Takeovers};
-use crate::transport::net::handler::{Incoming, StreamId};
-use crate::transport::net::requests::{Pull, Responder, Step};
+use skep_base::codec::envelope;
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::access::Principal;
+use skep_base::types::api::{Answer, Call, IssueRequest, Query};
+use skep_base::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status, session};
+use skep_consensus::store::{RecentChanges, State, Store};
+use skep_manager::ca::{self, Decision, IssueKind, RateLimiter};
+use skep_manager::control::{self, Control};
+use skep_manager::dispatcher;
+use skep_manager::dispatcher::presence::SessionTable;
+use skep_manager::dispatcher::takeover::{Claim, Takeovers};
+use skep_transport::net::handler::{Incoming, StreamId};
+use skep_transport::net::requests::{Pull, Responder, Step};
 
 #[derive(Debug)]
 pub struct Router {

@@ -4,20 +4,20 @@ use std::io::{self, BufWriter};
 use std::sync::Arc;
 
 use super::{Admitted, Requester, Server};
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::NodeId;
-use crate::base::types::access::Principal;
-use crate::base::types::workload::backup::order::{Job, Order, Outcome};
-use crate::base::types::workload::backup::{Cause, Fault};
-use crate::base::types::workload::stream::{CHUNK_BYTES, Message, Request};
-use crate::consensus::backup::Writer;
-use crate::consensus::store::{SnapshotEncoder, State};
-use crate::manager::backup::{Conversation, Link};
-use crate::manager::control::Backup;
-use crate::manager::images::names;
-use crate::transport::stream::backup::interrupted;
-use crate::transport::stream::{Stream, naming, unexpected};
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::NodeId;
+use skep_base::types::access::Principal;
+use skep_base::types::workload::backup::order::{Job, Order, Outcome};
+use skep_base::types::workload::backup::{Cause, Fault};
+use skep_base::types::workload::stream::{CHUNK_BYTES, Message, Request};
+use skep_consensus::backup::Writer;
+use skep_consensus::store::{SnapshotEncoder, State};
+use skep_manager::backup::{Conversation, Link};
+use skep_manager::control::Backup;
+use skep_manager::images::names;
+use skep_transport::stream::backup::interrupted;
+use skep_transport::stream::{Stream, naming, unexpected};
 
 pub(super) fn serve(server: &Arc<Server>, link: &Link) {
     let server = Arc::downgrade(server);

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Server;
-use crate::base::history::{Exchange, Manager};
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::types::access::Principal;
-use crate::base::types::event::{self, Reading};
-use crate::base::types::workload::stream::{Message, Request};
-use crate::base::types::{Code, NodeId, Status};
-use crate::transport::stream::{Stream, unexpected};
+use skep_base::history::{Exchange, Manager};
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::types::access::Principal;
+use skep_base::types::event::{self, Reading};
+use skep_base::types::workload::stream::{Message, Request};
+use skep_base::types::{Code, NodeId, Status};
+use skep_transport::stream::{Stream, unexpected};
 
 impl Server {
     pub(super) fn send_events(&self, stream: &Stream, json: &str, by: Principal) -> Result<(), Status> {

@@ -6,16 +6,16 @@ use std::time::Duration;
 use crossbeam_channel::unbounded;
 
 use super::{Admitted, Requester, Server};
-use crate::base::image::digest::Hasher;
-use crate::base::sys::error::describe;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::monotonic;
-use crate::base::types::workload::pushed::Blob;
-use crate::base::types::workload::stream::{Message, Request};
-use crate::base::types::{Code, MemberRole, NodeId, Status};
-use crate::manager::images::names;
-use crate::transport::access::audit;
-use crate::transport::stream::{Stream, naming, relay, unexpected};
+use skep_base::image::digest::Hasher;
+use skep_base::sys::error::describe;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::monotonic;
+use skep_base::types::workload::pushed::Blob;
+use skep_base::types::workload::stream::{Message, Request};
+use skep_base::types::{Code, MemberRole, NodeId, Status};
+use skep_manager::images::names;
+use skep_transport::access::audit;
+use skep_transport::stream::{Stream, naming, relay, unexpected};
 
 impl Server {
     pub(super) fn receive_push(&self, stream: &Stream, blobs: &[Blob], mut by: Admitted) -> Result<(), Status> {

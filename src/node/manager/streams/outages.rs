@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{CONNECT_TIMEOUT, Server};
-use crate::base::types::workload::stream::{Message, Request};
-use crate::base::types::{ObjectId, Status};
-use crate::transport::stream::Stream;
+use skep_base::types::workload::stream::{Message, Request};
+use skep_base::types::{ObjectId, Status};
+use skep_transport::stream::Stream;
 
 pub(super) fn serve(server: &Arc<Server>) {
     let weak = Arc::downgrade(server);

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::{Receiver, Sender, bounded};
-use crate::base::types::NodeId;
-use crate::base::types::workload::stream::TaskUsage;
-use crate::base::types::workload::wire::Assignment;
-use crate::transport::stream::Stream;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{Receiver, Sender, bounded};
+use skep_base::types::NodeId;
+use skep_base::types::workload::stream::TaskUsage;
+use skep_base::types::workload::wire::Assignment;
+use skep_transport::stream::Stream;
 
 /// Clones share it. No method blocks.
 #[derive(Clone, Debug, Default)]

@@ -5,21 +5,21 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::{Admitted, Requester, Server};
-use crate::base::sys::metrics_text::{write_family, write_header};
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::access::Principal;
-use crate::base::types::object::NodeState;
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::entry::{LATENCY_BOUNDS_MS, RouteTraffic, Traffic};
-use crate::base::types::workload::https::{LEVEL, route};
-use crate::base::types::workload::stream::{EntryAction, Message, Request};
-use crate::base::types::{NodeId, Status, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::https::{entry_nodes, settings};
-use crate::manager::records;
-use crate::transport::client::ask_nodes;
-use crate::transport::stream::unexpected;
+use skep_base::sys::metrics_text::{write_family, write_header};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::access::Principal;
+use skep_base::types::object::NodeState;
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::https::entry::{LATENCY_BOUNDS_MS, RouteTraffic, Traffic};
+use skep_base::types::workload::https::{LEVEL, route};
+use skep_base::types::workload::stream::{EntryAction, Message, Request};
+use skep_base::types::{NodeId, Status, Timestamp};
+use skep_consensus::store::State;
+use skep_manager::https::{entry_nodes, settings};
+use skep_manager::records;
+use skep_transport::client::ask_nodes;
+use skep_transport::stream::unexpected;
 
 impl Server {
     /// Empty while HTTPS is off.

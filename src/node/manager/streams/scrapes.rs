@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::Server;
-use crate::base::sys::metrics_text::{CONTENT_TYPE, write_family};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::Receiver;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::access::Principal;
-use crate::base::types::workload::stream::TaskUsage;
-use crate::base::types::workload::wire::RunningTask;
-use crate::manager::backup::judge;
-use crate::manager::control::workload::running;
-use crate::transport::net::PageRequest;
-use crate::worker::linux::budget::Pool;
+use skep_base::sys::metrics_text::{CONTENT_TYPE, write_family};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::Receiver;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::access::Principal;
+use skep_base::types::workload::stream::TaskUsage;
+use skep_base::types::workload::wire::RunningTask;
+use skep_manager::backup::judge;
+use skep_manager::control::workload::running;
+use skep_transport::net::PageRequest;
+use skep_worker::linux::budget::Pool;
 
 pub fn spawn(server: Arc<Server>, requests: Receiver<PageRequest>) -> io::Result<()> {
     let threads = Pool::new(MAX_SCRAPES);

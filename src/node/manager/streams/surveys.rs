@@ -3,14 +3,14 @@
 use std::sync::{Arc, Weak};
 
 use super::{Admitted, Requester, Server};
-use crate::base::sys::thread;
-use crate::base::types::access::Principal;
-use crate::base::types::workload::stream::{Message, Request};
-use crate::base::types::workload::survey::{Query, Survey};
-use crate::base::types::{Code, NodeId, Status};
-use crate::manager::volumes::Surveys;
-use crate::node::manager::leader::LeaderHandle;
-use crate::transport::stream::unexpected;
+use crate::manager::leader::LeaderHandle;
+use skep_base::sys::thread;
+use skep_base::types::access::Principal;
+use skep_base::types::workload::stream::{Message, Request};
+use skep_base::types::workload::survey::{Query, Survey};
+use skep_base::types::{Code, NodeId, Status};
+use skep_manager::volumes::Surveys;
+use skep_transport::stream::unexpected;
 
 pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, controllers: Weak<LeaderHandle>) {
     let server = Arc::downgrade(server);

@@ -5,18 +5,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::{Admitted, Server};
-use crate::base::sys::queue::Received;
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::types::access::Principal;
-use crate::base::types::object::NodeState;
-use crate::base::types::workload::stream::{DOCTOR_LEVEL, LEVEL, MACHINE_LEVEL, Message, Request, TaskUsage};
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::workload::{backup, https, node_list};
-use crate::base::types::{Code, NodeId, Status};
-use crate::manager::https::entry_nodes;
-use crate::transport::access::audit::Action;
-use crate::transport::stream::{Stream, naming, relay, unexpected};
+use skep_base::sys::queue::Received;
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::types::access::Principal;
+use skep_base::types::object::NodeState;
+use skep_base::types::workload::stream::{DOCTOR_LEVEL, LEVEL, MACHINE_LEVEL, Message, Request, TaskUsage};
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::workload::{backup, https, node_list};
+use skep_base::types::{Code, NodeId, Status};
+use skep_manager::https::entry_nodes;
+use skep_transport::access::audit::Action;
+use skep_transport::stream::{Stream, naming, relay, unexpected};
 
 impl Server {
     pub(super) fn reach_node(
@@ -94,7 +94,7 @@ impl Server {
         if let (Request::Backup { order, .. }, Some(data_dir), true) = (request, &self.own_jobs_dir, node == self.here)
         {
             let order = backup::order::Order::from_json(order).ok_or_else(unexpected)?;
-            let stream = crate::worker::backup::serve_in_daemon(order, data_dir.clone())?;
+            let stream = skep_worker::backup::serve_in_daemon(order, data_dir.clone())?;
             let closing = stream.clone();
             let is_stopped = self.is_stopped.clone();
             stream.guard(move || if is_stopped.load(Relaxed) { Err("the manager stops".to_owned()) } else { Ok(()) });

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::Server;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Received, Receiver};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::pushed::Blob;
-use crate::manager::images::names;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Received, Receiver};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::pushed::Blob;
+use skep_manager::images::names;
 
 impl Server {
     pub(super) fn keep_blobs(&self, orders: &Receiver<bool>, missing: &Gauge) {

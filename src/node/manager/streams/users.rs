@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::{MAX_SESSIONS, REQUEST_TIMEOUT, Server};
-use crate::base::sys::thread;
-use crate::base::types::access::Principal;
-use crate::base::types::user::{Rights, UserRef};
-use crate::base::types::workload::stream::Request;
-use crate::base::types::{Code, ObjectId, Status};
-use crate::consensus::store::State;
-use crate::manager::control::scope;
-use crate::manager::{previews, users};
-use crate::node::common::operations;
-use crate::transport::access::authorize;
-use crate::transport::stream::Stream;
+use crate::common::operations;
+use skep_base::sys::thread;
+use skep_base::types::access::Principal;
+use skep_base::types::user::{Rights, UserRef};
+use skep_base::types::workload::stream::Request;
+use skep_base::types::{Code, ObjectId, Status};
+use skep_consensus::store::State;
+use skep_manager::control::scope;
+use skep_manager::{previews, users};
+use skep_transport::access::authorize;
+use skep_transport::stream::Stream;
 
 /// The users together leave half of the sessions to the local socket and to the leader's own jobs.
 const MAX_THREADS: usize = MAX_SESSIONS / 2;

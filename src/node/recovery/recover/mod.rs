@@ -21,23 +21,23 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, StatxAttributes, StatxFlags};
 
 use super::rebuild::{self, NEXT_LOG, ReplaceError, Successor};
-use crate::base::pki::{self, UnlockKey};
-use crate::base::sys::entropy::{Entropy, OsEntropy};
-use crate::base::sys::files::{Disk, RealDisk};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{Node, Sensitive};
-use crate::base::types::{
+use crate::common::description::describe;
+use crate::common::{StartError, StartFailure};
+use crate::datadir::keys::{Keys, autolock_setting};
+use crate::datadir::open;
+use crate::datadir::{DataDir, Issued, NodeFile, Phase};
+use skep_base::pki::{self, UnlockKey};
+use skep_base::sys::entropy::{Entropy, OsEntropy};
+use skep_base::sys::files::{Disk, RealDisk};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::{Node, Sensitive};
+use skep_base::types::{
     ClusterId, Index, Kind, Lineage, Member, NodeId, Object, Position, RaftId, Revision, Role, Term, Timestamp,
 };
-use crate::consensus::raft::recover::{RecoverError, Snapshots};
-use crate::consensus::store::State;
-use crate::consensus::wal::{self, WalError};
-use crate::manager::ca;
-use crate::node::common::description::describe;
-use crate::node::common::{StartError, StartFailure};
-use crate::node::datadir::keys::{Keys, autolock_setting};
-use crate::node::datadir::open;
-use crate::node::datadir::{DataDir, Issued, NodeFile, Phase};
+use skep_consensus::raft::recover::{RecoverError, Snapshots};
+use skep_consensus::store::State;
+use skep_consensus::wal::{self, WalError};
+use skep_manager::ca;
 
 /// The data that a recovery starts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -233,7 +233,7 @@ impl Recovery {
         let next = dir.path().join(NEXT_LOG);
         let give_up = |why: &dyn std::fmt::Display| {
             // The next attempt removes any leftovers.
-            let _ = crate::base::sys::tree::remove(&next);
+            let _ = skep_base::sys::tree::remove(&next);
             failed(why)
         };
         rebuild::write_next(&disk, dir.path(), &keys.store.keyring(), &state, segment_bytes, random)
@@ -405,7 +405,7 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
         let certificate = Issued { chain: keys.identity.chain_pem().to_owned(), root: root.clone() };
         return Ok(Renewed { node: None, certificate: Some(certificate), rerooted });
     }
-    crate::node::datadir::bootstrap::time("")?;
+    crate::datadir::bootstrap::time("")?;
     let node_id = keys.identity.identity().node_id;
     let description = match state.get(Kind::Node, node_id.into()).map(|stored| &stored.object) {
         Some(Object::Node(node)) => node.description.clone(),

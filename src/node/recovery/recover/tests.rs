@@ -7,21 +7,21 @@ use std::time::Duration;
 use ::raft::eraftpb::Entry;
 
 use super::*;
-use crate::base::pki;
-use crate::base::types::log::Command;
-use crate::base::types::object;
-use crate::base::types::{Change, ChangeId, ObjectId, Operation};
-use crate::consensus::wal::tests::faults::{FAULTS, FaultyDisk};
-use crate::consensus::wal::tests::unreadable::UnreadableDisk;
-use crate::consensus::wal::{HardState, Persist, Wal};
-use crate::node::{Config, Node as Manager};
+use crate::{Config, Node as Manager};
+use skep_base::pki;
+use skep_base::sys::testing::UnreadableDisk;
+use skep_base::sys::testing::{FAULTS, FaultyDisk};
+use skep_base::types::log::Command;
+use skep_base::types::object;
+use skep_base::types::{Change, ChangeId, ObjectId, Operation};
+use skep_consensus::wal::{HardState, Persist, Wal};
 
 /// The directory of a manager that has stopped.
 fn stopped() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let node = Manager::start(Config::local(dir.path())).unwrap();
     let mut client = node.client().unwrap();
-    let write = crate::base::types::api::Write::CreateConfig {
+    let write = skep_base::types::api::Write::CreateConfig {
         name: "motd".to_owned(),
         labels: Default::default(),
         data: b"x".to_vec(),
@@ -36,7 +36,7 @@ fn config(id: u128) -> Entry {
     config.spec.annotations.name = format!("c{id}");
     let operations = vec![Operation::Create(config.into())];
     let change = Change { id: ChangeId(id), after: Revision(0), time: Timestamp(5), term: None, operations };
-    Entry { data: crate::consensus::apply::encode(&Command::Change(change)).into(), ..Entry::default() }
+    Entry { data: skep_consensus::apply::encode(&Command::Change(change)).into(), ..Entry::default() }
 }
 
 /// Appends uncommitted entries, and records a vote in the next term.
@@ -76,7 +76,7 @@ fn entries_that_were_not_known_to_be_committed_are_kept_and_counted() {
     assert_eq!(node.raft_id(), RaftId(2));
     let configs = node.client().unwrap().list(
         Kind::Config,
-        &crate::base::types::api::Filter::default(),
+        &skep_base::types::api::Filter::default(),
         false,
         Duration::from_secs(30),
     );
@@ -215,7 +215,7 @@ fn a_snapshot_that_a_cut_log_no_longer_leads_to_is_recovered_from() {
     bytes[600] ^= 1;
     std::fs::write(&segment, bytes).unwrap();
     assert_eq!(Recovery::open(dir.path(), Basis::Log, None).unwrap_err().failure, StartFailure::Damaged);
-    crate::node::recovery::repair::Repair::plan(dir.path(), None).unwrap().unwrap().carry_out().unwrap();
+    crate::recovery::repair::Repair::plan(dir.path(), None).unwrap().unwrap().carry_out().unwrap();
     let recovery = Recovery::open(dir.path(), Basis::Log, None).unwrap();
     let found = recovery.found();
     assert_eq!((found.last, found.revision), (before.last, before.revision));
@@ -242,7 +242,7 @@ fn a_snapshot_alone_is_enough_when_nothing_of_the_log_stands() {
     }
     let error = Recovery::open(dir.path(), Basis::Log, None).unwrap_err();
     assert!(error.hint.contains("skep wal repair"), "{error:?}");
-    let error = crate::node::recovery::repair::Repair::plan(dir.path(), None).unwrap_err();
+    let error = crate::recovery::repair::Repair::plan(dir.path(), None).unwrap_err();
     assert!(error.hint.contains("skep recover --from-snapshot"), "{error:?}");
     let recovery = Recovery::open(dir.path(), Basis::Snapshot, None).unwrap();
     let found = recovery.found();
@@ -309,9 +309,9 @@ fn a_manager_whose_certificate_is_over_recovers_and_gives_itself_another() {
     let node = Manager::start(Config::local(dir.path())).unwrap();
     assert_eq!(node.node_id(), node_id);
     // The swarm knows the certificate that is in use.
-    let inspect = crate::base::types::api::QueryKind::Inspect(Kind::Node, node_id.to_string());
+    let inspect = skep_base::types::api::QueryKind::Inspect(Kind::Node, node_id.to_string());
     let answer = node.client().unwrap().query(inspect, false, Duration::from_secs(30)).unwrap();
-    let crate::base::types::api::Answer::Object(object) = answer else { panic!() };
+    let skep_base::types::api::Answer::Object(object) = answer else { panic!() };
     let Object::Node(object) = *object else { panic!() };
     let chain = std::fs::read_to_string(dir.path().join("pki/node.crt")).unwrap();
     assert_eq!(object.certificate.certificate, chain);
@@ -339,9 +339,9 @@ fn a_state_from_before_the_present_root_gets_a_manager_that_others_can_join() {
     let manager = Manager::start(Config::local(dir.path())).unwrap();
     let roots = std::fs::read_to_string(dir.path().join("pki/root.crt")).unwrap();
     assert!(roots == root && manager.node_id() == node_id);
-    let query = crate::base::types::api::QueryKind::Token(Role::Worker);
+    let query = skep_base::types::api::QueryKind::Token(Role::Worker);
     let answer = manager.client().unwrap().query(query, false, Duration::from_secs(30)).unwrap();
-    let crate::base::types::api::Answer::Token(token) = answer else { panic!() };
+    let skep_base::types::api::Answer::Token(token) = answer else { panic!() };
     let other = tempfile::tempdir().unwrap();
     let join = Some(manager.listen_addr().to_string());
     let worker = Manager::start(Config { join, token: Some(token), ..Config::local(other.path()) }).unwrap();
@@ -355,28 +355,28 @@ fn a_state_from_before_the_present_root_gets_a_manager_that_others_can_join() {
 #[test]
 fn a_locked_directory_is_recovered_with_the_unlock_key_and_stays_locked_with_it() {
     let dir = stopped();
-    let unlock = UnlockKey::generate(&mut crate::base::sys::entropy::SeededEntropy::new(1));
+    let unlock = UnlockKey::generate(&mut skep_base::sys::entropy::SeededEntropy::new(1));
     let opened = DataDir::open(dir.path()).unwrap();
     let store = opened.open_keys(None).unwrap().unwrap();
-    let lock = crate::base::pki::keyfile::Lock { key: Some(unlock.clone()), version: Revision(1 << 40) };
+    let lock = skep_base::pki::keyfile::Lock { key: Some(unlock.clone()), version: Revision(1 << 40) };
     store.change(|file| file.follow(lock)).unwrap();
     drop(opened);
     expire(dir.path(), Some(&unlock));
     let error = Recovery::open(dir.path(), Basis::Log, None).unwrap_err();
     assert!(error.failure == StartFailure::Refused && error.hint.contains("--unlock-key-file"), "{error:?}");
-    let wrong = UnlockKey::generate(&mut crate::base::sys::entropy::SeededEntropy::new(2));
+    let wrong = UnlockKey::generate(&mut skep_base::sys::entropy::SeededEntropy::new(2));
     assert_eq!(Recovery::open(dir.path(), Basis::Log, Some(&wrong)).unwrap_err().failure, StartFailure::Refused);
     Recovery::open(dir.path(), Basis::Log, Some(&unlock)).unwrap().carry_out(None).unwrap();
-    assert!(crate::node::is_locked(dir.path()));
+    assert!(crate::is_locked(dir.path()));
     let config = Config { unlock_key: Some(unlock.clone()), ..Config::local(dir.path()) };
     let node = Manager::start(config).unwrap();
     // The state was saved before autolock was turned on, so the manager's unlock key must have become the swarm's.
-    let query = crate::base::types::api::QueryKind::UnlockKey;
+    let query = skep_base::types::api::QueryKind::UnlockKey;
     let answer = node.client().unwrap().query(query, false, Duration::from_secs(30)).unwrap();
-    let crate::base::types::api::Answer::UnlockKey { key, .. } = answer else { panic!() };
+    let skep_base::types::api::Answer::UnlockKey { key, .. } = answer else { panic!() };
     assert_eq!(key.unwrap().0, unlock.expose());
     node.stop(Duration::from_secs(5));
-    assert!(crate::node::is_locked(dir.path()));
+    assert!(crate::is_locked(dir.path()));
 }
 
 #[test]
@@ -412,7 +412,7 @@ fn a_manager_that_has_lost_the_note_of_who_it_is_is_recovered_all_the_same() {
     bytes[600] ^= 1;
     std::fs::write(&newest, bytes).unwrap();
     assert_eq!(Recovery::open(dir.path(), Basis::Log, None).unwrap_err().failure, StartFailure::Damaged);
-    crate::node::recovery::repair::Repair::plan(dir.path(), None).unwrap().unwrap().carry_out().unwrap();
+    crate::recovery::repair::Repair::plan(dir.path(), None).unwrap().unwrap().carry_out().unwrap();
     let error = Manager::start(Config::local(dir.path())).unwrap_err();
     assert!(error.failure == StartFailure::Refused && error.hint.contains("recover --data-dir "), "{error:?}");
     Recovery::open(dir.path(), Basis::Log, None).unwrap().carry_out(None).unwrap();

@@ -1,17 +1,17 @@
 //! Failures that come and go are events, and one alert when they repeat.
 
 use super::*;
-use crate::base::history::Recorder;
-use crate::base::types::event::{Kind, Level};
-use crate::base::types::finding::{Cause, Impact};
-use crate::base::types::flaps::Flaps;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::{BackupState, Running};
-use crate::base::types::workload::details::{TaskCause, TaskDetails};
-use crate::base::types::workload::https::entry::{BackendFault, EntryReport};
-use crate::base::types::{NodeId, Role, Timestamp};
-use crate::manager::control::findings;
 use AlertKind::Flapping;
+use skep_base::history::Recorder;
+use skep_base::types::event::{Kind, Level};
+use skep_base::types::finding::{Cause, Impact};
+use skep_base::types::flaps::Flaps;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupState, Running};
+use skep_base::types::workload::details::{TaskCause, TaskDetails};
+use skep_base::types::workload::https::entry::{BackendFault, EntryReport};
+use skep_base::types::{NodeId, Role, Timestamp};
+use skep_manager::control::findings;
 
 fn kept(replicas: u64) -> Spec {
     Spec::replicated("a", replicas).label("skep.unhealthy", "keep")

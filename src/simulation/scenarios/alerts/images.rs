@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::{ENDED, HOUR, MINUTE, OPEN, check, put, swarm};
-use crate::base::image::outdated::{Answer, Answers, Questions};
-use crate::base::types::alert::AlertKind::Images;
-use crate::base::types::alert::AlertSettings;
-use crate::base::types::finding::{Cause, Impact};
-use crate::base::types::workload::outdated::{ImageReport, ImageState, WEEK_MS};
-use crate::manager::outdated::{ImageChecker, Runner};
-use crate::manager::records;
-use crate::simulation::scenarios::{Spec, World};
+use crate::scenarios::{Spec, World};
+use skep_base::image::outdated::{Answer, Answers, Questions};
+use skep_base::types::alert::AlertKind::Images;
+use skep_base::types::alert::AlertSettings;
+use skep_base::types::finding::{Cause, Impact};
+use skep_base::types::workload::outdated::{ImageReport, ImageState, WEEK_MS};
+use skep_manager::outdated::{ImageChecker, Runner};
+use skep_manager::records;
 
 #[derive(Default)]
 struct Script {

@@ -1,12 +1,12 @@
 //! Promises 22 and 26: a lasting failure is reported once, and so is its end. A site that is down is always reported.
 
 use super::*;
-use crate::base::types::alert::{Alert, AlertKind, AlertSettings, MAX_ENDED, MAX_OPEN};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::volumes::{LABEL, PIN, STACK_LABEL};
-use crate::manager::controller::SLICE_TASKS;
-use crate::manager::{alerts, records};
+use crate::world::SLICE_TASKS;
 use AlertKind::{CrashLoop, JobFailed, NodeDown, ReplicasMissing, UpdateFailed};
+use skep_base::types::alert::{Alert, AlertKind, AlertSettings, MAX_ENDED, MAX_OPEN};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::volumes::{LABEL, PIN, STACK_LABEL};
+use skep_manager::{alerts, records};
 
 mod flapping;
 mod images;
@@ -61,8 +61,8 @@ fn remove<R: records::Rules>(world: &mut World, key: &str) {
 
 fn remove_service(world: &mut World, name: &str) {
     let id = world.summary(name).service.id;
-    world.commit(vec![crate::base::types::Operation::Remove {
-        kind: crate::base::types::Kind::Service,
+    world.commit(vec![skep_base::types::Operation::Remove {
+        kind: skep_base::types::Kind::Service,
         id,
         version: None,
     }]);
@@ -160,9 +160,9 @@ fn a_thousand_failing_services_stay_within_the_limit_and_leave_room_for_a_node()
     world.run(3000);
     assert_eq!((all(&world).len(), alerts::open(&world.state()).len()), (MAX_OPEN - 18, MAX_OPEN - 18));
     let state = world.state();
-    let kind = crate::base::types::Kind::Service;
+    let kind = skep_base::types::Kind::Service;
     world.commit(
-        state.services().map(|it| crate::base::types::Operation::Remove { kind, id: it.id, version: None }).collect(),
+        state.services().map(|it| skep_base::types::Operation::Remove { kind, id: it.id, version: None }).collect(),
     );
     world.run(4000);
     assert_eq!((all(&world).len(), alerts::open(&world.state()).len()), (MAX_OPEN - 18, 1));
@@ -171,8 +171,7 @@ fn a_thousand_failing_services_stay_within_the_limit_and_leave_room_for_a_node()
 #[test]
 fn only_the_newest_ended_alerts_are_kept() {
     let mut world = swarm(2, &[]);
-    let ended =
-        |id| Alert { id: crate::base::types::ObjectId(id), ended: Some(Default::default()), ..Alert::default() };
+    let ended = |id| Alert { id: skep_base::types::ObjectId(id), ended: Some(Default::default()), ..Alert::default() };
     for id in 0..MAX_ENDED as u128 {
         put(&mut world, &ended(id));
     }

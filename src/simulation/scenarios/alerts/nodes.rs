@@ -1,10 +1,10 @@
 //! A lost node is one alert, and a reboot is none.
 
 use super::*;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
-use crate::base::types::workload::disk::{Disk, DiskReport};
-use crate::base::types::{NodeId, Role, Timestamp};
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
+use skep_base::types::workload::disk::{Disk, DiskReport};
+use skep_base::types::{NodeId, Role, Timestamp};
 
 /// n1 has the database, a task that fits nowhere else, and a task of each other service.
 fn site() -> World {
@@ -35,7 +35,7 @@ fn a_lost_node_is_one_alert_that_names_what_it_holds_up_also_while_it_comes_back
     check(&mut world, 5 * MINUTE, &[]);
     let alert = check(&mut world, 30 * MINUTE, &[(NodeDown, OPEN)]).remove(0);
     assert_eq!(alert.summary, "node n1 is down; it holds up bound, db, large and patient");
-    let found = crate::manager::control::findings::read(&world.state(), world.wall_ms());
+    let found = skep_manager::control::findings::read(&world.state(), world.wall_ms());
     assert_eq!(found.of_service("db")[0].alert, Some(alert.id));
     assert!(alert.hint.contains("`skep volume restore data --node n2` brings back its backup of 2027-"), "{alert:?}");
 

@@ -1,11 +1,11 @@
 //! A failing service is one alert, and ordinary work is none.
 
 use super::*;
-use crate::base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::volumes::transfer::{Hold, LEASE_MS};
 use FailureAction::{Pause, Rollback};
 use UpdateOrder::{StartFirst, StopFirst};
+use skep_base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::transfer::{Hold, LEASE_MS};
 
 #[test]
 fn deploys_with_slow_starts_and_stops_open_none_and_neither_does_scaling_or_a_stop() {

@@ -1,15 +1,15 @@
 //! A site that is down is a finding at once, and an alert after the wait. The tests write what the entry nodes would.
 
 use super::*;
-use crate::base::types::finding::{Cause, Impact, Judgement, SiteState};
-use crate::base::types::receiver::{Delivery, DeliveryFailure};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::Source;
-use crate::base::types::workload::https::entry::{BackendFault, EntryCause, EntryFault, EntryReport, RouteFault};
-use crate::base::types::{NodeId, ObjectId, Revision, Role};
-use crate::manager::control::findings;
-use crate::manager::control::workload::{gauges, judgement_gauges};
 use AlertKind::{Network, SiteDown};
+use skep_base::types::finding::{Cause, Impact, Judgement, SiteState};
+use skep_base::types::receiver::{Delivery, DeliveryFailure};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::Source;
+use skep_base::types::workload::https::entry::{BackendFault, EntryCause, EntryFault, EntryReport, RouteFault};
+use skep_base::types::{NodeId, ObjectId, Revision, Role};
+use skep_manager::control::findings;
+use skep_manager::control::workload::{gauges, judgement_gauges};
 
 /// Returns a swarm whose nodes are all entry nodes that serve.
 pub(super) fn with_entry_nodes(count: u128) -> World {

@@ -1,12 +1,12 @@
 //! Backups and certificates. The tests write what their controllers would.
 
 use super::*;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::backup::coverage::SlowBackups;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault, Running};
-use crate::base::types::workload::https::certificate::{Certificate, Order, OrderCause, OrderFailure, Source};
 use AlertKind::Backup;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::backup::coverage::SlowBackups;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault, Running};
+use skep_base::types::workload::https::certificate::{Certificate, Order, OrderCause, OrderFailure, Source};
 
 /// Backups are hourly, and both parts have a good copy.
 fn saved() -> World {
@@ -54,7 +54,7 @@ fn a_volume_whose_slow_backups_have_made_it_daily_is_a_notice() {
     save(&mut world, Part::of_claim("data"), |state, _| state.slow = slow);
     let alert = check(&mut world, 6 * MINUTE, &[(Backup, OPEN)]).remove(0);
     assert_eq!(alert.summary, "volume data is backed up only daily, because its backups take over 10 minutes");
-    assert_eq!(alert.impact, crate::base::types::finding::Impact::Notice);
+    assert_eq!(alert.impact, skep_base::types::finding::Impact::Notice);
     save(&mut world, Part::of_claim("data"), |_, _| {});
     assert!(!check(&mut world, MINUTE, &[(Backup, ENDED)])[0].is_moot);
 }

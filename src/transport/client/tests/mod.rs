@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use super::*;
-use crate::base::codec::frame::{self, END, FrameKind, HEADER, Header, INITIAL_CREDIT};
-use crate::base::codec::request::{self, Ping};
-use crate::base::pki;
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{
+use skep_base::codec::frame::{self, END, FrameKind, HEADER, Header, INITIAL_CREDIT};
+use skep_base::codec::request::{self, Ping};
+use skep_base::pki;
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{
     Action, FORGOTTEN, Filter, PROTOCOL, Query, QueryKind, WatchEvent, WatchItem, Write, WriteRequest,
 };
-use crate::base::types::limits::MAX_FRAME_BYTES;
-use crate::base::types::log::Position;
-use crate::base::types::object::{Config, ConfigSpec};
-use crate::base::types::{
+use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::log::Position;
+use skep_base::types::object::{Config, ConfigSpec};
+use skep_base::types::{
     ChangeId, ClusterId, Code, Index, Kind, Lineage, NodeId, Object, ObjectId, RaftId, Role, Status, Term,
 };
 
@@ -687,7 +687,7 @@ fn a_trickling_server_cannot_extend_the_deadline() {
 
 #[test]
 fn an_older_manager_is_sent_no_call_for_records() {
-    use crate::base::types::workload::volumes::Claim;
+    use skep_base::types::workload::volumes::Claim;
     let (_dir, path, server) = serve(vec![Box::new(|served| {
         let mut served = served.greet();
         let (stream, request) = served.write_request();

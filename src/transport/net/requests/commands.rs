@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::base::codec::envelope;
-use crate::base::types::log::Command;
+use skep_base::codec::envelope;
+use skep_base::types::log::Command;
 
 /// The size of a shared block, which is freed with its last command. Commands are proposed, written and applied in
 /// encoding order, so the commands of a block have similar lifetimes.
@@ -48,7 +48,7 @@ impl Commands {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::{Change, ChangeId, Kind, ObjectId, Operation, Revision, Timestamp};
+    use skep_base::types::{Change, ChangeId, Kind, ObjectId, Operation, Revision, Timestamp};
 
     #[test]
     fn every_command_is_as_if_encoded_alone() {

@@ -2,7 +2,7 @@
 //! refusal or `Unknown`.
 
 use super::*;
-use crate::base::types::api::FORGOTTEN;
+use skep_base::types::api::FORGOTTEN;
 
 impl<S: Responder> Requests<S> {
     pub(super) fn on_timer(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::time::Instant;
-use crate::base::types::access::Principal;
-use crate::base::types::api::{Call, Forwarded};
-use crate::base::types::error::Status;
-use crate::base::types::{Change, NodeId, ObjectId, Outcome};
-use crate::consensus::raft::Order;
-use crate::transport::net::handler::{Incoming, Reply, StreamId};
+use crate::net::handler::{Incoming, Reply, StreamId};
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::time::Instant;
+use skep_base::types::access::Principal;
+use skep_base::types::api::{Call, Forwarded};
+use skep_base::types::error::Status;
+use skep_base::types::{Change, NodeId, ObjectId, Outcome};
+use skep_consensus::raft::Order;
 
 /// Matches an effect with its result, and is never reused. Tokens stay below 2^62; higher values are reserved for the
 /// leader's controllers and the node itself.
@@ -232,7 +232,7 @@ pub enum Effect {
     Propose {
         /// Comes back with the outcome.
         token: Token,
-        /// The envelope of [`crate::base::types::log::Command::Change`].
+        /// The envelope of [`skep_base::types::log::Command::Change`].
         command: Bytes,
     },
     /// Begin a ReadIndex round now; ends in [`Event::ReadReady`] or [`Event::ReadFailed`].

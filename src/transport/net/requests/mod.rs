@@ -41,14 +41,14 @@ use rustc_hash::FxHashMap;
 
 use super::handler::{Incoming, Reply, StreamId};
 use super::routes::{self, Served};
-use crate::base::codec::envelope;
-use crate::base::sys::time::Instant;
-use crate::base::types::access::Principal;
-use crate::base::types::api::{Call, Forwarded, LeaveRequest, WriteRequest};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::limits::MAX_CHANGE_BYTES;
-use crate::base::types::log::Command;
-use crate::base::types::{Change, NodeId, ObjectId, Operation};
+use skep_base::codec::envelope;
+use skep_base::sys::time::Instant;
+use skep_base::types::access::Principal;
+use skep_base::types::api::{Call, Forwarded, LeaveRequest, WriteRequest};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::limits::MAX_CHANGE_BYTES;
+use skep_base::types::log::Command;
+use skep_base::types::{Change, NodeId, ObjectId, Operation};
 
 mod commands;
 mod end;
@@ -71,7 +71,7 @@ pub use interface::{
 use read_throttle::ReadThrottle;
 use streams::Streams;
 
-pub use crate::consensus::raft::Order;
+pub use skep_consensus::raft::Order;
 
 #[doc(hidden)]
 pub use interface::Responder as Service;
@@ -221,12 +221,14 @@ impl<S: Responder> Requests<S> {
     }
 
     /// The request that waits for this token.
-    pub(crate) fn origin(&self, token: Token) -> Option<StreamId> {
+    #[doc(hidden)]
+    pub fn origin(&self, token: Token) -> Option<StreamId> {
         Some(self.requests.get(self.tokens.get(&token)?)?.incoming.stream)
     }
 
     /// Marks a session as having output, so that the output is sent at the end of this iteration of the socket loop.
-    pub(crate) fn wake(&mut self, stream: StreamId) {
+    #[doc(hidden)]
+    pub fn wake(&mut self, stream: StreamId) {
         self.streams.wake(stream);
     }
 
@@ -267,7 +269,8 @@ impl<S: Responder> Requests<S> {
     }
 
     /// Handles [`Event::Request`] for a principal that [`Incoming::caller`] cannot express.
-    pub(crate) fn request_by(&mut self, now: Instant, incoming: Incoming, by: Principal, effects: &mut Vec<Effect>) {
+    #[doc(hidden)]
+    pub fn request_by(&mut self, now: Instant, incoming: Incoming, by: Principal, effects: &mut Vec<Effect>) {
         self.on_request(now, by, incoming, effects);
         #[cfg(debug_assertions)]
         self.check_invariants();

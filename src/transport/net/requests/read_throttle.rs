@@ -21,7 +21,7 @@
 //! delays reads needlessly.
 
 use super::*;
-use crate::transport::net::handler::ConnectionId;
+use crate::net::handler::ConnectionId;
 
 /// Tracks read floods and write load, and holds the delayed reads.
 #[derive(Debug, Default)]

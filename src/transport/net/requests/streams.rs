@@ -17,11 +17,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Effect, Pull, Responder};
-use crate::base::codec::frame::INITIAL_CREDIT;
-use crate::base::sys::time::Instant;
-use crate::base::types::NodeId;
-use crate::base::types::error::{Code, Status};
-use crate::transport::net::handler::StreamId;
+use crate::net::handler::StreamId;
+use skep_base::codec::frame::INITIAL_CREDIT;
+use skep_base::sys::time::Instant;
+use skep_base::types::NodeId;
+use skep_base::types::error::{Code, Status};
 
 /// The most parts that one stream sends in one iteration of the socket loop, so that a watcher that is catching up does
 /// not delay others.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::base::types::access::Principal;
-use crate::base::types::event;
-use crate::transport::access::audit::{self, Action};
-use crate::transport::access::witness::Witness;
-use crate::transport::access::{authorize, delegate};
+use crate::access::audit::{self, Action};
+use crate::access::witness::Witness;
+use crate::access::{authorize, delegate};
+use skep_base::types::access::Principal;
+use skep_base::types::event;
 
 /// An authorized call.
 pub(super) struct Admitted<'a> {

@@ -76,7 +76,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Sends a reason as the connection's last frame, and closes it once the other side has had time to read it.
-    pub(in crate::transport::net) fn fail(&mut self, id: ConnectionId, status: &Status) {
+    pub(in crate::net) fn fail(&mut self, id: ConnectionId, status: &Status) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         connection.link.lanes.drop_bulk();
         let body = Bytes::from(envelope::encode(status));
@@ -100,7 +100,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Closes a connection now.
-    pub(in crate::transport::net) fn close(&mut self, id: ConnectionId) {
+    pub(in crate::net) fn close(&mut self, id: ConnectionId) {
         self.retire(id);
         self.set_deadline(id, None);
         self.unauthenticated.remove(&id);
@@ -141,7 +141,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// A connection's deadline passed.
-    pub(in crate::transport::net) fn connection_expired(&mut self, id: ConnectionId) {
+    pub(in crate::net) fn connection_expired(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return self.close_http(id) };
         connection.deadline = None;
         let addr = connection.addr.clone();
@@ -194,7 +194,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Closes every connection of a node.
-    pub(in crate::transport::net) fn disconnect(&mut self, node: NodeId) {
+    pub(in crate::net) fn disconnect(&mut self, node: NodeId) {
         let is_its = |connection: &&Connection| {
             connection.node() == Some(node) || connection.dial.as_ref().is_some_and(|dial| dial.peer == node)
         };
@@ -204,7 +204,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Closes the peer links that a node has under this Raft id.
-    pub(in crate::transport::net) fn close_member_links(&mut self, node: NodeId, raft_id: RaftId, status: &Status) {
+    pub(in crate::net) fn close_member_links(&mut self, node: NodeId, raft_id: RaftId, status: &Status) {
         let is_its = |connection: &&Connection| {
             connection.is_peer_link && connection.node() == Some(node) && connection.shown.raft_id == Some(raft_id)
         };
@@ -214,7 +214,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Closes the connections of removed or demoted nodes. Checks only `nodes`, or every node if it is `None`.
-    pub(in crate::transport::net) fn recheck_standing(&mut self, nodes: Option<&[NodeId]>) {
+    pub(in crate::net) fn recheck_standing(&mut self, nodes: Option<&[NodeId]>) {
         // Skip connections that await a hello. `hello` checks the peer's lineage first, and only then whether the peer
         // was removed or demoted.
         let judged = |connection: &&Connection| !matches!(connection.stage, Stage::Closing | Stage::Greeting);

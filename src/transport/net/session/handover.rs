@@ -1,16 +1,16 @@
 //! Gives the connection of a stream to the thread that serves streams. The loop then knows nothing of it.
 
 use super::*;
-use crate::base::sys::queue::Sender;
-use crate::base::types::access::Principal;
-use crate::transport::net::link::Socket;
+use crate::net::link::Socket;
+use skep_base::sys::queue::Sender;
+use skep_base::types::access::Principal;
 
 /// The queue of the thread that serves streams.
 pub(crate) type Handovers = Sender<Handover>;
 
 /// A connection whose caller is local, a user, or a node of this swarm with a valid certificate.
 #[derive(Debug)]
-pub(crate) struct Handover {
+pub struct Handover {
     /// In non-blocking mode.
     pub socket: socket2::Socket,
     pub tls: Option<rustls::Connection>,

@@ -180,7 +180,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Sends this node's hello. On a connection for a single call, the hello carries the `END` flag.
-    pub(in crate::transport::net) fn send_hello(&mut self, id: ConnectionId) {
+    pub(in crate::net) fn send_hello(&mut self, id: ConnectionId) {
         let hello = envelope::encode(&self.handler.hello());
         let Some(connection) = self.connections.get_mut(id) else { return };
         let for_a_call = matches!(connection.dial, Some(Dial { purpose: Purpose::Call(_), .. }));

@@ -13,17 +13,17 @@ use super::peers::Failure;
 use super::routes;
 use super::run::{Credentials, Net, Timer};
 use super::wire::SendQueues;
-use crate::base::codec::frame::{END, FrameKind, Header};
-use crate::base::codec::request::Ping;
-use crate::base::codec::{DecodeError, envelope, request};
-use crate::base::pki::{self, Identity};
-use crate::base::sys::time::Instant;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::api::{Hello, PROTOCOL};
-use crate::base::types::error::{Code, Status};
-use crate::base::types::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
-use crate::base::types::{Caller, NodeId, RaftId, Role, Standing};
-use crate::transport::access::EXPIRED_HINT;
+use crate::access::EXPIRED_HINT;
+use skep_base::codec::frame::{END, FrameKind, Header};
+use skep_base::codec::request::Ping;
+use skep_base::codec::{DecodeError, envelope, request};
+use skep_base::pki::{self, Identity};
+use skep_base::sys::time::Instant;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::api::{Hello, PROTOCOL};
+use skep_base::types::error::{Code, Status};
+use skep_base::types::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
+use skep_base::types::{Caller, NodeId, RaftId, Role, Standing};
 
 mod admission;
 mod end;
@@ -34,7 +34,8 @@ mod streams;
 mod trust;
 mod users;
 
-pub(crate) use handover::{Handover, Handovers};
+pub use handover::Handover;
+pub(crate) use handover::Handovers;
 use handshake::{demoted, removed, unknown};
 
 /// The most reads of one connection in one iteration of the loop, so that an endless sender cannot starve the others.

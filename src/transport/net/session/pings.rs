@@ -48,7 +48,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Pings every link, and closes the links that have missed too many pings.
-    pub(in crate::transport::net) fn ping_all(&mut self) {
+    pub(in crate::net) fn ping_all(&mut self) {
         self.pings_due = None;
         let links: Vec<_> = self.peers.links().collect();
         if !links.is_empty() {

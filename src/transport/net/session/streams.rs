@@ -4,7 +4,7 @@ use bytes::Buf;
 
 use super::admission::Admitted;
 use super::*;
-use crate::transport::access::audit;
+use crate::access::audit;
 
 /// The most open requests on an unauthenticated connection.
 const UNAUTHENTICATED_STREAMS: usize = 16;

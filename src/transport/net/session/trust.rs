@@ -9,7 +9,7 @@ const CHECKS: usize = 32;
 impl<H: Handler> Net<H> {
     /// Applies replaced credentials, and closes connections whose root is no longer trusted. Peers stay connected: when
     /// either side moves to the new root, a new link is opened before the old one closes.
-    pub(in crate::transport::net) fn apply_credentials(&mut self) {
+    pub(in crate::net) fn apply_credentials(&mut self) {
         let Some(credentials) = &self.settings.credentials else { return };
         let changes = credentials.changes();
         if changes != self.credentials_seen {

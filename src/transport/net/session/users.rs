@@ -1,10 +1,10 @@
 //! Admits users, and closes their connections when their keys stop working or their rights change.
 
 use super::*;
-use crate::base::pki::user::Claim;
-use crate::base::types::access::Principal;
-use crate::base::types::user::UserRef;
-use crate::transport::access::audit;
+use crate::access::audit;
+use skep_base::pki::user::Claim;
+use skep_base::types::access::Principal;
+use skep_base::types::user::UserRef;
 
 /// The oldest connection of a user is closed when more come.
 const CONNECTIONS_PER_USER: usize = 64;
@@ -53,7 +53,7 @@ impl<H: Handler> Net<H> {
 
     /// Ends the connections, and so the watches, of keys that were removed or have expired, and of users whose rights
     /// have changed. A watch keeps the stacks that it began with.
-    pub(in crate::transport::net) fn check_users(&mut self) {
+    pub(in crate::net) fn check_users(&mut self) {
         self.is_user_check_due = false;
         self.users.retain(|id, _| self.connections.get(*id).is_some_and(|it| it.stage == Stage::Open));
         let mut ended = Vec::new();

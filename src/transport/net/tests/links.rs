@@ -5,14 +5,14 @@ use std::time::{Duration, Instant as Clock};
 use bytes::Bytes;
 
 use super::harness::*;
-use crate::base::codec::envelope;
-use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::base::codec::request::Ping;
-use crate::base::pki::{self, LinkSettings};
-use crate::base::types::api::{Call, Forwarded};
-use crate::base::types::{Caller, Code, NodeId, RaftId, Role, Status};
-use crate::transport::net::Limits;
-use crate::transport::net::handler::{Command, Reply, Target};
+use crate::net::Limits;
+use crate::net::handler::{Command, Reply, Target};
+use skep_base::codec::envelope;
+use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use skep_base::codec::request::Ping;
+use skep_base::pki::{self, LinkSettings};
+use skep_base::types::api::{Call, Forwarded};
+use skep_base::types::{Caller, Code, NodeId, RaftId, Role, Status};
 
 fn call(token: u64, to: NodeId, call: Call, body: &[u8]) -> Command {
     let body = Bytes::copy_from_slice(body);
@@ -439,7 +439,7 @@ fn a_link_is_made_anew_when_the_manager_at_its_other_end_moves_to_another_root()
 fn managers_with_expired_certificates_are_peers_where_they_may_and_ask_for_nothing() {
     let swarm = Authority::new(20);
     let expired = |net: &Running| {
-        let identity = swarm.identity_at(net.id, Role::Manager, crate::base::sys::time::wall_ms() - 48 * 3_600_000);
+        let identity = swarm.identity_at(net.id, Role::Manager, skep_base::sys::time::wall_ms() - 48 * 3_600_000);
         net.credentials.replace(swarm.settings(&identity));
     };
     let start = |id, admits_expired| Running::start_with(&swarm, id, Setup { admits_expired, ..Setup::default() });
@@ -459,7 +459,7 @@ fn managers_with_expired_certificates_are_peers_where_they_may_and_ask_for_nothi
     for (net, peer) in [(&mut one, second), (&mut two, first)] {
         net.send(call(1, peer, Call::Query, b"x"));
         let (code, message) = refused(net.wait_reply(1));
-        assert_eq!(code, crate::base::types::Code::Unauthenticated, "{message}");
+        assert_eq!(code, skep_base::types::Code::Unauthenticated, "{message}");
     }
 
     // Both sides must admit expired certificates.

@@ -1,15 +1,15 @@
 //! Tests every call by every kind of caller over real connections: whether it reaches the handler, and in which role.
 
 use super::harness::*;
-use crate::base::codec::frame::{END, FrameKind};
-use crate::base::codec::{envelope, request};
-use crate::base::pki;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Call, Forwarded};
-use crate::base::types::error::Code;
-use crate::base::types::{Caller, ClusterId, NodeId, Role, Standing, Status};
-use crate::transport::net::handler::{Command, Incoming};
-use crate::transport::net::routes::tests::PROMISED;
+use crate::net::handler::{Command, Incoming};
+use crate::net::routes::tests::PROMISED;
+use skep_base::codec::frame::{END, FrameKind};
+use skep_base::codec::{envelope, request};
+use skep_base::pki;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Call, Forwarded};
+use skep_base::types::error::Code;
+use skep_base::types::{Caller, ClusterId, NodeId, Role, Standing, Status};
 
 const SERVER: u128 = 1;
 const WORKER: u128 = 11;

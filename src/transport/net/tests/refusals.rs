@@ -3,14 +3,14 @@
 use bytes::Bytes;
 
 use super::harness::*;
-use crate::base::codec::frame::{END, FrameKind};
-use crate::base::codec::{envelope, request};
-use crate::base::pki;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Call, Forwarded};
-use crate::base::types::error::Code;
-use crate::base::types::{Caller, ClusterId, NodeId, Role, Standing, Status};
-use crate::transport::net::handler::{Command, Reply, Target};
+use crate::net::handler::{Command, Reply, Target};
+use skep_base::codec::frame::{END, FrameKind};
+use skep_base::codec::{envelope, request};
+use skep_base::pki;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Call, Forwarded};
+use skep_base::types::error::Code;
+use skep_base::types::{Caller, ClusterId, NodeId, Role, Standing, Status};
 
 /// Calls `Health` at an address where `peer` is expected.
 fn health(net: &mut Running, peer: NodeId, addr: &str) -> Reply {
@@ -201,7 +201,7 @@ fn strangers_may_make_only_the_calls_that_get_a_certificate() {
         client.ask(1, Call::GetRoot, b"");
         let (header, body) = client.receive().unwrap();
         assert_eq!(
-            (header.kind, envelope::decode::<crate::base::types::api::Hello>(&body, 4096).is_ok()),
+            (header.kind, envelope::decode::<skep_base::types::api::Hello>(&body, 4096).is_ok()),
             (FrameKind::Hello, true)
         );
         let (header, body) = client.receive().unwrap();

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant as Clock};
 use bytes::Bytes;
 
 use super::harness::*;
-use crate::base::codec::frame::{FrameKind, HEADER};
-use crate::base::codec::{envelope, frame, request};
-use crate::base::types::api::Call;
-use crate::base::types::{NodeId, Role};
-use crate::transport::net::Limits;
+use crate::net::Limits;
+use skep_base::codec::frame::{FrameKind, HEADER};
+use skep_base::codec::{envelope, frame, request};
+use skep_base::types::api::Call;
+use skep_base::types::{NodeId, Role};
 
 /// The number of clients. Each has one outstanding request of `SIZE` bytes.
 const CLIENTS: usize = 128;

@@ -7,15 +7,15 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use super::harness::*;
-use crate::base::codec::frame::{self, END, FrameKind, HEADER};
-use crate::base::codec::request::Ping;
-use crate::base::codec::{envelope, request};
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::api::Call;
-use crate::base::types::error::Code;
-use crate::base::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
-use crate::base::types::{NodeId, Role, Status};
-use crate::transport::net::Limits;
+use crate::net::Limits;
+use skep_base::codec::frame::{self, END, FrameKind, HEADER};
+use skep_base::codec::request::Ping;
+use skep_base::codec::{envelope, request};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::types::api::Call;
+use skep_base::types::error::Code;
+use skep_base::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
+use skep_base::types::{NodeId, Role, Status};
 
 /// A frame as bytes.
 fn bytes(kind: FrameKind, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {

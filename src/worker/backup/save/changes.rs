@@ -20,8 +20,8 @@ use rustix::fs::{AtFlags, FileType, SeekFrom, StatxAttributes, StatxFlags, Statx
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::base::sys::walk::{Entry, visit_bottom_up};
-use crate::worker::linux::procfs::uptime_ms;
+use crate::linux::procfs::uptime_ms;
+use skep_base::sys::walk::{Entry, visit_bottom_up};
 
 /// Finds the files of a volume that may have changed since the tracker was started, by looking at their ctimes. It also
 /// has the volume's size, which is measured at the start.

@@ -26,15 +26,15 @@ use self::changes::ChangeTracker;
 use super::command;
 use super::context::Context;
 use super::pause::Pause;
-use crate::base::sys::error::describe;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::backup::order::{Event, Outcome, Phase, Reply, Save, Volume};
-use crate::base::types::workload::backup::repository::{GoodCopy, Ownership, Part};
-use crate::base::types::workload::backup::{Cause, Fault, Method};
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::worker::data::{BackupSource, Copies, INNER_COPY_PREFIX, Staged, Stores, anonymous_data};
-use crate::worker::restic::{Repository, SnapshotOptions, Summary};
+use crate::data::{BackupSource, Copies, INNER_COPY_PREFIX, Staged, Stores, anonymous_data};
+use crate::restic::{Repository, SnapshotOptions, Summary};
+use skep_base::sys::error::describe;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::backup::order::{Event, Outcome, Phase, Reply, Save, Volume};
+use skep_base::types::workload::backup::repository::{GoodCopy, Ownership, Part};
+use skep_base::types::workload::backup::{Cause, Fault, Method};
+use skep_base::types::workload::volumes::paths::quoted;
 
 /// Backs up the volumes, and marks the copies as good once the leader has confirmed them.
 pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {

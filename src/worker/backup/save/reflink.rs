@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, FileType, IFlags, Mode, Timestamps, XattrFlags};
 
 use super::changes::{GoOn, Size, to_timespec};
-use crate::base::sys::walk::{Entry, visit_bottom_up};
+use skep_base::sys::walk::{Entry, visit_bottom_up};
 
 /// Whether a reflink copy is better than letting restic read the changes during the pause.
 ///

@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::{Cursor, Log};
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
 
 /// The engine's socket, the container, and the position.
 type Key = (PathBuf, String, u64);

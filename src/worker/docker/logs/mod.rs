@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use self::records::Records;
 use super::engine::{Engine, EngineError};
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::workload::{LogLine, LogPage, LogPosition};
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::workload::{LogLine, LogPage, LogPosition};
 
 pub struct Log<'a> {
     pub engine: &'a Engine,
@@ -40,10 +40,12 @@ impl Log<'_> {
             LogPosition::Resume(position) => {
                 cursors::take(self, position).map_or_else(|| self.seek(position, RECENT), Ok)
             }
+            _ => unreachable!("all crates of skep have one version, which has no other position"),
         };
         let (since_ns, position) = match from {
             LogPosition::Start { since_ns, .. } => (since_ns, 0),
             LogPosition::Resume(position) => (0, position),
+            _ => unreachable!("all crates of skep have one version, which has no other position"),
         };
         match cursor.and_then(|cursor| self.page(cursor, since_ns, limit_bytes)) {
             // It has no container, or its log driver keeps nothing that can be read.
@@ -142,7 +144,7 @@ impl Log<'_> {
             }
         };
         // The engine's answer ends by itself, so a reader needs no other end.
-        let page = LogPage { end: Some(u64::MAX), ..LogPage::new(lines, cursor.position, more) };
+        let page = LogPage::new(lines, cursor.position, more).with_end(Some(u64::MAX));
         if more {
             cursors::park(self, cursor);
         }

@@ -7,9 +7,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Log;
-use crate::base::http::{self, Frame, Query, Request};
-use crate::base::types::workload::{LogLine, LogStream};
-use crate::worker::docker::engine::{EngineError, PING_TIMEOUT, Stream};
+use crate::docker::engine::{EngineError, PING_TIMEOUT, Stream};
+use skep_base::http::{self, Frame, Query, Request};
+use skep_base::types::workload::{LogLine, LogStream};
 
 /// One answer of the engine. It ends with the record that was the last when it was asked for.
 pub struct Records {
@@ -66,8 +66,7 @@ impl Records {
         let last_ns = self.times.back().map_or(0, |(time_ns, _)| *time_ns);
         let (time_ns, text) = split_time(&bytes).unwrap_or((last_ns, &bytes));
         let whole = text.strip_suffix(b"\n");
-        let line =
-            LogLine { is_partial: whole.is_none(), ..LogLine::new(time_ns, stream, whole.unwrap_or(text).into()) };
+        let line = LogLine::new(time_ns, stream, whole.unwrap_or(text).into()).with_is_partial(whole.is_none());
         if self.count == 0 {
             self.cut_at_ns = self.tail.map(|_| time_ns);
         }

@@ -6,14 +6,14 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
 
-use crate::base::http::{Query, encode_path};
-use crate::base::types::workload::network::{MTU_OPTION, Overlay};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
-use crate::worker::docker::monitor::own_task;
-use crate::worker::executor::NodeInfo;
-use crate::worker::executor::container::NODE_ID_LABEL;
-use crate::worker::network::overlay::{Names, gateway_bridge, node_tag};
+use crate::docker::engine::{Engine, EngineError, if_found, text};
+use crate::docker::monitor::own_task;
+use crate::executor::NodeInfo;
+use crate::executor::container::NODE_ID_LABEL;
+use crate::network::overlay::{Names, gateway_bridge, node_tag};
+use skep_base::http::{Query, encode_path};
+use skep_base::types::workload::network::{MTU_OPTION, Overlay};
+use skep_base::types::{NodeId, ObjectId};
 
 /// The networks of one node.
 #[derive(Debug)]

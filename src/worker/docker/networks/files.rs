@@ -10,10 +10,10 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::Member;
-use crate::base::types::ObjectId;
-use crate::base::types::object::ContainerSpec;
-use crate::worker::network::name_files::{NameSettings, extra_host, hosts, resolver};
-use crate::worker::network::resolv_conf::ResolvConf;
+use crate::network::name_files::{NameSettings, extra_host, hosts, resolver};
+use crate::network::resolv_conf::ResolvConf;
+use skep_base::types::ObjectId;
+use skep_base::types::object::ContainerSpec;
 
 #[derive(Debug)]
 pub struct Files {
@@ -84,7 +84,7 @@ const HOSTS: &str = "hosts";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::DnsConfig;
+    use skep_base::types::object::DnsConfig;
 
     fn owned(words: &[&str]) -> Vec<String> {
         words.iter().map(|word| (*word).to_owned()).collect()

@@ -17,13 +17,13 @@ use serde_json::{Map, Value};
 
 use super::engine::{Engine, EngineError};
 use super::start::Obstacle;
-use crate::base::sys::error::describe;
-use crate::base::types::object::{ContainerSpec, NetworkAttachment};
-use crate::base::types::workload::network::{HOST_NETWORK, Overlay, parse_address};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::stop::OVERLAY_DRAIN;
-use crate::worker::executor::{Detach, NodeInfo};
-use crate::worker::shim::ShimHandle;
+use crate::executor::stop::OVERLAY_DRAIN;
+use crate::executor::{Detach, NodeInfo};
+use crate::shim::ShimHandle;
+use skep_base::sys::error::describe;
+use skep_base::types::object::{ContainerSpec, NetworkAttachment};
+use skep_base::types::workload::network::{HOST_NETWORK, Overlay, parse_address};
+use skep_base::types::{NodeId, ObjectId};
 
 mod bridges;
 mod files;

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use crate::base::sys::links;
-use crate::base::types::workload::network::MTU_OPTION;
-use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
-use crate::worker::network::routes::{default_routes, routing_table};
+use crate::docker::engine::{Engine, EngineError, if_found, text};
+use crate::network::routes::{default_routes, routing_table};
+use skep_base::sys::links;
+use skep_base::types::workload::network::MTU_OPTION;
 
 /// The least of `dockerd --mtu`, the links with one of the node's `own` addresses, and the links of default routes.
 pub fn usable(engine: &Engine, own: &[IpAddr]) -> Result<u32, EngineError> {

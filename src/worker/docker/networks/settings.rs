@@ -12,14 +12,14 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::files;
-use crate::base::http::Request;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::worker::docker::engine::{Engine, EngineError};
-use crate::worker::executor::NodeInfo;
-use crate::worker::network::name_files::NameSettings;
-use crate::worker::network::overlay::node_tag;
-use crate::worker::network::resolv_conf::ResolvConf;
+use crate::docker::engine::{Engine, EngineError};
+use crate::executor::NodeInfo;
+use crate::network::name_files::NameSettings;
+use crate::network::overlay::node_tag;
+use crate::network::resolv_conf::ResolvConf;
+use skep_base::http::Request;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
 
 #[derive(Debug)]
 pub struct EngineNameSettings {

@@ -18,18 +18,18 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::{Member, Networks, bridges};
-use crate::base::http::encode_path;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::error::describe;
-use crate::base::sys::mutex::lock;
-use crate::base::types::ObjectId;
-use crate::base::types::object::DnsConfig;
-use crate::base::types::workload::network::Overlay;
-use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
-use crate::worker::docker::start::Obstacle;
-use crate::worker::docker::view::EngineNetworks;
-use crate::worker::network::name_files::{self, NameSettings};
-use crate::worker::network::resolv_conf::ResolvConf;
+use crate::docker::engine::{Engine, EngineError, if_found, text};
+use crate::docker::start::Obstacle;
+use crate::docker::view::EngineNetworks;
+use crate::network::name_files::{self, NameSettings};
+use crate::network::resolv_conf::ResolvConf;
+use skep_base::http::encode_path;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
+use skep_base::types::ObjectId;
+use skep_base::types::object::DnsConfig;
+use skep_base::types::workload::network::Overlay;
 
 impl Networks {
     /// Connects a standalone container, for a task with `Runtime::Attachment`.

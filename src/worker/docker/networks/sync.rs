@@ -13,19 +13,19 @@ use std::time::Duration;
 use super::bridges::{self, Bridge, Bridges};
 use super::settings::EngineNameSettings;
 use super::{Member, mtu};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::docker::engine::{Engine, EngineError};
-use crate::worker::docker::start::Obstacle;
-use crate::worker::executor::{Detach, NodeInfo};
-use crate::worker::network::driver::{Feed, NetworksClient};
-use crate::worker::network::state::{Container, NetworkErrors, NetworkState, Resolver};
-use crate::worker::shim::ShimHandle;
-use crate::worker::shim::layout::Layout;
+use crate::docker::engine::{Engine, EngineError};
+use crate::docker::start::Obstacle;
+use crate::executor::{Detach, NodeInfo};
+use crate::network::driver::{Feed, NetworksClient};
+use crate::network::state::{Container, NetworkErrors, NetworkState, Resolver};
+use crate::shim::ShimHandle;
+use crate::shim::layout::Layout;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::{NodeId, ObjectId};
 
 #[derive(Debug)]
 pub struct Shared {
@@ -477,14 +477,14 @@ const LEAVE_PATIENCE: Duration = Duration::from_secs(10);
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::NetworkAttachment;
+    use skep_base::types::object::NetworkAttachment;
 
     fn bridge(overlay: Option<u128>) -> Bridge {
         Bridge { name: format!("{overlay:?}"), overlay: overlay.map(ObjectId), subnet: None, router: None, mtu: 1500 }
     }
 
     fn overlay(id: u128) -> Overlay {
-        Overlay { id: ObjectId(id), name: String::new(), ..Overlay::sample() }
+        Overlay::sample().with_id(ObjectId(id)).with_name(String::new())
     }
 
     #[test]

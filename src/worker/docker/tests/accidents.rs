@@ -5,13 +5,13 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::{Fixture, launch, name};
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::ObjectId;
-use crate::base::types::object::{ContainerSpec, HealthConfig, TaskState};
-use crate::base::types::workload::legacy::sentences::ended_by_reboot;
-use crate::worker::docker::has_records;
-use crate::worker::docker::record::Record;
-use crate::worker::executor::Executor as _;
+use crate::docker::has_records;
+use crate::docker::record::Record;
+use crate::executor::Executor as _;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::ObjectId;
+use skep_base::types::object::{ContainerSpec, HealthConfig, TaskState};
+use skep_base::types::workload::legacy::sentences::ended_by_reboot;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -101,7 +101,7 @@ fn a_record_without_a_boot_id_is_ended_only_if_it_is_old_and_its_container_is_go
     it.engine.change(|state| state.is_down = false);
     assert_eq!(it.reach(3, TaskState::Failed), ended_by_reboot().error);
     for number in [2, 4] {
-        it.until(|it| it.saved(number)["record"]["boot_id"] == crate::worker::linux::procfs::boot_id());
+        it.until(|it| it.saved(number)["record"]["boot_id"] == crate::linux::procfs::boot_id());
         it.engine.change(|state| state.exit(&name(number), 0));
         it.reach(number, TaskState::Complete);
     }

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::mock::MockContainer;
 use super::{Fixture, launch, name};
-use crate::base::types::ObjectId;
-use crate::base::types::object::*;
-use crate::worker::docker::has_records;
-use crate::worker::executor::Executor as _;
+use crate::docker::has_records;
+use crate::executor::Executor as _;
+use skep_base::types::ObjectId;
+use skep_base::types::object::*;
 
 fn driver(name: &str, options: Value) -> Option<Driver> {
     Some(Driver { name: name.to_owned(), options: serde_json::from_value(options).unwrap() })

@@ -4,10 +4,10 @@ use std::io::{BufReader, Write as _};
 use std::os::unix::net::UnixListener;
 use std::sync::{Arc, Mutex};
 
-use crate::base::http::{Frame, Request, Stream};
-use crate::base::types::workload::LogPosition;
-use crate::worker::docker::engine::Engine;
-use crate::worker::docker::logs::{self, Log};
+use crate::docker::engine::Engine;
+use crate::docker::logs::{self, Log};
+use skep_base::http::{Frame, Request, Stream};
+use skep_base::types::workload::LogPosition;
 
 const EPOCH_S: u64 = 7_258_118_400;
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use serde_json::{Value, json};
 
-use crate::base::http::{Body, Frame, Request, Response, Stream};
+use skep_base::http::{Body, Frame, Request, Response, Stream};
 
 /// Above the largest pid of Linux.
 const FIRST_PID: i32 = 5_000_000;

@@ -18,17 +18,17 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::{Discovery, DockerExecutor, has_records, remove_containers};
-use crate::base::sys::time::monotonic;
-use crate::base::sys::wake::Wake;
-use crate::base::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskStatus};
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::choice;
-use crate::worker::executor::container::TASK_ID_LABEL;
-use crate::worker::executor::permits::uptime;
-use crate::worker::executor::{Detach, Executor as _, Launch, NodeInfo, Reporter};
-use crate::worker::process::ProcessExecutor;
+use crate::executor::choice;
+use crate::executor::container::TASK_ID_LABEL;
+use crate::executor::permits::uptime;
+use crate::executor::{Detach, Executor as _, Launch, NodeInfo, Reporter};
+use crate::process::ProcessExecutor;
+use skep_base::sys::time::monotonic;
+use skep_base::sys::wake::Wake;
+use skep_base::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskStatus};
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::{NodeId, ObjectId};
 
 use mock::{MockContainer, MockEngine};
 

@@ -5,15 +5,15 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{launch, node};
-use crate::base::types::object::*;
-use crate::worker::docker::engine::{Engine, Info};
-use crate::worker::docker::networks::Plan;
-use crate::worker::docker::spec::{self, Setting};
-use crate::worker::docker::start::on_node;
-use crate::worker::docker::warnings;
-use crate::worker::executor::container::TASK_ID_LABEL;
-use crate::worker::executor::{Launch, TaskFile};
-use crate::worker::shim::{ApiTarget, Reservation};
+use crate::docker::engine::{Engine, Info};
+use crate::docker::networks::Plan;
+use crate::docker::spec::{self, Setting};
+use crate::docker::start::on_node;
+use crate::docker::warnings;
+use crate::executor::container::TASK_ID_LABEL;
+use crate::executor::{Launch, TaskFile};
+use crate::shim::{ApiTarget, Reservation};
+use skep_base::types::object::*;
 
 fn engine(name: &str, api_minor: u32) -> Engine {
     Engine { socket: "/e".into(), name: name.to_owned(), is_podman: name == "Podman", api_minor, info: Info::default() }

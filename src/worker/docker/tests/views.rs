@@ -5,9 +5,9 @@ use serde_json::json;
 use super::super::{ContainerHealth, HealthStatus};
 use super::mock::MockContainer;
 use super::{Fixture, launch, name};
-use crate::base::types::ObjectId;
-use crate::base::types::object::{ContainerSpec, HealthConfig, Runtime, TaskState};
-use crate::worker::executor::Executor as _;
+use crate::executor::Executor as _;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{ContainerSpec, HealthConfig, Runtime, TaskState};
 
 const TOOL: &str = "tool";
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::error::describe;
-use crate::base::sys::time::Instant;
-use crate::worker::executor::spec::DEFAULT_PATH;
-use crate::worker::https::child;
+use crate::executor::spec::DEFAULT_PATH;
+use crate::https::child;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::error::describe;
+use skep_base::sys::time::Instant;
 
 /// Runs the operator's hook program while this node holds the floating address. Dropping the value kills the program.
 /// A program that went on running could take the address away from the next holder.

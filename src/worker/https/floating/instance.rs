@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::links::FLOATING_LABEL;
-use crate::base::types::NodeId;
-use crate::base::types::workload::addresses::is_relative;
+use skep_base::sys::links::FLOATING_LABEL;
+use skep_base::types::NodeId;
+use skep_base::types::workload::addresses::is_relative;
 
 /// The settings of the VRRP instance on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

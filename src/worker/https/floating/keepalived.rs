@@ -15,13 +15,13 @@ use rustix::fs::{CWD, Mode};
 use rustix::process::{Pid, Signal};
 
 use super::instance::{self, Instance};
-use crate::base::sys::child::find_program;
-use crate::base::sys::error::describe;
-use crate::base::sys::links;
-use crate::base::sys::time::Instant;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault};
-use crate::worker::https::child::{self, Child, Launch};
-use crate::worker::linux::spawn;
+use crate::https::child::{self, Child, Launch};
+use crate::linux::spawn;
+use skep_base::sys::child::find_program;
+use skep_base::sys::error::describe;
+use skep_base::sys::links;
+use skep_base::sys::time::Instant;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault};
 
 /// One run of keepalived. Dropping it kills keepalived's processes, and takes the address off the link.
 pub struct Keepalived {

@@ -33,13 +33,13 @@ use self::instance::Instance;
 use self::keepalived::Keepalived;
 use self::names::Names;
 use super::protocol::Plan;
-use crate::base::sys::error::describe;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::sys::{links, tree};
-use crate::base::types::NodeId;
-use crate::base::types::workload::https::FloatingIp;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState};
-use crate::worker::network::files;
+use crate::network::files;
+use skep_base::sys::error::describe;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::{links, tree};
+use skep_base::types::NodeId;
+use skep_base::types::workload::https::FloatingIp;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState};
 
 /// Runs keepalived and the operator's hook on this node, so that the node can hold the floating address.
 pub struct Floating {

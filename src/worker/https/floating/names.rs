@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
-use crate::base::sys::time::Instant;
-use crate::base::sys::{lookup, thread};
-use crate::base::types::NodeId;
+use skep_base::sys::time::Instant;
+use skep_base::sys::{lookup, thread};
+use skep_base::types::NodeId;
 
 /// A cache of the entry nodes' addresses, which is refreshed in the background.
 #[derive(Default)]

@@ -17,8 +17,8 @@ use super::log::Sample;
 use super::protocol::{Server, Site};
 use super::visit::{SILENCE_MS, Visit, VisitOutcome, is_server_error};
 use super::visitors::Visitors;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::https::entry::RouteFault;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::https::entry::RouteFault;
 
 /// The state of the test requests (visits) of all routes. The state of each route survives an upgrade of the shim. The
 /// state of each server is lost in an upgrade, so all servers are then visited again.

@@ -1,6 +1,6 @@
 use super::VisitOutcome::{Closed, ServerError, Silent, Stalled, Works};
 use super::*;
-use crate::base::types::workload::https::route::ProbePath;
+use skep_base::types::workload::https::route::ProbePath;
 
 const ERRORS: Option<RouteFault> = Some(RouteFault::ServerErrors);
 const VISITOR_ERRORS: Option<RouteFault> = Some(RouteFault::VisitorErrors);

@@ -22,11 +22,11 @@ use super::protocol::{Server, Site};
 use super::sites::{Map, routes};
 use super::table::Table;
 use super::visit::{Visit, VisitOutcome};
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::{Certificate, Source};
-use crate::base::types::workload::https::entry::{BackendFault, EntryConfig};
-use crate::base::types::workload::https::route::{BasicUser, HttpRoute, ProbePath, Scheme, Target};
-use crate::base::types::{ObjectId, Timestamp};
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::https::certificate::{Certificate, Source};
+use skep_base::types::workload::https::entry::{BackendFault, EntryConfig};
+use skep_base::types::workload::https::route::{BasicUser, HttpRoute, ProbePath, Scheme, Target};
+use skep_base::types::{ObjectId, Timestamp};
 
 fn server(port: u16) -> Server {
     Server { task: ObjectId(port.into()), address: ([127, 0, 0, 1], port).into() }
@@ -229,7 +229,7 @@ fn the_working_scheme_of_a_port_is_reported_beside_the_fault_of_another() {
 
 #[test]
 fn a_new_server_counts_only_once_it_has_answered_and_then_outlasts_a_lost_probe() {
-    use crate::base::types::workload::https::entry::ProbeResult;
+    use skep_base::types::workload::https::entry::ProbeResult;
 
     let result = |health: &Health| *health.results().unwrap()[&server(2).task].values().next().unwrap();
     for (failure, expected) in [

@@ -8,17 +8,17 @@ use std::net::{TcpListener, TcpStream};
 use std::os::fd::{AsFd as _, OwnedFd};
 
 use super::{echo, serve, server};
-use crate::base::types::workload::https::entry::EntryConfig;
-use crate::base::types::workload::https::route;
-use crate::worker::https::generation::{Binding, DialFrom, FixedConfig, Generation, Start};
-use crate::worker::https::keys::Keys;
-use crate::worker::https::options::{Abilities, Compression};
-use crate::worker::https::program::{Program, ProgramFile};
-use crate::worker::https::protocol::Site;
-use crate::worker::https::sites::routes;
-use crate::worker::https::table::Table;
-use crate::worker::https::visit::Visit;
-use crate::worker::https::{config, log};
+use crate::https::generation::{Binding, DialFrom, FixedConfig, Generation, Start};
+use crate::https::keys::Keys;
+use crate::https::options::{Abilities, Compression};
+use crate::https::program::{Program, ProgramFile};
+use crate::https::protocol::Site;
+use crate::https::sites::routes;
+use crate::https::table::Table;
+use crate::https::visit::Visit;
+use crate::https::{config, log};
+use skep_base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::route;
 
 const LOGIN: &str = "forward-auth=http://sso/verify,forward-auth-header=Remote-User,forward-auth-header=X-Auth-*";
 

@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
-use crate::base::image::archive::{Archive, Entry, Kind, invalid};
-use crate::base::image::error::printable;
-use crate::base::image::space::{SPACE_CHECK_BYTES, check_space};
-use crate::base::sys::error::describe;
-use crate::base::sys::tree;
-use crate::worker::linux::user::is_in_user_namespace;
+use crate::linux::user::is_in_user_namespace;
+use skep_base::image::archive::{Archive, Entry, Kind, invalid};
+use skep_base::image::error::printable;
+use skep_base::image::space::{SPACE_CHECK_BYTES, check_space};
+use skep_base::sys::error::describe;
+use skep_base::sys::tree;
 
 /// Fills the empty directory `dir`. `lowers` are the layers below, lowest first. Returns the size of the files.
 pub fn unpack(input: impl BufRead, dir: &Path, lowers: &[PathBuf]) -> io::Result<u64> {

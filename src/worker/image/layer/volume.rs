@@ -12,9 +12,9 @@ use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::{DIRECTORY, Layer, Parent, at_path, clean, is_allowed, replacing, times};
-use crate::base::image::archive::{Archive, Entry, Kind, invalid};
-use crate::base::types::workload::volumes::transfer::Summary;
-use crate::worker::linux::user::is_in_user_namespace;
+use crate::linux::user::is_in_user_namespace;
+use skep_base::image::archive::{Archive, Entry, Kind, invalid};
+use skep_base::types::workload::volumes::transfer::Summary;
 
 /// Fills the empty directory `dir`, and reads `input` to its end. Only an archive that `is_trusted` gets device files, and the
 /// attributes that instruct the kernel. The summary has no digest.

@@ -11,9 +11,9 @@ use serde_json::json;
 
 use super::mock::Mock;
 use super::{Node, assert_fails};
-use crate::base::outbound::dial::alternate;
-use crate::base::outbound::proxy::Proxies;
-use crate::base::outbound::tls::provider;
+use skep_base::outbound::dial::alternate;
+use skep_base::outbound::proxy::Proxies;
+use skep_base::outbound::tls::provider;
 
 /// A registry with a certificate like that of `openssl req -x509`, which is marked as a CA. Also returns its PEM.
 fn self_signed(name: &str, last_year: i32) -> (Mock, String) {

@@ -3,16 +3,16 @@
 use serde_json::json;
 
 use super::{assert_fails, entry, file, pax};
-use crate::base::image::archive::Archive;
-use crate::base::image::challenge;
-use crate::base::image::config::ImageConfig;
-use crate::base::image::digest::Digest;
-use crate::base::image::manifest::{ConfigBlob, Manifest};
-use crate::base::image::platform::Platform;
-use crate::base::image::reference::Reference;
-use crate::base::types::object::{ContainerSpec, HealthConfig};
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::image::fuzz;
+use crate::executor::health::HealthCheck;
+use crate::image::fuzz;
+use skep_base::image::archive::Archive;
+use skep_base::image::challenge;
+use skep_base::image::config::ImageConfig;
+use skep_base::image::digest::Digest;
+use skep_base::image::manifest::{ConfigBlob, Manifest};
+use skep_base::image::platform::Platform;
+use skep_base::image::reference::Reference;
+use skep_base::types::object::{ContainerSpec, HealthConfig};
 
 #[test]
 fn a_name_is_completed_as_docker_does() {

@@ -10,8 +10,8 @@ use std::thread;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
-use crate::base::image::digest::Digest;
-use crate::base::image::platform::Platform;
+use skep_base::image::digest::Digest;
+use skep_base::image::platform::Platform;
 
 pub struct Mock {
     pub host: String,

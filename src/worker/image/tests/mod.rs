@@ -20,12 +20,12 @@ use tar::{EntryType, Header};
 use tempfile::TempDir;
 
 use super::{LayerJob, Layers, Lease, Store, layer_dir, layout, run_job};
-use crate::base::image::digest::{Digest, chain_id};
-use crate::base::image::error::PullError;
-use crate::base::image::settings::SettingsDirs;
-use crate::base::sys::files::entries;
-use crate::base::types::base64;
-use crate::base::types::object::Sensitive;
+use skep_base::image::digest::{Digest, chain_id};
+use skep_base::image::error::PullError;
+use skep_base::image::settings::SettingsDirs;
+use skep_base::sys::files::entries;
+use skep_base::types::base64;
+use skep_base::types::object::Sensitive;
 
 /// A store and its settings. Its layers are empty directories, so it needs no root.
 struct Node {

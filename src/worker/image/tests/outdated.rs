@@ -6,13 +6,13 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::mock::{Mock, Reply};
-use crate::base::image::digest::Digest;
-use crate::base::image::outdated::{Answer, Questions, ask};
-use crate::base::image::platform::Platform;
-use crate::base::image::settings::SettingsDirs;
-use crate::base::types::base64;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::outdated::ImageState::{
+use skep_base::image::digest::Digest;
+use skep_base::image::outdated::{Answer, Questions, ask};
+use skep_base::image::platform::Platform;
+use skep_base::image::settings::SettingsDirs;
+use skep_base::types::base64;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::outdated::ImageState::{
     self, Current, Denied, Gone, Outdated, RateLimited, Unreachable,
 };
 

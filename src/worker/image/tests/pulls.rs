@@ -9,13 +9,13 @@ use serde_json::json;
 
 use super::mock::{Mock, Reply};
 use super::{Node, assert_fails};
-use crate::base::image::digest::Digest;
-use crate::base::image::error::PullError;
-use crate::base::image::platform::Platform;
-use crate::base::sys::files::entries;
-use crate::base::sys::time::monotonic;
-use crate::base::types::object::Sensitive;
-use crate::worker::image::layout::{DOWNLOADS, LAYERS, RECORDS, TMP};
+use crate::image::layout::{DOWNLOADS, LAYERS, RECORDS, TMP};
+use skep_base::image::digest::Digest;
+use skep_base::image::error::PullError;
+use skep_base::image::platform::Platform;
+use skep_base::sys::files::entries;
+use skep_base::sys::time::monotonic;
+use skep_base::types::object::Sensitive;
 
 const LAYER: &[u8] = &[7; 10_000];
 

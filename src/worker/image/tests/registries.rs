@@ -11,15 +11,15 @@ use serde_json::json;
 
 use super::mock::{Mock, Reply, Request};
 use super::{Node, assert_fails};
-use crate::base::image::credentials::stored_registry_auth;
-use crate::base::image::digest::Digest;
-use crate::base::image::login::Login;
-use crate::base::image::platform::Platform;
-use crate::base::image::settings::PullSettings;
-use crate::base::image::source::Source;
-use crate::base::outbound::tls::provider;
-use crate::base::types::base64;
-use crate::base::types::object::Sensitive;
+use skep_base::image::credentials::stored_registry_auth;
+use skep_base::image::digest::Digest;
+use skep_base::image::login::Login;
+use skep_base::image::platform::Platform;
+use skep_base::image::settings::PullSettings;
+use skep_base::image::source::Source;
+use skep_base::outbound::tls::provider;
+use skep_base::types::base64;
+use skep_base::types::object::Sensitive;
 
 fn basic() -> String {
     format!("Basic {}", base64::encode(b"me:hunter2"))

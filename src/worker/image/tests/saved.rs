@@ -6,8 +6,8 @@ use std::io::{Read as _, Seek as _, Write as _};
 use serde_json::{Value, json};
 
 use super::assert_fails;
-use crate::base::image::digest::Digest;
-use crate::base::image::saved::{Saved, SavedImage};
+use skep_base::image::digest::Digest;
+use skep_base::image::saved::{Saved, SavedImage};
 
 type Files = Vec<(String, Vec<u8>)>;
 

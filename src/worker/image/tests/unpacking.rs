@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 use super::{MODIFIED, assert_fails, entry, file, is_privileged, pax};
-use crate::base::image::digest::{Digest, chain_id};
-use crate::base::sys::files::entries;
-use crate::worker::image::{LayerJob, layer_dir, layout, run_job};
+use crate::image::{LayerJob, layer_dir, layout, run_job};
+use skep_base::image::digest::{Digest, chain_id};
+use skep_base::sys::files::entries;
 
 struct Stack {
     dir: TempDir,

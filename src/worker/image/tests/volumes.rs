@@ -10,7 +10,7 @@ use rustix::fs::XattrFlags;
 use tempfile::{TempDir, tempdir};
 
 use super::{assert_fails, entry, file, is_privileged, pax};
-use crate::worker::image::{pack_volume, unpack_volume};
+use crate::image::{pack_volume, unpack_volume};
 
 /// `user::rwx,user:54321:r--,group::r-x,mask::r-x,other::---`
 const ACL: &[u8] = b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x02\0\x04\0\x31\xd4\0\0\x04\0\x05\0\xff\xff\xff\xff\

@@ -11,7 +11,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::MemfdFlags;
 use rustix::process::{Pid, PidfdFlags};
 
-use crate::base::sys::child::find_program;
+use skep_base::sys::child::find_program;
 
 /// Returns the standard output.
 pub fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {

@@ -10,7 +10,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 
 use super::steps::explain;
 use super::{Environment, Setup};
-use crate::worker::linux::procfs;
+use crate::linux::procfs;
 
 /// What a child needs to execute its program by itself. `Command::spawn` would wait for that `exec`, and would have the child
 /// copy and close every descriptor of every other task.

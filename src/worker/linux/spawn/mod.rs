@@ -30,9 +30,9 @@ use super::cgroup::Cgroup;
 use super::mark::Mark;
 use super::pid_file::Slot;
 use super::user::Credentials;
-use crate::base::sys::error::describe;
-use crate::base::types::object::Ulimit;
-use crate::base::types::workload::process::{LAST_SIGNAL, check_ulimits};
+use skep_base::sys::error::describe;
+use skep_base::types::object::Ulimit;
+use skep_base::types::workload::process::{LAST_SIGNAL, check_ulimits};
 
 /// What a task's main process and its probes start with.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -429,11 +429,11 @@ mod tests {
     use rustix::event::{PollFd, PollFlags, poll};
 
     use super::*;
-    use crate::worker::linux::budget::set_aside;
+    use crate::linux::budget::set_aside;
 
     #[test]
     fn every_ulimit_that_a_manager_accepts_is_applied() {
-        assert_eq!(LIMITS.map(|(name, ..)| name), crate::base::types::workload::process::ULIMITS);
+        assert_eq!(LIMITS.map(|(name, ..)| name), skep_base::types::workload::process::ULIMITS);
     }
 
     /// Returns the outcome and the output.

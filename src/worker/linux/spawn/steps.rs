@@ -3,7 +3,7 @@
 use std::io;
 
 use super::Environment;
-use crate::base::sys::error::describe;
+use skep_base::sys::error::describe;
 
 /// The child can report only one number, so the step that failed goes in the bits above the error number.
 #[derive(Clone, Copy)]

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use crate::base::sys::time::Instant;
-use crate::base::types::workload::network::{EndpointState, Overlay};
-use crate::base::types::{NodeId, ObjectId};
+use skep_base::sys::time::Instant;
+use skep_base::types::workload::network::{EndpointState, Overlay};
+use skep_base::types::{NodeId, ObjectId};
 
 #[derive(Debug, Default)]
 pub struct Ledger {
@@ -102,8 +102,8 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::network::{OverlayEndpoint, OverlayNode, OverlayService};
     use EndpointState::{Ready, Starting, Stopping};
+    use skep_base::types::workload::network::{OverlayEndpoint, OverlayNode, OverlayService};
 
     const TASK: ObjectId = ObjectId(20);
 
@@ -119,20 +119,15 @@ mod tests {
     }
 
     fn overlay(state: EndpointState) -> Overlay {
-        let node = |id: u8| OverlayNode { id: NodeId(id.into()), host: String::new(), address: address(id) };
+        let node = |id: u8| OverlayNode::new(NodeId(id.into()), String::new(), address(id));
         let id = ObjectId(10);
         let names = Vec::new();
         let virtual_ip = Some(address(10));
-        let service = OverlayService { id, names, virtual_ip, lists_unready: false, process_hosts: Vec::new() };
+        let service = OverlayService::new(id, names, virtual_ip);
         let node_id = NodeId(1);
         let names = Vec::new();
-        let task = OverlayEndpoint { task: TASK, service: Some(id), node: node_id, address: address(20), names, state };
-        Overlay {
-            nodes: [1, 2, 3].map(node).into(),
-            services: vec![service],
-            endpoints: vec![task],
-            ..Overlay::sample()
-        }
+        let task = OverlayEndpoint::new(TASK, Some(id), node_id, address(20), names, state);
+        Overlay::sample().with_nodes([1, 2, 3].map(node).into()).with_services(vec![service]).with_endpoints(vec![task])
     }
 
     impl Nodes {
@@ -195,7 +190,7 @@ mod tests {
     fn a_task_that_has_ended_causes_no_further_notice() {
         let mut nodes = Nodes::default();
         assert!(nodes.set(&[1, 2, 3], &overlay(Stopping)).check());
-        nodes.set(&[2], &Overlay { endpoints: Vec::new(), ..overlay(Stopping) });
+        nodes.set(&[2], &overlay(Stopping).with_endpoints(Vec::new()));
         assert_eq!(nodes.ledgers[1].next_deadline(), None);
     }
 

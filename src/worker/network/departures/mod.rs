@@ -21,10 +21,10 @@ use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_bu
 
 use super::overlay::{NOTICE_PORT, Names};
 use super::state::NetworkState;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::worker::linux::net::in_namespace;
+use crate::linux::net::in_namespace;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
 
 mod machine;
 

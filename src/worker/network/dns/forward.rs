@@ -14,9 +14,9 @@ use super::lookup::{History, Lookup, PATIENCE, PRECEDENCE, Step};
 use super::message::{Forward, is_answer_to, is_useful};
 use super::upstream::Upstream;
 use super::zone::{Client, Forwarding, Zone};
-use crate::base::sys::time::Instant;
-use crate::worker::linux::budget::{Permit, Shares};
-use crate::worker::network::resolv_conf::ResolvConf;
+use crate::linux::budget::{Permit, Shares};
+use crate::network::resolv_conf::ResolvConf;
+use skep_base::sys::time::Instant;
 
 /// The look-ups that wait for a server, and the queries that wait for a place among them.
 #[derive(Debug)]

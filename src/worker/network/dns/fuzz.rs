@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use super::message::{Decision, Transport, decide, is_answer_to, is_useful};
 use super::{Place, Zone};
-use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint, OverlayNode, OverlayService};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::network::state::NetworkState;
+use crate::network::state::NetworkState;
+use skep_base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint, OverlayNode, OverlayService};
+use skep_base::types::{NodeId, ObjectId};
 
 /// Takes `input` as a query from each kind of client, and as a server's answer. Panics at a broken promise.
 pub fn message(input: &[u8]) {
@@ -41,36 +41,34 @@ pub(super) const ON_BACK: (u8, u8) = (2, 30);
 
 /// Network 1 is `front` and network 2 the internal `back`. `web` is on both and `db` on `back`.
 pub(super) fn state() -> NetworkState {
-    let overlay = |number: u8, name: &str, services, tasks: &[(u8, u128, EndpointState)]| Overlay {
-        id: ObjectId(number.into()),
-        name: name.to_owned(),
-        subnet: [127, 0, number, 0].into(),
-        prefix_len: 24,
-        vxlan_id: 4096 + u32::from(number),
-        encryption: Default::default(),
-        tunnel_mtu: None,
-        mtu: None,
-        internal: number == 2,
-        nodes: vec![OverlayNode { id: NODE, host: String::new(), address: [127, 0, number, 254].into() }],
-        services,
-        endpoints: tasks
-            .iter()
-            .map(|&(task, service, state)| OverlayEndpoint {
-                task: ObjectId(task.into()),
-                service: Some(ObjectId(service)),
-                node: NODE,
-                address: [127, 0, number, task].into(),
-                names: vec![format!("task.{task}")],
-                state,
-            })
-            .collect(),
+    let overlay = |number: u8, name: &str, services, tasks: &[(u8, u128, EndpointState)]| {
+        Overlay::new(ObjectId(number.into()), name.to_owned(), [127, 0, number, 0].into(), 24, 4096 + u32::from(number))
+            .with_encryption(Default::default())
+            .with_internal(number == 2)
+            .with_nodes(vec![OverlayNode::new(NODE, String::new(), [127, 0, number, 254].into())])
+            .with_services(services)
+            .with_endpoints(
+                tasks
+                    .iter()
+                    .map(|&(task, service, state)| {
+                        OverlayEndpoint::new(
+                            ObjectId(task.into()),
+                            Some(ObjectId(service)),
+                            NODE,
+                            [127, 0, number, task].into(),
+                            vec![format!("task.{task}")],
+                            state,
+                        )
+                    })
+                    .collect(),
+            )
     };
-    let service = |id, names: &[&str], virtual_ip: Option<[u8; 4]>| OverlayService {
-        id: ObjectId(id),
-        names: names.iter().map(|name| (*name).to_owned()).collect(),
-        virtual_ip: virtual_ip.map(Ipv4Addr::from),
-        lists_unready: false,
-        process_hosts: Vec::new(),
+    let service = |id, names: &[&str], virtual_ip: Option<[u8; 4]>| {
+        OverlayService::new(
+            ObjectId(id),
+            names.iter().map(|name| (*name).to_owned()).collect(),
+            virtual_ip.map(Ipv4Addr::from),
+        )
     };
     use EndpointState::{Ready, Starting, Stopping};
     let front = vec![service(1, &["App_web", "web"], Some([127, 0, 1, 2])), service(3, &["idle"], None)];

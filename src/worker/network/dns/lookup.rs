@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::upstream::Upstream;
-use crate::base::sys::time::Instant;
+use skep_base::sys::time::Instant;
 
 /// One forwarded query.
 #[derive(Debug)]

@@ -21,13 +21,13 @@ use std::{fs, io};
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::base::types::workload::difference::EndpointChange;
-use crate::base::types::workload::network::{Overlay, OverlayEndpoint};
-use crate::worker::linux::budget::Budget;
-use crate::worker::linux::net::{in_namespace, is_namespace, nft};
-use crate::worker::network::overlay::Hosts;
+use crate::linux::budget::Budget;
+use crate::linux::net::{in_namespace, is_namespace, nft};
+use crate::network::overlay::Hosts;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
+use skep_base::types::workload::difference::EndpointChange;
+use skep_base::types::workload::network::{Overlay, OverlayEndpoint};
 
 mod forward;
 pub mod fuzz;

@@ -6,10 +6,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::Ipv4Net;
 
 use super::zone::Client;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::difference::EndpointChange;
-use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
-use crate::worker::network::overlay::Hosts;
+use crate::network::overlay::Hosts;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::difference::EndpointChange;
+use skep_base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Network {
@@ -180,26 +180,20 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::types::workload::difference::tests::{endpoints, overlay};
-    use crate::base::types::workload::network::OverlayService;
+    use skep_base::types::workload::difference::testing::{endpoints, overlay};
+    use skep_base::types::workload::network::OverlayService;
 
     /// The overlay also has a task with `skep.dns.self`. The service `db` has no virtual address, and some tasks have its name.
     fn with_services(endpoints: &[OverlayEndpoint]) -> ([Overlay; 1], Network) {
-        let service = |id, name: &str, virtual_ip| OverlayService {
-            id: ObjectId(id),
-            names: vec![name.to_owned()],
-            virtual_ip,
-            lists_unready: false,
-            process_hosts: Vec::new(),
-        };
-        let own = OverlayEndpoint {
-            task: ObjectId(99),
-            service: Some(ObjectId(2)),
-            node: Default::default(),
-            address: [10, 0, 1, 99].into(),
-            names: Vec::new(),
-            state: EndpointState::Starting,
-        };
+        let service = |id, name: &str, virtual_ip| OverlayService::new(ObjectId(id), vec![name.to_owned()], virtual_ip);
+        let own = OverlayEndpoint::new(
+            ObjectId(99),
+            Some(ObjectId(2)),
+            Default::default(),
+            [10, 0, 1, 99].into(),
+            Vec::new(),
+            EndpointState::Starting,
+        );
         let mut overlays = overlay(endpoints);
         overlays[0].services = vec![service(1, "web", Some([10, 0, 1, 2].into())), service(2, "db", None)];
         overlays[0].endpoints.push(own.clone());

@@ -17,11 +17,11 @@ use super::message::{Decision, Transport, decide};
 use super::upstream::{read_message, write_message};
 use super::zone::Client;
 use super::{Listener, Place, Zone};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::thread;
-use crate::base::sys::time::monotonic;
-use crate::base::sys::wake::Wake;
-use crate::worker::linux::budget::Shares;
+use crate::linux::budget::Shares;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::sys::wake::Wake;
 
 /// The handle of the thread, which ends when this is dropped.
 #[derive(Debug)]

@@ -12,8 +12,8 @@ use super::message::{Decision, Transport, decide, failure};
 use super::upstream::{Upstream, read_message, write_message};
 use super::zone::Forwarding;
 use super::*;
-use crate::worker::network::resolv_conf::ResolvConf;
-use crate::worker::network::state::{Container, NetworkState, Resolver};
+use crate::network::resolv_conf::ResolvConf;
+use crate::network::state::{Container, NetworkState, Resolver};
 
 fn query(name: &str, kind: TYPE) -> Packet<'_> {
     let mut packet = Packet::new_query(7);
@@ -236,7 +236,7 @@ fn a_standalone_container_sees_the_networks_of_all_its_attachments() {
 fn a_long_answer_is_truncated_to_what_the_client_takes() {
     let mut state = state();
     let model = state.overlays[1].endpoints[1].clone();
-    let more = (100..200).map(|last| OverlayEndpoint { address: [127, 0, 2, last].into(), ..model.clone() });
+    let more = (100..200).map(|last| model.clone().with_address([127, 0, 2, last].into()));
     state.overlays[1].endpoints.extend(more);
     let check = |edns_bytes: Option<u16>, transport, expected: (usize, bool)| {
         let mut query = query("db", TYPE::A);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use super::PORT;
-use crate::worker::linux::net::in_namespace;
-use crate::worker::network::resolv_conf::ResolvConf;
+use crate::linux::net::in_namespace;
+use crate::network::resolv_conf::ResolvConf;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Upstream {

@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex};
 use super::network::Network;
 use super::upstream::Upstream;
 use super::{OWN_LOOPBACK, PORT, Place, RESOLVER};
-use crate::base::sys::mutex::lock;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::difference::EndpointChange;
-use crate::base::types::workload::network::{Overlay, OverlayEndpoint};
-use crate::worker::network::overlay::{Hosts, Names};
-use crate::worker::network::state::{NetworkState, Resolver};
+use crate::network::overlay::{Hosts, Names};
+use crate::network::state::{NetworkState, Resolver};
+use skep_base::sys::mutex::lock;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::difference::EndpointChange;
+use skep_base::types::workload::network::{Overlay, OverlayEndpoint};
 
 #[derive(Debug, Default)]
 pub struct Zone {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use crate::base::sys::links;
-use crate::worker::linux::net::{in_namespace, ip, is_namespace};
-use crate::worker::network::overlay::{Kernel, Names};
-use crate::worker::network::state::NetworkState;
+use crate::linux::net::{in_namespace, ip, is_namespace};
+use crate::network::overlay::{Kernel, Names};
+use crate::network::state::NetworkState;
+use skep_base::sys::links;
 
 #[derive(Debug, Default)]
 pub struct ContainerMtus {

@@ -3,8 +3,8 @@
 use std::io;
 
 use super::{NetworksClient, Request};
-use crate::base::types::workload::difference::EndpointChange;
-use crate::worker::network::state::{NetworkErrors, NetworkState};
+use crate::network::state::{NetworkErrors, NetworkState};
+use skep_base::types::workload::difference::EndpointChange;
 
 /// Keeps one shim up to date: call [`Self::set`], which does not block, and then [`Self::send`].
 #[derive(Debug, Default)]
@@ -89,20 +89,20 @@ mod tests {
 
     use super::super::{PATIENCE, receive, send};
     use super::*;
-    use crate::base::types::workload::difference::tests::overlay;
-    use crate::base::types::workload::network::{EndpointState, OverlayEndpoint};
-    use crate::base::types::{NodeId, ObjectId};
-    use crate::worker::network::files::StateFiles;
+    use crate::network::files::StateFiles;
+    use skep_base::types::workload::difference::testing::overlay;
+    use skep_base::types::workload::network::{EndpointState, OverlayEndpoint};
+    use skep_base::types::{NodeId, ObjectId};
 
     fn state(task: u8) -> NetworkState {
-        let endpoint = OverlayEndpoint {
-            task: ObjectId(task.into()),
-            service: None,
-            node: NodeId(2),
-            address: [10, 0, 1, task].into(),
-            names: Vec::new(),
-            state: EndpointState::Ready,
-        };
+        let endpoint = OverlayEndpoint::new(
+            ObjectId(task.into()),
+            None,
+            NodeId(2),
+            [10, 0, 1, task].into(),
+            Vec::new(),
+            EndpointState::Ready,
+        );
         NetworkState { overlays: overlay(&[endpoint]).into(), ..NetworkState::default() }
     }
 

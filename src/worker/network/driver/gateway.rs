@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::linux::net::{has_chain, in_namespace, is_namespace, nft};
-use crate::worker::network::overlay::{gateway_bridge, node_tag};
-use crate::worker::network::state::NetworkState;
+use crate::linux::net::{has_chain, in_namespace, is_namespace, nft};
+use crate::network::overlay::{gateway_bridge, node_tag};
+use crate::network::state::NetworkState;
+use skep_base::types::{NodeId, ObjectId};
 
 #[derive(Debug, Default)]
 pub struct GatewayRules {

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::base::sys::lookup;
-use crate::base::sys::queue::Latest;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::types::workload::network::Overlay;
-use crate::worker::network::overlay::Hosts;
-use crate::worker::network::state::TunnelState;
+use crate::network::overlay::Hosts;
+use crate::network::state::TunnelState;
+use skep_base::sys::lookup;
+use skep_base::sys::queue::Latest;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::types::workload::network::Overlay;
 
 /// Only the first look-up of a name blocks. A name keeps its last address while it cannot be resolved.
 #[derive(Debug, Default)]

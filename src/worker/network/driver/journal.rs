@@ -8,9 +8,9 @@ use std::io::{self, Write as _};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::base::types::workload::difference::EndpointChange;
-use crate::worker::network::files::{self, StateFiles};
-use crate::worker::network::state::NetworkState;
+use crate::network::files::{self, StateFiles};
+use crate::network::state::NetworkState;
+use skep_base::types::workload::difference::EndpointChange;
 
 /// The writer of both files.
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::types::workload::difference::tests::{endpoints, overlay};
+    use skep_base::types::workload::difference::testing::{endpoints, overlay};
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]

@@ -18,11 +18,11 @@ use serde::{Deserialize, Serialize};
 use super::files::StateFiles;
 use super::state::{NetworkErrors, NetworkState, TunnelState, TunnelStatus};
 use super::tunnel;
-use crate::base::types::workload::difference::EndpointChange;
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::tunnel::Report;
-use crate::base::types::{NodeId, ObjectId};
-use crate::transport::client::connect_unix;
+use skep_base::types::workload::difference::EndpointChange;
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::tunnel::Report;
+use skep_base::types::{NodeId, ObjectId};
+use skep_transport::client::connect_unix;
 
 mod container_mtus;
 mod feed;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
-use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::network::overlay::Hosts;
-use crate::worker::network::peers::{Path, Silence, Verdict};
+use crate::network::overlay::Hosts;
+use crate::network::peers::{Path, Silence, Verdict};
+use skep_base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
+use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::{NodeId, ObjectId};
 
 /// An address of another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,34 +83,28 @@ fn of_host(host: &str, hosts: &Hosts) -> Option<Target> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::network::{OverlayNode, OverlayService};
     use EndpointState::{Ready, Starting, Stopping};
+    use skep_base::types::workload::network::{OverlayNode, OverlayService};
 
     /// Node N has the address .N, and the task at .NS belongs to the service S. Service 9 has processes on nodes 2 and 3.
     fn overlay() -> (Overlay, Hosts) {
         let host = |id: u8| format!("192.0.2.{id}");
-        let node = |id: u8| OverlayNode { id: NodeId(id.into()), host: host(id), address: [10, 0, 1, id].into() };
-        let endpoint = |(last, state): (u8, EndpointState)| OverlayEndpoint {
-            task: ObjectId(last.into()),
-            service: Some(ObjectId((last % 10).into())),
-            node: NodeId((last / 10).into()),
-            address: [10, 0, 1, last].into(),
-            names: Vec::new(),
-            state,
+        let node = |id: u8| OverlayNode::new(NodeId(id.into()), host(id), [10, 0, 1, id].into());
+        let endpoint = |(last, state): (u8, EndpointState)| {
+            OverlayEndpoint::new(
+                ObjectId(last.into()),
+                Some(ObjectId((last % 10).into())),
+                NodeId((last / 10).into()),
+                [10, 0, 1, last].into(),
+                Vec::new(),
+                state,
+            )
         };
-        let processes = OverlayService {
-            id: ObjectId(9),
-            names: Vec::new(),
-            virtual_ip: None,
-            lists_unready: false,
-            process_hosts: vec![host(2), host(3)],
-        };
-        let overlay = Overlay {
-            nodes: [1, 2, 3].map(node).into(),
-            services: vec![processes],
-            endpoints: [(11, Ready), (21, Ready), (22, Ready), (32, Starting)].map(endpoint).into(),
-            ..Overlay::sample()
-        };
+        let processes = OverlayService::new(ObjectId(9), Vec::new(), None).with_process_hosts(vec![host(2), host(3)]);
+        let overlay = Overlay::sample()
+            .with_nodes([1, 2, 3].map(node).into())
+            .with_services(vec![processes])
+            .with_endpoints([(11, Ready), (21, Ready), (22, Ready), (32, Starting)].map(endpoint).into());
         (overlay, [1, 2, 3].map(|id| (host(id), [192, 0, 2, id].into())).into())
     }
 

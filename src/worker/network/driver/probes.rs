@@ -17,16 +17,16 @@ use std::time::Duration;
 use socket2::Socket;
 
 use super::preference::{Target, Verdicts};
-use crate::base::sys::icmp::{ECHO_REQUEST, open, replier};
-use crate::base::sys::netlink::Netlink;
-use crate::base::sys::queue::Latest;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::sys::wake::Wake;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::linux::net::in_namespace;
-use crate::worker::network::overlay::{Names, conntrack};
-use crate::worker::network::peers::{Reachability, TICK};
+use crate::linux::net::in_namespace;
+use crate::network::overlay::{Names, conntrack};
+use crate::network::peers::{Reachability, TICK};
+use skep_base::sys::icmp::{ECHO_REQUEST, open, replier};
+use skep_base::sys::netlink::Netlink;
+use skep_base::sys::queue::Latest;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::wake::Wake;
+use skep_base::types::{NodeId, ObjectId};
 
 /// The handle of the thread, which ends within a second when this is dropped.
 #[derive(Debug)]

@@ -18,22 +18,22 @@ use super::preference::{self, Target, Verdicts};
 use super::probes::Probes;
 use super::watch::Watch;
 use super::{PATIENCE, Request, load, receive, send};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::sys::wake::Wake;
-use crate::base::types::workload::difference::EndpointChange;
-use crate::base::types::workload::network::{Overlay, OverlayEndpoint};
-use crate::base::types::workload::tunnel::Encryption;
-use crate::worker::network::departures::Departures;
-use crate::worker::network::dns::{Dns, Handover, Inherited, Place, Zone};
-use crate::worker::network::files::{self, StateFiles};
-use crate::worker::network::overlay::{self, Kernel};
-use crate::worker::network::peers::Silence;
-use crate::worker::network::routing::Routing;
-use crate::worker::network::sandbox::Sandboxes;
-use crate::worker::network::state::{NetworkErrors, NetworkState, Resolver, TunnelStatus};
-use crate::worker::network::tunnel::Tunnel;
+use crate::network::departures::Departures;
+use crate::network::dns::{Dns, Handover, Inherited, Place, Zone};
+use crate::network::files::{self, StateFiles};
+use crate::network::overlay::{self, Kernel};
+use crate::network::peers::Silence;
+use crate::network::routing::Routing;
+use crate::network::sandbox::Sandboxes;
+use crate::network::state::{NetworkErrors, NetworkState, Resolver, TunnelStatus};
+use crate::network::tunnel::Tunnel;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::wake::Wake;
+use skep_base::types::workload::difference::EndpointChange;
+use skep_base::types::workload::network::{Overlay, OverlayEndpoint};
+use skep_base::types::workload::tunnel::Encryption;
 
 /// The handle of the thread.
 #[derive(Debug)]
@@ -270,7 +270,7 @@ impl Runner {
     }
 
     fn answer(&mut self, stream: &UnixStream) -> io::Result<()> {
-        if crate::base::sys::credentials::of_peer(stream)?.uid != rustix::process::geteuid() {
+        if skep_base::sys::credentials::of_peer(stream)?.uid != rustix::process::geteuid() {
             return Err(io::Error::other("it is from another user"));
         }
         match receive(stream, PATIENCE)? {

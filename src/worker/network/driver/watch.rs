@@ -3,8 +3,8 @@
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::time::Duration;
 
-use crate::base::sys::netlink::Netlink;
-use crate::base::sys::time::{Instant, monotonic};
+use skep_base::sys::netlink::Netlink;
+use skep_base::sys::time::{Instant, monotonic};
 
 #[derive(Debug)]
 pub struct Watch {

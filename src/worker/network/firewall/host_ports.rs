@@ -18,12 +18,12 @@ use std::fs;
 use std::net::IpAddr;
 
 use super::rules::{self, CHECK};
-use crate::base::types::NodeId;
-use crate::base::types::workload::host_ports::protocol_name;
-use crate::worker::executor::container::Binding;
-use crate::worker::linux::net::set_sysctls;
-use crate::worker::network::overlay::names::gateway_prefix;
-use crate::worker::network::overlay::node_tag;
+use crate::executor::container::Binding;
+use crate::linux::net::set_sysctls;
+use crate::network::overlay::names::gateway_prefix;
+use crate::network::overlay::node_tag;
+use skep_base::types::NodeId;
+use skep_base::types::workload::host_ports::protocol_name;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
@@ -107,7 +107,7 @@ fn matcher(family: Family, binding: &Binding) -> Option<String> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Protocol;
+    use skep_base::types::object::Protocol;
 
     fn check(ip: Option<&str>, family: Family, delivery: Delivery) -> Option<String> {
         let ip = ip.map(|text| text.parse().unwrap());

@@ -23,13 +23,13 @@ use serde::{Deserialize, Serialize};
 
 use super::files::StateFiles;
 use super::state::Peers;
-use crate::base::types::object::{PortConfig, Protocol, PublishMode};
-use crate::base::types::workload::https::route;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::container::Binding;
-use crate::worker::executor::{Exposure, RoutePorts};
-use crate::worker::linux::net::has_chain;
-use crate::worker::linux::procfs::boot_id;
+use crate::executor::container::Binding;
+use crate::executor::{Exposure, RoutePorts};
+use crate::linux::net::has_chain;
+use crate::linux::procfs::boot_id;
+use skep_base::types::object::{PortConfig, Protocol, PublishMode};
+use skep_base::types::workload::https::route;
+use skep_base::types::{NodeId, ObjectId};
 
 mod host_ports;
 mod route_ports;
@@ -203,19 +203,19 @@ impl Firewall {
 }
 
 /// Deletes the tables that a stopped shim has left for containers that have been removed since.
-pub(crate) fn remove(files: &StateFiles) {
+pub fn remove(files: &StateFiles) {
     if let Some(state) = State::load(files) {
         run::remove(files, state.node);
     }
 }
 
 /// Why the task ports of the node's containers are open to everybody, although they should not be.
-pub(crate) fn error(files: &StateFiles) -> Option<String> {
+pub fn error(files: &StateFiles) -> Option<String> {
     fs::read_to_string(files.firewall_error()).ok()
 }
 
 /// Returns the ports in host mode that the host's firewall applies to at this moment. It needs root.
-pub(crate) fn firewalled_ports(files: &StateFiles) -> BTreeSet<Binding> {
+pub fn firewalled_ports(files: &StateFiles) -> BTreeSet<Binding> {
     let state = State::load(files).unwrap_or_default();
     let mut ports = state.firewalled_ports();
     ports.retain(|port| {

@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::rules::{self, CHECK, set};
-use crate::base::types::NodeId;
-use crate::worker::network::overlay::names::{BRIDGE_PREFIX, GATEWAY_PREFIX};
-use crate::worker::network::overlay::node_tag;
+use crate::network::overlay::names::{BRIDGE_PREFIX, GATEWAY_PREFIX};
+use crate::network::overlay::node_tag;
+use skep_base::types::NodeId;
 
 /// Returns the name of the table, with its family.
 pub fn table(node: NodeId) -> String {

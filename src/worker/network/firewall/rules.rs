@@ -5,10 +5,10 @@ use std::fmt::Display;
 
 use ipnet::IpNet;
 
-use crate::base::types::NodeId;
-use crate::base::types::object::Protocol;
-use crate::worker::network::overlay::names::{gateway_bridge, gateway_prefix};
-use crate::worker::network::overlay::node_tag;
+use crate::network::overlay::names::{gateway_bridge, gateway_prefix};
+use crate::network::overlay::node_tag;
+use skep_base::types::NodeId;
+use skep_base::types::object::Protocol;
 
 /// Each table has rules in a chain of this name, so an empty one shows that the table was flushed.
 pub const CHECK: &str = "check";

@@ -11,15 +11,15 @@ use ipnet::IpNet;
 
 use super::host_ports::{self, Delivery, Family};
 use super::{State, route_ports, rules};
-use crate::base::sys::lookup;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::queue::Latest;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::sys::wake::Wake;
-use crate::base::types::NodeId;
-use crate::worker::linux::net::{has_chain, nft};
-use crate::worker::network::files::StateFiles;
+use crate::linux::net::{has_chain, nft};
+use crate::network::files::StateFiles;
+use skep_base::sys::lookup;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::Latest;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::wake::Wake;
+use skep_base::types::NodeId;
 
 pub struct Handle {
     shared: Arc<Shared>,

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 
-use crate::base::sys::netlink::{Netlink, attribute, nested, text_attribute};
+use skep_base::sys::netlink::{Netlink, attribute, nested, text_attribute};
 
 /// The chain that translates the virtual addresses.
 pub const CHAIN: &str = "balance";

@@ -11,9 +11,9 @@ use rustix::fs::{Mode, OFlags, openat};
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 
 use super::Names;
-use crate::base::sys::child::find_program;
-use crate::base::sys::error::describe;
-use crate::worker::linux::net::in_namespace;
+use crate::linux::net::in_namespace;
+use skep_base::sys::child::find_program;
+use skep_base::sys::error::describe;
 
 /// Disturbs no traffic. A failure, as before Linux 5.2, costs only speed.
 pub fn enable(names: &Names) {

@@ -6,7 +6,7 @@
 use std::io;
 use std::net::Ipv4Addr;
 
-use crate::base::sys::netlink::{Netlink, array, find};
+use skep_base::sys::netlink::{Netlink, array, find};
 
 /// An IPv4 entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

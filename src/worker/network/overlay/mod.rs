@@ -29,12 +29,12 @@ use std::os::unix::fs::MetadataExt as _;
 
 use rustix::thread::CapabilitySet;
 
-use crate::base::sys::child::find_program;
-use crate::base::sys::error::describe;
-use crate::base::sys::links::{self, Link};
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::linux::net::{self, in_namespace, nft};
+use crate::linux::net::{self, in_namespace, nft};
+use skep_base::sys::child::find_program;
+use skep_base::sys::error::describe;
+use skep_base::sys::links::{self, Link};
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::{NodeId, ObjectId};
 
 mod balancer;
 mod coalescing;

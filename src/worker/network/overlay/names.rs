@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::linux::net::NAMESPACE_DIR;
+use crate::linux::net::NAMESPACE_DIR;
+use skep_base::types::{NodeId, ObjectId};
 
 pub const BRIDGE_PREFIX: &str = "skb";
 pub const GATEWAY_PREFIX: &str = "skg";

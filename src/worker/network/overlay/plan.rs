@@ -10,12 +10,12 @@ use super::Hosts;
 use super::balancer::{CHAIN, UNSERVED};
 use super::conntrack::Flow;
 use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, PATCH_PREFIX, guard_table};
-use crate::base::sys::icmp::ECHO_TAG;
-use crate::base::sys::links::Link;
-use crate::base::types::workload::network::{EndpointState, Overlay, OverlayNode};
-use crate::base::types::workload::tunnel::{self, Encryption};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::linux::net::FLOOD_MAC;
+use crate::linux::net::FLOOD_MAC;
+use skep_base::sys::icmp::ECHO_TAG;
+use skep_base::sys::links::Link;
+use skep_base::types::workload::network::{EndpointState, Overlay, OverlayNode};
+use skep_base::types::workload::tunnel::{self, Encryption};
+use skep_base::types::{NodeId, ObjectId};
 
 /// One overlay on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use rustix::net::netdevice::name_to_index;
 use super::balancer::Slots;
 use super::names::Names;
 use super::plan::{BRIDGE, mac_bytes};
-use crate::base::sys::error::describe;
-use crate::base::sys::netlink::{Netlink, attribute};
-use crate::worker::linux::net::in_namespace;
+use crate::linux::net::in_namespace;
+use skep_base::sys::error::describe;
+use skep_base::sys::netlink::{Netlink, attribute};
 
 #[derive(Debug)]
 pub struct Sockets {

@@ -2,40 +2,32 @@
 
 use super::plan::guard;
 use super::*;
-use crate::base::types::workload::difference::tests::endpoints;
-use crate::base::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
+use skep_base::types::workload::difference::testing::endpoints;
+use skep_base::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
 
 const NODE: NodeId = NodeId(1);
 
 /// Nodes 1 and 2; service 10 at .2 with a task in each state; service 11 at .3 without tasks.
 fn overlay() -> Overlay {
-    let node = |id: u8| OverlayNode {
-        id: NodeId(id.into()),
-        host: format!("192.0.2.{id}"),
-        address: [10, 0, 1, 250 + id].into(),
+    let node = |id: u8| OverlayNode::new(NodeId(id.into()), format!("192.0.2.{id}"), [10, 0, 1, 250 + id].into());
+    let service = |id: u128, last: u8| {
+        OverlayService::new(ObjectId(id), Vec::new(), Some([10, 0, 1, last].into())).with_lists_unready(true)
     };
-    let service = |id: u128, last: u8| OverlayService {
-        id: ObjectId(id),
-        names: Vec::new(),
-        virtual_ip: Some([10, 0, 1, last].into()),
-        lists_unready: true,
-        process_hosts: Vec::new(),
-    };
-    let endpoint = |last: u8, state| OverlayEndpoint {
-        task: ObjectId(last.into()),
-        service: Some(ObjectId(10)),
-        node: NODE,
-        address: [10, 0, 1, last].into(),
-        names: Vec::new(),
-        state,
+    let endpoint = |last: u8, state| {
+        OverlayEndpoint::new(
+            ObjectId(last.into()),
+            Some(ObjectId(10)),
+            NODE,
+            [10, 0, 1, last].into(),
+            Vec::new(),
+            state,
+        )
     };
     use EndpointState::{Ready, Starting, Stopping};
-    Overlay {
-        nodes: vec![node(1), node(2)],
-        services: vec![service(10, 2), service(11, 3)],
-        endpoints: vec![endpoint(20, Ready), endpoint(21, Starting), endpoint(22, Stopping), endpoint(23, Ready)],
-        ..Overlay::sample()
-    }
+    Overlay::sample()
+        .with_nodes(vec![node(1), node(2)])
+        .with_services(vec![service(10, 2), service(11, 3)])
+        .with_endpoints(vec![endpoint(20, Ready), endpoint(21, Starting), endpoint(22, Stopping), endpoint(23, Ready)])
 }
 
 fn plan_on(overlay: &Overlay, own_address: &str, mtu: u32) -> OverlayPlan {
@@ -52,7 +44,7 @@ proptest::proptest! {
     #[test]
     fn a_plan_with_new_endpoints_is_that_of_the_whole_overlay(old in endpoints(), new in endpoints()) {
         let with = |endpoints| {
-            let mut overlay = Overlay { endpoints, ..overlay() };
+            let mut overlay = overlay().with_endpoints(endpoints);
             overlay.services[0].id = ObjectId(1);
             overlay
         };
@@ -92,7 +84,7 @@ fn the_mtu_leaves_room_for_the_tunnel_unless_the_network_sets_one() {
 
 #[test]
 fn containers_send_no_more_than_the_link_carries_whatever_the_network_sets() {
-    let overlay = Overlay { mtu: Some(1450), ..overlay() };
+    let overlay = overlay().with_mtu(Some(1450));
     assert_eq!([1450, 1500, 9000].map(|mtu| plan_on(&overlay, "192.0.2.1", mtu).container_mtu), [1400, 1450, 1450]);
 }
 
@@ -104,7 +96,7 @@ fn packets_leave_from_the_advertised_address_if_the_host_has_it() {
 
 #[test]
 fn each_vxlan_id_is_accepted_only_from_the_nodes_of_its_network() {
-    let mut lonely = Overlay { id: ObjectId(8), vxlan_id: 4098, ..overlay() };
+    let mut lonely = overlay().with_id(ObjectId(8)).with_vxlan_id(4098);
     lonely.nodes.truncate(1);
     let script = guard(NODE, [plan(&overlay()), plan(&lonely)].iter());
     let rules: Vec<&str> = script.lines().filter_map(|line| Some(line.split_once(" udp dport 4789 ")?.1)).collect();
@@ -117,8 +109,8 @@ fn each_vxlan_id_is_accepted_only_from_the_nodes_of_its_network() {
 
 #[test]
 fn an_encrypted_overlay_knows_no_address_outside_the_tunnel() {
-    use crate::base::types::workload::tunnel::{Encryption, address};
-    let with = |encryption| plan(&Overlay { encryption, tunnel_mtu: Some(1320), ..overlay() });
+    use skep_base::types::workload::tunnel::{Encryption, address};
+    let with = |encryption| plan(&overlay().with_encryption(encryption).with_tunnel_mtu(Some(1320)));
     let prepared = with(Encryption::Preparing);
     let encrypted = with(Encryption::On);
     assert_eq!([prepared.container_mtu, encrypted.container_mtu], [1270; 2]);
@@ -176,7 +168,7 @@ fn links_are_adopted_only_if_they_are_complete_and_have_the_same_settings() {
     assert!(built.is_built(std::slice::from_ref(&patch)));
     assert!(!built.is_built(&[Link { ifalias: String::new(), ..patch.clone() }]));
     assert!(!built.is_built(&[Link { master: String::new(), ..patch.clone() }]));
-    assert!(!plan(&Overlay { vxlan_id: 5000, ..overlay() }).is_built(&[patch]));
+    assert!(!plan(&overlay().with_vxlan_id(5000)).is_built(&[patch]));
 }
 
 #[test]

@@ -15,102 +15,100 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::packets;
 use super::resolve;
-use crate::base::sys::time::monotonic;
-use crate::base::types::NodeId;
-use crate::base::types::workload::node_list::ListedNode;
-use crate::base::types::workload::path_test::{PathReport, PathTest, Probe, Reply};
-use crate::worker::network::overlay::VXLAN_PORT;
-use crate::worker::network::proxy::is_local;
+use crate::network::overlay::VXLAN_PORT;
+use crate::network::proxy::is_local;
+use skep_base::sys::time::monotonic;
+use skep_base::types::NodeId;
+use skep_base::types::workload::node_list::ListedNode;
+use skep_base::types::workload::path_test::{PathReport, PathTest, Probe, Reply};
 
-impl PathTest {
-    /// Probes the other nodes. Blocks for a few seconds.
-    pub fn run(&self, own: NodeId) -> PathReport {
-        let Some(own) = self.list.get(own) else { return PathReport::default() };
-        let listeners: Vec<Socket> = [Domain::IPV4, Domain::IPV6].into_iter().flat_map(listen).collect();
-        let mut probes = Vec::new();
-        let mut flows = Vec::new();
-        let mut knocks = Vec::new();
-        for target in self.list.nodes.iter().filter(|node| node.id != own.id) {
-            let ip = resolve(&target.host);
-            if ip.is_some_and(is_local) {
-                continue;
-            }
-            let index = probes.len();
-            probes.push(Probe { target: target.id, ip, source: ip.and_then(packets::source), ..Probe::default() });
-            let Some(ip) = ip else { continue };
-            if let Some(port) = self.udp_port(own, target) {
-                flows.push((index, Flow::open(own, target.id, (ip, port).into())));
-            }
-            if !self.list.is_encrypted
-                && let Some(ports) = target.task_ports.clone()
-            {
-                knocks.push((index, ip, ports));
-            }
+/// Probes the other nodes. Blocks for a few seconds.
+pub fn run(test: &PathTest, own: NodeId) -> PathReport {
+    let Some(own) = test.list.get(own) else { return PathReport::default() };
+    let listeners: Vec<Socket> = [Domain::IPV4, Domain::IPV6].into_iter().flat_map(listen).collect();
+    let mut probes = Vec::new();
+    let mut flows = Vec::new();
+    let mut knocks = Vec::new();
+    for target in test.list.nodes.iter().filter(|node| node.id != own.id) {
+        let ip = resolve(&target.host);
+        if ip.is_some_and(is_local) {
+            continue;
         }
-        let heard = std::thread::scope(|scope| {
-            let mut threads = Vec::new();
-            for (index, ip, ports) in knocks {
-                let builder = std::thread::Builder::new().name("path".to_owned());
-                threads.push((index, builder.spawn_scoped(scope, move || knock(ip, &ports))));
-            }
-            let heard = self.exchange(own.id, &mut flows, &listeners);
-            for (index, thread) in threads {
-                probes[index].task_ports = thread.ok().and_then(|thread| thread.join().ok());
-            }
-            heard
-        });
-        for (index, flow) in flows {
-            probes[index].udp = Some((flow.port, flow.reply));
+        let index = probes.len();
+        probes.push(Probe { target: target.id, ip, source: ip.and_then(packets::source), ..Probe::default() });
+        let Some(ip) = ip else { continue };
+        if let Some(port) = udp_port(test, own, target) {
+            flows.push((index, Flow::open(own, target.id, (ip, port).into())));
         }
-        PathReport { heard: (!listeners.is_empty()).then_some(heard), probes }
-    }
-
-    const fn udp_port(&self, own: &ListedNode, target: &ListedNode) -> Option<u16> {
-        if self.list.is_encrypted {
-            Some(target.tunnel_port)
-        } else if own.runs_containers && target.runs_containers {
-            Some(VXLAN_PORT)
-        } else {
-            None
+        if !test.list.is_encrypted
+            && let Some(ports) = target.task_ports.clone()
+        {
+            knocks.push((index, ip, ports));
         }
     }
-
-    /// Sends datagrams until each other sender is heard, and then some more, because a sender listens from its start.
-    fn exchange(&self, own: NodeId, flows: &mut [(usize, Flow)], listeners: &[Socket]) -> BTreeSet<NodeId> {
-        let mut heard = BTreeSet::new();
-        let mut rounds_left = LAST_ROUNDS;
-        let datagram = datagram(self.tag, own);
-        for _ in 0..MAX_ROUNDS {
-            for (_, flow) in flows.iter_mut() {
-                flow.send(&datagram);
-            }
-            self.receive(listeners, &mut heard);
-            let is_awaited = |flow: &Flow| self.senders.contains(&flow.target) && !heard.contains(&flow.target);
-            if !flows.iter().any(|(_, flow)| is_awaited(flow)) {
-                rounds_left -= 1;
-            }
-            if rounds_left == 0 {
-                break;
-            }
+    let heard = std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (index, ip, ports) in knocks {
+            let builder = std::thread::Builder::new().name("path".to_owned());
+            threads.push((index, builder.spawn_scoped(scope, move || knock(ip, &ports))));
+        }
+        let heard = exchange(test, own.id, &mut flows, &listeners);
+        for (index, thread) in threads {
+            probes[index].task_ports = thread.ok().and_then(|thread| thread.join().ok());
         }
         heard
+    });
+    for (index, flow) in flows {
+        probes[index].udp = Some((flow.port, flow.reply));
     }
+    PathReport { heard: (!listeners.is_empty()).then_some(heard), probes }
+}
 
-    /// Reads for one round. The sockets also get all other datagrams of the machine.
-    fn receive(&self, listeners: &[Socket], heard: &mut BTreeSet<NodeId>) {
-        let end = monotonic() + ROUND;
-        let mut packet = [0; 256];
-        while monotonic() < end {
-            let mut is_idle = true;
-            for mut listener in listeners {
-                if let Ok(length) = listener.read(&mut packet) {
-                    is_idle = false;
-                    heard.extend(sender(self.tag, &packet[..length]).filter(|node| self.senders.contains(node)));
-                }
+const fn udp_port(test: &PathTest, own: &ListedNode, target: &ListedNode) -> Option<u16> {
+    if test.list.is_encrypted {
+        Some(target.tunnel_port)
+    } else if own.runs_containers && target.runs_containers {
+        Some(VXLAN_PORT)
+    } else {
+        None
+    }
+}
+
+/// Sends datagrams until each other sender is heard, and then some more, because a sender listens from its start.
+fn exchange(test: &PathTest, own: NodeId, flows: &mut [(usize, Flow)], listeners: &[Socket]) -> BTreeSet<NodeId> {
+    let mut heard = BTreeSet::new();
+    let mut rounds_left = LAST_ROUNDS;
+    let datagram = datagram(test.tag, own);
+    for _ in 0..MAX_ROUNDS {
+        for (_, flow) in flows.iter_mut() {
+            flow.send(&datagram);
+        }
+        receive(test, listeners, &mut heard);
+        let is_awaited = |flow: &Flow| test.senders.contains(&flow.target) && !heard.contains(&flow.target);
+        if !flows.iter().any(|(_, flow)| is_awaited(flow)) {
+            rounds_left -= 1;
+        }
+        if rounds_left == 0 {
+            break;
+        }
+    }
+    heard
+}
+
+/// Reads for one round. The sockets also get all other datagrams of the machine.
+fn receive(test: &PathTest, listeners: &[Socket], heard: &mut BTreeSet<NodeId>) {
+    let end = monotonic() + ROUND;
+    let mut packet = [0; 256];
+    while monotonic() < end {
+        let mut is_idle = true;
+        for mut listener in listeners {
+            if let Ok(length) = listener.read(&mut packet) {
+                is_idle = false;
+                heard.extend(sender(test.tag, &packet[..length]).filter(|node| test.senders.contains(node)));
             }
-            if is_idle {
-                std::thread::sleep(IDLE_PAUSE);
-            }
+        }
+        if is_idle {
+            std::thread::sleep(IDLE_PAUSE);
         }
     }
 }

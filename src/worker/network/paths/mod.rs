@@ -18,15 +18,15 @@ use super::proxy::is_local;
 use super::sandbox::passage::{self, ClosedChain};
 use super::sandbox::trial::{self, Trial};
 use super::state::NetworkState;
-use crate::base::sys::{icmp, lookup};
-use crate::base::types::ObjectId;
-use crate::base::types::workload::Backend;
-use crate::base::types::workload::network::{EndpointState, Overlay};
-use crate::base::types::workload::path_test::Reply;
-use crate::base::types::workload::tunnel::Encryption;
-use crate::worker::linux::net::{self, in_namespace};
+use crate::linux::net::{self, in_namespace};
+use skep_base::sys::{icmp, lookup};
+use skep_base::types::ObjectId;
+use skep_base::types::workload::Backend;
+use skep_base::types::workload::network::{EndpointState, Overlay};
+use skep_base::types::workload::path_test::Reply;
+use skep_base::types::workload::tunnel::Encryption;
 
-mod exchange;
+pub mod exchange;
 mod packets;
 
 pub use packets::Echo;

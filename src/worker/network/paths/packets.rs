@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::base::sys::icmp::{self, ECHO_REQUEST};
-use crate::base::sys::time::monotonic;
-use crate::base::types::workload::path_test::Reply;
-use crate::worker::network::proxy::{turn_on, withhold_handshake};
+use crate::network::proxy::{turn_on, withhold_handshake};
+use skep_base::sys::icmp::{self, ECHO_REQUEST};
+use skep_base::sys::time::monotonic;
+use skep_base::types::workload::path_test::Reply;
 
 /// Which echo requests were answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use crate::base::sys::time::Instant;
-use crate::base::types::ObjectId;
+use skep_base::sys::time::Instant;
+use skep_base::types::ObjectId;
 
 /// Round robin over the backends of one port.
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::base::types::object::Protocol;
+use skep_base::types::object::Protocol;
 
 /// The header for a version; empty for none, and for UDP with version 1, which has no form for it.
 pub fn encode(version: Option<u8>, protocol: Protocol, client: SocketAddr, local: SocketAddr) -> Vec<u8> {

@@ -13,12 +13,12 @@ use socket2::Socket;
 use super::dialer::Dialer;
 use super::run::{Handle, Meters, Target};
 use super::{CLOSE_PATIENCE, CLOSE_POLL, SHARE_PATIENCE, listener, name};
-use crate::base::sys::limits::allow_open_files;
-use crate::base::sys::time::monotonic;
-use crate::base::types::ObjectId;
-use crate::base::types::object::Protocol;
-use crate::worker::executor::container::Binding;
-use crate::worker::linux::budget::Budget;
+use crate::executor::container::Binding;
+use crate::linux::budget::Budget;
+use skep_base::sys::limits::allow_open_files;
+use skep_base::sys::time::monotonic;
+use skep_base::types::ObjectId;
+use skep_base::types::object::Protocol;
 
 #[derive(Debug, Default)]
 pub struct HostPorts {

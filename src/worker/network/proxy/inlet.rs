@@ -19,9 +19,9 @@ use socket2::Socket;
 use super::dialer::{Dialer, within};
 use super::run::{Handle, Meters, Target};
 use super::{FINISH_PATIENCE, Port, SHARE_PATIENCE, listener};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::worker::linux::budget::{Budget, Claim};
+use crate::linux::budget::{Budget, Claim};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
 
 #[derive(Debug, Default)]
 pub struct Inlet {

@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use socket2::{Domain, Socket, Type};
 
 use super::{pktinfo, tcp};
-use crate::base::sys::error::describe;
-use crate::base::types::object::Protocol;
+use skep_base::sys::error::describe;
+use skep_base::types::object::Protocol;
 
 /// `::` takes IPv4 clients too, and only those on a host without IPv6. Any other address need not be on a link yet.
 pub fn bind(protocol: Protocol, address: SocketAddr) -> io::Result<Socket> {

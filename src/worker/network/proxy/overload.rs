@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Port;
-use crate::base::sys::time::Instant;
+use skep_base::sys::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct Overloads(BTreeMap<Port, Overload>);
@@ -37,7 +37,7 @@ const INTERVAL: Duration = Duration::from_secs(30);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Protocol;
+    use skep_base::types::object::Protocol;
 
     #[test]
     fn refusals_are_logged_once_in_an_interval_and_forgotten_after_a_quiet_one() {

@@ -17,10 +17,10 @@ use super::Port;
 use super::dialer::Dialer;
 use super::run::Source;
 use super::tcp::Balancers;
-use crate::base::sys::time::Instant;
-use crate::base::types::object::Protocol;
-use crate::worker::linux::budget::{Claim, Pool};
-use crate::worker::network::peers::{Reachability, TICK};
+use crate::linux::budget::{Claim, Pool};
+use crate::network::peers::{Reachability, TICK};
+use skep_base::sys::time::Instant;
+use skep_base::types::object::Protocol;
 
 #[derive(Debug)]
 pub struct Probes {

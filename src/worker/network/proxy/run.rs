@@ -17,13 +17,13 @@ use super::dialer::Dialer;
 use super::probes::Probes;
 use super::tcp::{Balancers, Connections};
 use super::udp::Flows;
-use crate::base::sys::metrics::{Counter, Gauge};
-use crate::base::sys::queue::Latest;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::base::types::object::Protocol;
-use crate::worker::linux::budget::Budget;
+use crate::linux::budget::Budget;
+use skep_base::sys::metrics::{Counter, Gauge};
+use skep_base::sys::queue::Latest;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
+use skep_base::types::object::Protocol;
 
 /// A port to serve.
 #[derive(Debug)]

@@ -17,10 +17,10 @@ use super::dialer::Dialer;
 use super::relay::{Buffers, INTEREST, Relay};
 use super::run::{Meters, Source};
 use super::{Port, header};
-use crate::base::sys::time::Instant;
-use crate::base::types::ObjectId;
-use crate::base::types::object::Protocol;
-use crate::worker::linux::budget::{Budget, Permit, Shares};
+use crate::linux::budget::{Budget, Permit, Shares};
+use skep_base::sys::time::Instant;
+use skep_base::types::ObjectId;
+use skep_base::types::object::Protocol;
 
 pub type Balancers = BTreeMap<Port, Balancer>;
 

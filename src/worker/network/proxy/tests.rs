@@ -7,9 +7,9 @@ use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::*;
-use crate::base::sys::time::monotonic;
-use crate::base::types::NodeId;
-use crate::base::types::workload::Backend;
+use skep_base::sys::time::monotonic;
+use skep_base::types::NodeId;
+use skep_base::types::workload::Backend;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const PUBLISHED: u16 = 18_080;
@@ -33,7 +33,7 @@ impl Fixture {
 
     fn publish(&mut self, protocol: Protocol, proxy_protocol: Option<u8>, backends: &[SocketAddr]) {
         self.proxy
-            .publish(self.ip, vec![IngressPort { proxy_protocol, ..ingress_port(protocol, PUBLISHED, backends) }]);
+            .publish(self.ip, vec![ingress_port(protocol, PUBLISHED, backends).with_proxy_protocol(proxy_protocol)]);
     }
 
     /// Publishes two services. The first may hold two connections or flows, and nobody waits for room.
@@ -77,15 +77,10 @@ impl Drop for Fixture {
 
 /// The service is numbered by its port.
 fn ingress_port(protocol: Protocol, published_port: u16, backends: &[SocketAddr]) -> IngressPort {
-    let backend = |to: &SocketAddr| Backend {
-        task: ObjectId(to.port().into()),
-        node: NodeId(1),
-        host: to.ip().to_string(),
-        port: to.port(),
-    };
+    let backend = |to: &SocketAddr| Backend::new(ObjectId(to.port().into()), NodeId(1), to.ip().to_string(), to.port());
     let service = ObjectId(published_port.into());
     let backends = backends.iter().map(backend).collect();
-    IngressPort { service, protocol, published_port, proxy_protocol: None, backends, encryption: Encryption::Off }
+    IngressPort::new(service, protocol, published_port, backends)
 }
 
 fn read_all(stream: &mut TcpStream) -> Vec<u8> {
@@ -314,7 +309,7 @@ fn a_port_that_finds_no_descriptor_says_which_limit_to_raise() {
 fn a_host_name_is_resolved_in_the_background() {
     let (sender, woken) = crossbeam_channel::bounded(1);
     let mut resolver = Resolver::new(Arc::new(move || sender.send(()).unwrap()));
-    let backends = [Backend { task: ObjectId(1), node: NodeId(1), host: "localhost".to_owned(), port: 1 }];
+    let backends = [Backend::new(ObjectId(1), NodeId(1), "localhost".to_owned(), 1)];
     assert!(!resolver.refresh(backends.iter()) && !resolver.has_looked_up(backends.iter()));
     woken.recv_timeout(PATIENCE).unwrap();
     assert!(resolver.refresh(backends.iter()) && resolver.has_looked_up(backends.iter()));
@@ -364,7 +359,7 @@ fn a_datagram_is_answered_from_the_address_that_was_asked_and_its_header_names_t
         // Port 0 is bound as any free port.
         fixture.proxy.configure(fixture.ip, &exposure(&[wildcard.parse().unwrap()]));
         let ingress = ingress_port(Protocol::Udp, 0, &[backend.local_addr().unwrap()]);
-        fixture.proxy.publish(fixture.ip, vec![IngressPort { proxy_protocol: Some(2), ..ingress }]);
+        fixture.proxy.publish(fixture.ip, vec![ingress.with_proxy_protocol(Some(2))]);
         let port = fixture.proxy.sockets.values().next().unwrap().local_addr().unwrap().as_socket().unwrap().port();
         let ipv6 = (has_ipv6 && wildcard == "::").then_some(("::1", "::1".parse().unwrap()));
         for (own, asked) in [("127.0.0.1", fixture.ip)].into_iter().chain(ipv6) {

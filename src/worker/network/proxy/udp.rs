@@ -19,10 +19,10 @@ use super::pktinfo::{self, Local, Received};
 use super::run::{Meters, Source};
 use super::tcp::AVOID_REFUSED;
 use super::{Port, header};
-use crate::base::sys::time::Instant;
-use crate::base::types::ObjectId;
-use crate::base::types::object::Protocol;
-use crate::worker::linux::budget::{Permit, Shares};
+use crate::linux::budget::{Permit, Shares};
+use skep_base::sys::time::Instant;
+use skep_base::types::ObjectId;
+use skep_base::types::object::Protocol;
 
 #[derive(Debug)]
 pub struct Flows {

@@ -12,13 +12,13 @@ use std::net::IpAddr;
 
 use super::state::{Peers, TunnelState};
 use super::tunnel_view::TunnelView;
-use crate::base::types::workload::https::route::ServiceRoutes;
-use crate::base::types::workload::network::{EndpointState, Overlay};
-use crate::base::types::workload::tunnel::{Encryption, Peer};
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::workload::{Backend, IngressPort};
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::executor::RoutePorts;
+use crate::executor::RoutePorts;
+use skep_base::types::workload::https::route::ServiceRoutes;
+use skep_base::types::workload::network::{EndpointState, Overlay};
+use skep_base::types::workload::tunnel::{Encryption, Peer};
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::workload::{Backend, IngressPort};
+use skep_base::types::{NodeId, ObjectId};
 
 #[cfg(test)]
 mod tests;
@@ -64,7 +64,7 @@ impl Routing {
             }
             Assignment::Overlay(overlay) => set(&mut self.overlays, overlay.id, Some(*overlay)),
             Assignment::EncryptedOverlay(overlay) => {
-                set(&mut self.overlays, overlay.id, Some(Overlay { encryption: Encryption::On, ..*overlay }));
+                set(&mut self.overlays, overlay.id, Some(overlay.with_encryption(Encryption::On)));
             }
             Assignment::OverlayReleased(id) => set(&mut self.overlays, id, None),
             Assignment::Peer { node, hosts } => set(&mut self.hosts, node, (!hosts.is_empty()).then_some(hosts)),
@@ -123,7 +123,7 @@ impl Routing {
         let listed = all.find(|it| it.protocol == port.protocol && it.published_port == port.published_port);
         match listed {
             Some(listed) if !listed.backends.is_empty() => {
-                *port = IngressPort { encryption: port.encryption, ..listed.clone() };
+                *port = listed.clone().with_encryption(port.encryption);
             }
             _ => port.backends.retain(|backend| self.is_unattended(backend.task)),
         }

@@ -3,10 +3,10 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::base::types::object::Protocol;
-use crate::base::types::workload::network::{OverlayEndpoint, OverlayNode};
-use crate::base::types::workload::tunnel::TunnelSettings;
 use EndpointState::{Ready, Stopping};
+use skep_base::types::object::Protocol;
+use skep_base::types::workload::network::{OverlayEndpoint, OverlayNode};
+use skep_base::types::workload::tunnel::TunnelSettings;
 
 const OWN: NodeId = NodeId(1);
 const SERVICE: ObjectId = ObjectId(70);
@@ -22,36 +22,25 @@ fn routing(records: Vec<Assignment>) -> Routing {
 }
 
 fn port(tasks: &[u8], encryption: Encryption) -> IngressPort {
-    let backend = |task: &u8| Backend {
-        task: ObjectId((*task).into()),
-        node: NodeId((*task).into()),
-        host: format!("192.0.2.{task}"),
-        port: 20_000,
-    };
+    let backend =
+        |task: &u8| Backend::new(ObjectId((*task).into()), NodeId((*task).into()), format!("192.0.2.{task}"), 20_000);
     let backends = tasks.iter().map(backend).collect();
-    IngressPort {
-        service: SERVICE,
-        protocol: Protocol::Tcp,
-        published_port: 80,
-        proxy_protocol: None,
-        backends,
-        encryption,
-    }
+    IngressPort::new(SERVICE, Protocol::Tcp, 80, backends).with_encryption(encryption)
 }
 
 fn overlay(tasks: &[(u8, EndpointState)]) -> Overlay {
     let mut overlay = Overlay::sample();
     for &(task, state) in tasks {
         let node = NodeId(task.into());
-        overlay.nodes.push(OverlayNode { id: node, host: format!("192.0.2.{task}"), address: [10, 0, 1, task].into() });
-        overlay.endpoints.push(OverlayEndpoint {
-            task: ObjectId(task.into()),
-            service: Some(SERVICE),
+        overlay.nodes.push(OverlayNode::new(node, format!("192.0.2.{task}"), [10, 0, 1, task].into()));
+        overlay.endpoints.push(OverlayEndpoint::new(
+            ObjectId(task.into()),
+            Some(SERVICE),
             node,
-            address: [10, 0, 1, 100 + task].into(),
-            names: Vec::new(),
+            [10, 0, 1, 100 + task].into(),
+            Vec::new(),
             state,
-        });
+        ));
     }
     overlay
 }
@@ -65,13 +54,13 @@ fn a_port_takes_the_listed_tasks_and_keeps_unattended_ones_only_if_none_is_liste
     };
     check(vec![port(&[3], Encryption::Off)], &[3]);
     check(vec![port(&[], Encryption::Off)], &[1]);
-    check(vec![IngressPort { published_port: 81, ..port(&[3], Encryption::Off) }], &[1]);
+    check(vec![port(&[3], Encryption::Off).with_published_port(81)], &[1]);
     check(Vec::new(), &[1]);
 }
 
 #[test]
 fn an_overlay_takes_the_listed_tasks_and_keeps_its_encryption_and_the_address_of_its_node() {
-    let encrypted = |tasks: &[(u8, EndpointState)]| Overlay { encryption: Encryption::On, ..overlay(tasks) };
+    let encrypted = |tasks: &[(u8, EndpointState)]| overlay(tasks).with_encryption(Encryption::On);
     let check = |listed: &[(u8, EndpointState)], expected: &[(u8, EndpointState)]| {
         let mut built = encrypted(&[(1, Ready), (2, Ready)]);
         routing(vec![Assignment::Overlay(overlay(listed).into())]).update_overlay(&mut built);

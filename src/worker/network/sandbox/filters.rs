@@ -17,11 +17,11 @@ use libc::{BPF_ABS, BPF_B, BPF_H, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_LD, B
 
 use super::addresses::router;
 use super::rules::CHECKED_MARK;
-use crate::base::sys::links;
-use crate::base::sys::netlink::{Netlink, attribute, text_attribute, value};
-use crate::base::types::workload::network::LEAST_VXLAN_ID;
-use crate::worker::network::overlay::VXLAN_PORT;
-use crate::worker::network::overlay::names::GATEWAY_PREFIX;
+use crate::network::overlay::VXLAN_PORT;
+use crate::network::overlay::names::GATEWAY_PREFIX;
+use skep_base::sys::links;
+use skep_base::sys::netlink::{Netlink, attribute, text_attribute, value};
+use skep_base::types::workload::network::LEAST_VXLAN_ID;
 
 /// Adds or replaces the filters of the link with this index. The error is `NotFound` if the kernel lacks a module.
 pub fn attach(link: u32, container: Ipv4Addr) -> io::Result<()> {

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::rules::{self, CHECKED, PORTS, table_name};
 use super::{legacy, passage};
-use crate::base::sys::backoff::Backoff;
-use crate::base::sys::links;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::NodeId;
-use crate::worker::linux::net::{self, nft};
-use crate::worker::linux::procfs::boot_id;
-use crate::worker::network::overlay::names::gateway_prefix;
-use crate::worker::network::state::Sandbox;
+use crate::linux::net::{self, nft};
+use crate::linux::procfs::boot_id;
+use crate::network::overlay::names::gateway_prefix;
+use crate::network::state::Sandbox;
+use skep_base::sys::backoff::Backoff;
+use skep_base::sys::links;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::NodeId;
 
 #[derive(Debug)]
 pub struct Host {

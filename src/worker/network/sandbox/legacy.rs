@@ -6,7 +6,7 @@ use std::os::fd::AsFd as _;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto};
 
-use crate::worker::linux::spawn::read_iptables;
+use crate::linux::spawn::read_iptables;
 
 /// Bytes that change with the rules and the policy. Empty on a host without the old table.
 pub fn forward_chain() -> io::Result<Vec<u8>> {

@@ -14,14 +14,14 @@ use ipnet::Ipv4Net;
 use super::addresses::router;
 use super::filters;
 use super::requests::{End, Hop, Requests, add_namespace, index_of};
-use crate::base::sys::error::describe;
-use crate::base::sys::links::{self, Link};
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::{NodeId, ObjectId};
-use crate::worker::linux::net::{self, NAMESPACE_DIR, in_namespace};
-use crate::worker::network::overlay::names::{Names, gateway_prefix, node_tag, tag};
-use crate::worker::network::overlay::{BRIDGE, mac};
-use crate::worker::network::routes::{routes, routing_table};
+use crate::linux::net::{self, NAMESPACE_DIR, in_namespace};
+use crate::network::overlay::names::{Names, gateway_prefix, node_tag, tag};
+use crate::network::overlay::{BRIDGE, mac};
+use crate::network::routes::{routes, routing_table};
+use skep_base::sys::error::describe;
+use skep_base::sys::links::{self, Link};
+use skep_base::types::workload::network::Overlay;
+use skep_base::types::{NodeId, ObjectId};
 
 /// A link of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,10 +20,10 @@ use super::overlay::{Kernel, conntrack};
 use super::proxy::host_ports::HostPorts;
 use super::routes::{default_routes, routing_table};
 use super::state::{NetworkErrors, NetworkState, Sandbox};
-use crate::base::sys;
-use crate::base::sys::time::Instant;
-use crate::base::types::ObjectId;
-use crate::base::types::object::Protocol;
+use skep_base::sys;
+use skep_base::sys::time::Instant;
+use skep_base::types::ObjectId;
+use skep_base::types::object::Protocol;
 
 pub mod addresses;
 pub mod filters;

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::rules::CHECKED_MARK;
-use crate::base::types::NodeId;
-use crate::worker::linux::net::{has_chain, nft};
-use crate::worker::linux::programs;
-use crate::worker::network::overlay::names::node_tag;
+use crate::linux::net::{has_chain, nft};
+use crate::linux::programs;
+use crate::network::overlay::names::node_tag;
+use skep_base::types::NodeId;
 
 /// Changes nothing if the table is right, because each change of the host's rules leads here again.
 pub fn set(node: NodeId, is_wanted: bool) -> Result<(), String> {

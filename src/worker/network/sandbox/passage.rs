@@ -19,11 +19,11 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::offload;
-use crate::base::sys::child::find_program;
-use crate::base::types::NodeId;
-use crate::worker::linux::net::has_chain;
-use crate::worker::linux::programs;
-use crate::worker::network::overlay::names::{GATEWAY_PREFIX, gateway_prefix};
+use crate::linux::net::has_chain;
+use crate::linux::programs;
+use crate::network::overlay::names::{GATEWAY_PREFIX, gateway_prefix};
+use skep_base::sys::child::find_program;
+use skep_base::types::NodeId;
 
 /// A chain of nftables that drops forwarded packets, and has no rule for the links of containers.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,9 +13,9 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_bind_recursive, mount_change};
 
-use crate::base::sys::netlink::{Netlink, attribute, text_attribute};
-use crate::worker::linux::net::NAMESPACE_DIR;
-use crate::worker::linux::spawn;
+use crate::linux::net::NAMESPACE_DIR;
+use crate::linux::spawn;
+use skep_base::sys::netlink::{Netlink, attribute, text_attribute};
 
 /// Requests to the namespace in which it was opened. An address or a route that exists is no error.
 pub struct Requests(Netlink);

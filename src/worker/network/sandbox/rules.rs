@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::base::types::NodeId;
-use crate::base::types::workload::host_ports::protocol_name;
-use crate::worker::executor::container::Binding;
-use crate::worker::network::overlay::names::{GATEWAY_PREFIX, gateway_prefix, node_tag};
-use crate::worker::network::overlay::{Chain, set, table};
-use crate::worker::network::state::Sandbox;
+use crate::executor::container::Binding;
+use crate::network::overlay::names::{GATEWAY_PREFIX, gateway_prefix, node_tag};
+use crate::network::overlay::{Chain, set, table};
+use crate::network::state::Sandbox;
+use skep_base::types::NodeId;
+use skep_base::types::workload::host_ports::protocol_name;
 
 /// With its family.
 pub fn table_name(node: NodeId) -> String {

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use super::addresses;
 use super::links::{self, HostEnds, Veth, host_end};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::types::ObjectId;
-use crate::worker::linux::net::{NAMESPACE_DIR, in_namespace};
-use crate::worker::network::overlay::names::PATCH_PREFIX;
-use crate::worker::network::routes;
-use crate::worker::network::state::NetworkState;
+use crate::linux::net::{NAMESPACE_DIR, in_namespace};
+use crate::network::overlay::names::PATCH_PREFIX;
+use crate::network::routes;
+use crate::network::state::NetworkState;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::types::ObjectId;
 
 /// The namespace has no name, so the kernel removes it and its link when this process ends, however that happens.
 #[derive(Debug)]

@@ -11,18 +11,18 @@ use std::time::Duration;
 
 use super::key::Key;
 use super::peers::{self, Dump, Peers};
-use crate::base::sys::child::find_program;
-use crate::base::sys::error::describe;
-use crate::base::sys::links::{self, Link};
-use crate::base::sys::time::monotonic;
-use crate::base::types::NodeId;
-use crate::base::types::workload::tunnel::address;
-use crate::worker::linux::net::{self, in_namespace, ip};
-use crate::worker::linux::programs::run;
-use crate::worker::network::overlay;
-use crate::worker::network::overlay::Hosts;
-use crate::worker::network::overlay::names::{TUNNEL_PREFIX, tunnel_device, tunnel_namespace, tunnel_path};
-use crate::worker::network::state::TunnelState;
+use crate::linux::net::{self, in_namespace, ip};
+use crate::linux::programs::run;
+use crate::network::overlay;
+use crate::network::overlay::Hosts;
+use crate::network::overlay::names::{TUNNEL_PREFIX, tunnel_device, tunnel_namespace, tunnel_path};
+use crate::network::state::TunnelState;
+use skep_base::sys::child::find_program;
+use skep_base::sys::error::describe;
+use skep_base::sys::links::{self, Link};
+use skep_base::sys::time::monotonic;
+use skep_base::types::NodeId;
+use skep_base::types::workload::tunnel::address;
 
 /// It is held open, because a device in a namespace whose name was deleted keeps its UDP port until it is removed.
 #[derive(Debug)]

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::workload::tunnel::is_key;
-use crate::worker::linux::programs::run;
+use crate::linux::programs::run;
+use skep_base::types::workload::tunnel::is_key;
 
 #[derive(Serialize, Deserialize)]
 pub struct Key {

@@ -28,10 +28,10 @@ use super::files::{self, StateFiles};
 use super::overlay::Hosts;
 use super::routes::{default_routes, routing_table};
 use super::state::{PeerStatus, TunnelState, TunnelStatus};
-use crate::base::sys::links;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::NodeId;
-use crate::base::types::workload::tunnel::{Encryption, End, Fault, PATH_MTUS, Peer, Report};
+use skep_base::sys::links;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::NodeId;
+use skep_base::types::workload::tunnel::{Encryption, End, Fault, PATH_MTUS, Peer, Report};
 
 mod device;
 mod key;

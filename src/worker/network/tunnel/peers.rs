@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
-use crate::base::types::NodeId;
-use crate::base::types::workload::tunnel::{address, is_key};
-use crate::worker::network::overlay::Hosts;
-use crate::worker::network::state::TunnelState;
+use crate::network::overlay::Hosts;
+use crate::network::state::TunnelState;
+use skep_base::types::NodeId;
+use skep_base::types::workload::tunnel::{address, is_key};
 
 /// The output of `wg show DEVICE dump`, without the private key.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -123,7 +123,7 @@ pub fn clash(state: &TunnelState) -> Option<String> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::tunnel::{End, Peer};
+    use skep_base::types::workload::tunnel::{End, Peer};
 
     const KEY: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 

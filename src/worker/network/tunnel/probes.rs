@@ -9,9 +9,9 @@ use std::time::Duration;
 use socket2::Socket;
 
 use super::device::Namespace;
-use crate::base::sys::icmp::{self, ECHO_REQUEST};
-use crate::base::types::NodeId;
-use crate::base::types::workload::tunnel::{Fault, address};
+use skep_base::sys::icmp::{self, ECHO_REQUEST};
+use skep_base::types::NodeId;
+use skep_base::types::workload::tunnel::{Fault, address};
 
 pub const TICK: Duration = Duration::from_secs(2);
 

@@ -10,27 +10,27 @@ use std::time::Duration;
 use mio::Token;
 
 use super::{ADOPTION_POLL, Adoption, Context, Phase, Task, descriptors};
-use crate::base::sys::error::describe;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::LogPosition;
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::process::signal_number;
-use crate::worker::executor::health::HealthCheck;
-use crate::worker::linux::cgroup::Cgroup;
-use crate::worker::linux::pid_file::{self, Role, Slot};
-use crate::worker::linux::procfs::{self, ProcessId};
-use crate::worker::linux::{budget, directories, spawn};
-use crate::worker::network::connections::ConnectionScanner;
-use crate::worker::oci::bundle::{Bundle, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
-use crate::worker::oci::filters;
-use crate::worker::oci::job::DISK_FULL;
-use crate::worker::shim::layout::cannot_write;
-use crate::worker::shim::output::Output;
-use crate::worker::shim::record::{ContainerRecord, Exit, StopCause};
-use crate::worker::shim::spec::ContainerSpec;
-use crate::worker::shim::{keeper, logs, prepare};
+use crate::executor::health::HealthCheck;
+use crate::linux::cgroup::Cgroup;
+use crate::linux::pid_file::{self, Role, Slot};
+use crate::linux::procfs::{self, ProcessId};
+use crate::linux::{budget, directories, spawn};
+use crate::network::connections::ConnectionScanner;
+use crate::oci::bundle::{Bundle, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
+use crate::oci::filters;
+use crate::oci::job::DISK_FULL;
+use crate::shim::layout::cannot_write;
+use crate::shim::output::Output;
+use crate::shim::record::{ContainerRecord, Exit, StopCause};
+use crate::shim::spec::ContainerSpec;
+use crate::shim::{keeper, logs, prepare};
+use skep_base::sys::error::describe;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::LogPosition;
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::process::signal_number;
 
 impl Task {
     pub fn start_container(spec: &ContainerSpec, token: Token, context: &mut Context) -> Self {

@@ -7,23 +7,23 @@ use mio::Token;
 
 use super::container::LAUNCH_TIMEOUT;
 use super::{Adoption, Context, Phase, Task, descriptors};
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::ObjectId;
-use crate::base::types::object::{ContainerStatus, TaskState};
-use crate::base::types::workload::details::TaskCause;
-use crate::worker::linux::budget::Claim;
-use crate::worker::linux::directories::Directories;
-use crate::worker::linux::pid_file::{self, Role};
-use crate::worker::linux::spawn::Loan;
-use crate::worker::oci::bundle::Bundle;
-use crate::worker::oci::job::DISK_FULL;
-use crate::worker::shim::layout::cannot_write;
-use crate::worker::shim::pending::{Outcome, QUIET_WAIT};
-use crate::worker::shim::prepare::{self, Child};
-use crate::worker::shim::protocol::ShimSettings;
-use crate::worker::shim::record::Exit;
-use crate::worker::shim::spec::ProcessSpec;
+use crate::linux::budget::Claim;
+use crate::linux::directories::Directories;
+use crate::linux::pid_file::{self, Role};
+use crate::linux::spawn::Loan;
+use crate::oci::bundle::Bundle;
+use crate::oci::job::DISK_FULL;
+use crate::shim::layout::cannot_write;
+use crate::shim::pending::{Outcome, QUIET_WAIT};
+use crate::shim::prepare::{self, Child};
+use crate::shim::protocol::ShimSettings;
+use crate::shim::record::Exit;
+use crate::shim::spec::ProcessSpec;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::ObjectId;
+use skep_base::types::object::{ContainerStatus, TaskState};
+use skep_base::types::workload::details::TaskCause;
 
 impl Task {
     /// The descriptors that a process may hold.

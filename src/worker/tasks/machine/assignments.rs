@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use super::{Machine, OutdatedSet};
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::tunnel::Encryption;
-use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{Lineage, Revision};
-use crate::worker::tasks::launch::File;
-use crate::worker::tasks::overlay_view::OverlayView;
+use crate::tasks::launch::File;
+use crate::tasks::overlay_view::OverlayView;
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::{Lineage, Revision};
 
 impl Machine {
     /// A new stream of assignments begins.
@@ -115,7 +114,7 @@ impl Machine {
                 self.overlays.set(*overlay);
             }
             Assignment::EncryptedOverlay(overlay) => {
-                self.apply(Assignment::Overlay(Overlay { encryption: Encryption::On, ..*overlay }.into()));
+                self.apply(Assignment::Overlay(overlay.with_encryption(Encryption::On).into()));
             }
             Assignment::Tunnel { settings, host } => {
                 self.tunnel.settings = settings;

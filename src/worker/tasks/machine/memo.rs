@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 
 use super::{Effect, Machine};
-use crate::base::codec::envelope;
-use crate::base::sys::time::Instant;
-use crate::base::types::object::{Sensitive, TaskState};
-use crate::base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
+use skep_base::codec::envelope;
+use skep_base::sys::time::Instant;
+use skep_base::types::object::{Sensitive, TaskState};
+use skep_base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
 
 #[derive(Debug, Default)]
 pub(super) struct Memo {

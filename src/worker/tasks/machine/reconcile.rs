@@ -1,18 +1,18 @@
 //! Compares one task with its assignment, and decides whether to start, stop or remove it.
 
 use super::{Effect, Machine};
-use crate::base::sys::time::Instant;
-use crate::base::types::object::{Task, TaskState, TaskStatus};
-use crate::base::types::session::LEASE;
-use crate::base::types::workload::PROCESS_EXECUTOR;
-use crate::base::types::workload::details::TaskError;
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::network::{Overlay, overlays_of};
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::{ObjectId, Timestamp};
-use crate::worker::tasks::launch;
-use crate::worker::tasks::overlay_view::OverlayView;
-use crate::worker::tasks::shutdown::Shutdown;
+use crate::tasks::launch;
+use crate::tasks::overlay_view::OverlayView;
+use crate::tasks::shutdown::Shutdown;
+use skep_base::sys::time::Instant;
+use skep_base::types::object::{Task, TaskState, TaskStatus};
+use skep_base::types::session::LEASE;
+use skep_base::types::workload::PROCESS_EXECUTOR;
+use skep_base::types::workload::details::TaskError;
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::network::{Overlay, overlays_of};
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::{ObjectId, Timestamp};
 
 impl Machine {
     pub(super) fn reconcile(&mut self, id: ObjectId, now: Instant, now_ms: u64, may_start: bool) -> Option<Effect> {

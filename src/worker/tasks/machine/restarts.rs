@@ -14,17 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Effect, Entry, Machine};
-use crate::base::sys::time::Instant;
-use crate::base::types::object::{PortConfig, Task, TaskState, TaskStatus};
-use crate::base::types::workload::details::TaskCause;
-use crate::base::types::workload::image::RESTARTS_LABEL;
-use crate::base::types::workload::restart::{Grant, Terms};
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::{ObjectId, Timestamp};
-use crate::worker::executor::{Launch, Restart};
-use crate::worker::tasks::attempts::Attempts;
-use crate::worker::tasks::launch;
-use crate::worker::tasks::shutdown::Shutdown;
+use crate::executor::{Launch, Restart};
+use crate::tasks::attempts::Attempts;
+use crate::tasks::launch;
+use crate::tasks::shutdown::Shutdown;
+use skep_base::sys::time::Instant;
+use skep_base::types::object::{PortConfig, Task, TaskState, TaskStatus};
+use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::image::RESTARTS_LABEL;
+use skep_base::types::workload::restart::{Grant, Terms};
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::{ObjectId, Timestamp};
 
 /// What the machine knows of an outage of the managers.
 #[derive(Debug, Default)]

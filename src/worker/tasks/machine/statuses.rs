@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Entry, Machine};
-use crate::base::codec::envelope;
-use crate::base::sys::time::Instant;
-use crate::base::types::object::{TaskState, TaskStatus};
-use crate::base::types::workload::details::{TaskCause, TaskDetails};
-use crate::base::types::workload::legacy::sentences;
-use crate::base::types::workload::status::DetailedStatus;
-use crate::base::types::workload::wire::StatusBatch;
-use crate::base::types::{ObjectId, Timestamp};
-use crate::worker::executor::Reports;
+use crate::executor::Reports;
+use skep_base::codec::envelope;
+use skep_base::sys::time::Instant;
+use skep_base::types::object::{TaskState, TaskStatus};
+use skep_base::types::workload::details::{TaskCause, TaskDetails};
+use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::wire::StatusBatch;
+use skep_base::types::{ObjectId, Timestamp};
 
 impl Machine {
     /// Takes what an executor has observed.

@@ -1,12 +1,12 @@
 use super::*;
-use crate::base::types::object::Task;
-use crate::base::types::session::LEASE;
-use crate::base::types::workload::LogPosition;
-use crate::base::types::workload::difference::EndpointChange;
-use crate::base::types::workload::difference::tests::overlay;
-use crate::base::types::workload::network::{EndpointState, OverlayEndpoint};
-use crate::base::types::workload::restart::{Grant, Terms};
-use crate::worker::executor::Reports;
+use crate::executor::Reports;
+use skep_base::types::object::Task;
+use skep_base::types::session::LEASE;
+use skep_base::types::workload::LogPosition;
+use skep_base::types::workload::difference::EndpointChange;
+use skep_base::types::workload::difference::testing::overlay;
+use skep_base::types::workload::network::{EndpointState, OverlayEndpoint};
+use skep_base::types::workload::restart::{Grant, Terms};
 
 const TASK: ObjectId = ObjectId(1);
 
@@ -341,14 +341,8 @@ fn a_task_that_a_backup_has_paused_is_restarted_after_the_backup() {
 
 #[test]
 fn a_difference_to_an_overlay_that_the_node_lacks_makes_it_connect_again() {
-    let endpoint = OverlayEndpoint {
-        task: ObjectId(2),
-        service: None,
-        node: NodeId(2),
-        address: [10, 0, 1, 2].into(),
-        names: Vec::new(),
-        state: EndpointState::Ready,
-    };
+    let endpoint =
+        OverlayEndpoint::new(ObjectId(2), None, NodeId(2), [10, 0, 1, 2].into(), Vec::new(), EndpointState::Ready);
     let [old] = overlay(&[]);
     let new = overlay(&[endpoint]);
     let changes = EndpointChange::between(std::slice::from_ref(&old), &new).expect("only the endpoints differ");

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::repository::Part;
 use super::{Method, Retention};
-use crate::base::types::{NodeId, Timestamp};
+use crate::types::{NodeId, Timestamp};
 
 /// The default schedule of backups, as five cron fields.
 pub const HOURLY_SCHEDULE: &str = "0 * * * *";

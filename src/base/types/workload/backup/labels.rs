@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{Method, Retention};
-use crate::base::types::labels::{BACKUP, BACKUP_DUMP, BACKUP_LOAD, duration};
+use crate::types::labels::{BACKUP, BACKUP_DUMP, BACKUP_LOAD, duration};
 
 /// The value of the label `skep.backup`, with which a service chooses how its data is backed up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::repository::GoodCopy;
-use crate::base::types::Timestamp;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::volumes::paths::quoted;
+use crate::types::Timestamp;
+use crate::types::size::binary_size;
+use crate::types::workload::volumes::paths::quoted;
 
 /// How long the last copy that was made before a loss of data is kept, even if the retention policy would remove it.
 pub const KEPT_MS: u64 = 30 * 86_400_000;

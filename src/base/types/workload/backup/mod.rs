@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use self::coverage::{Cost, DECIDING_SLOW_BACKUPS, LONG_PAUSE_MS, SlowBackups};
 use self::repository::{GoodCopy, Location, Part, RecoveryKey};
-use crate::base::types::record::Record;
-use crate::base::types::{NodeId, ObjectId, Timestamp};
+use crate::types::record::Record;
+use crate::types::{NodeId, ObjectId, Timestamp};
 
 /// The feature level that managers and nodes need to make backups.
 pub const LEVEL: u32 = 5;
@@ -374,9 +374,9 @@ impl Fault {
     }
 }
 
-impl From<Fault> for crate::base::types::Status {
+impl From<Fault> for crate::types::Status {
     fn from(Fault { cause, message, hint, .. }: Fault) -> Self {
-        use crate::base::types::Code;
+        use crate::types::Code;
         let code = if cause == Cause::Interrupted { Code::Aborted } else { Code::FailedPrecondition };
         Self::new(code, message).with_hint(hint.unwrap_or_default())
     }

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::loss::Continuity;
 use super::repository::{GoodCopy, Location, Part};
 use super::{Fault, Limits, Method, Retention};
-use crate::base::types::ObjectId;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::volumes::transfer::{Staging, Subject};
+use crate::types::ObjectId;
+use crate::types::object::Sensitive;
+use crate::types::workload::volumes::transfer::{Staging, Subject};
 
 /// A job for a node, with the access to the repositories that the job needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

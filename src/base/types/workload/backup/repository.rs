@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Method;
 use super::loss::Loss;
-use crate::base::types::Timestamp;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::volumes::path_of;
-use crate::base::types::workload::volumes::transfer::{Owners, Settings};
+use crate::types::Timestamp;
+use crate::types::object::Sensitive;
+use crate::types::workload::volumes::path_of;
+use crate::types::workload::volumes::transfer::{Owners, Settings};
 
 /// Where the repositories are, and what restic needs to reach them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::coverage::{Cost, Gap};
 use super::repository::{GoodCopy, Part};
 use super::{BackupSettings, BackupState, Cause, Method};
-use crate::base::types::{NodeId, Timestamp};
+use crate::types::{NodeId, Timestamp};
 
 /// The status of all backups of a swarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

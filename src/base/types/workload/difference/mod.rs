@@ -11,22 +11,24 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::network::{EndpointState, Overlay, OverlayEndpoint};
 use super::{Backend, IngressPort};
-use crate::base::types::ObjectId;
-use crate::base::types::object::Protocol;
+use crate::types::ObjectId;
+use crate::types::object::Protocol;
 
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 /// The feature level from which nodes can decode differences.
-pub(crate) const LEVEL: u32 = 6;
+pub const LEVEL: u32 = 6;
 
 /// A difference was made for another list. That list is unchanged.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct OtherBase;
+pub struct OtherBase;
 
 /// A change of one overlay's endpoints.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct EndpointChange {
+pub struct EndpointChange {
     pub network: ObjectId,
     endpoints: Difference<OverlayEndpoint>,
 }
@@ -72,7 +74,7 @@ impl EndpointChange {
 
 /// A change of one ingress port's backends.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct BackendChange {
+pub struct BackendChange {
     pub service: ObjectId,
     protocol: Protocol,
     published_port: u16,

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::Timestamp;
-use crate::base::types::object::Sensitive;
-use crate::base::types::record::Record;
+use crate::types::Timestamp;
+use crate::types::object::Sensitive;
+use crate::types::record::Record;
 
 /// The feature level from which the private root and the key of the ACME account can be replaced.
 pub const ROTATION_LEVEL: u32 = 6;

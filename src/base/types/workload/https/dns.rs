@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::certificate::is_private;
 use super::route::syntax;
 use super::status::Problem;
-use crate::base::types::object::Sensitive;
-use crate::base::types::record::Record;
-use crate::base::types::{Code, NodeId, Revision, Status};
+use crate::types::object::Sensitive;
+use crate::types::record::Record;
+use crate::types::{Code, NodeId, Revision, Status};
 
 /// The feature level of managers that run lego.
 pub const LEVEL: u32 = 6;

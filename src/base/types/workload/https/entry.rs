@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::route::Scheme;
 use super::{Cidr, FloatingIp};
-use crate::base::types::record::Record;
-use crate::base::types::{NodeId, ObjectId, Revision};
+use crate::types::record::Record;
+use crate::types::{NodeId, ObjectId, Revision};
 
 /// The configuration that the dispatcher sends to an entry node, besides the routes. Other nodes get none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

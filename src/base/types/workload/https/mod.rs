@@ -22,7 +22,7 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::record::Record;
+use crate::types::record::Record;
 
 /// The feature level of managers and nodes that know routes.
 pub const LEVEL: u32 = 5;

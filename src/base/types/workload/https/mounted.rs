@@ -8,8 +8,8 @@ use std::ops::Bound;
 
 use super::certificate::{Certificate, Source};
 use super::route;
-use crate::base::types::Timestamp;
-use crate::base::types::object::FileTarget;
+use crate::types::Timestamp;
+use crate::types::object::FileTarget;
 
 /// The key of the label. A service may also have labels `skep.certificate.NAME`.
 pub const LABEL: &str = "skep.certificate";

@@ -5,8 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::certificate::{Certificate, OrderFailure};
-use crate::base::types::Timestamp;
-use crate::base::types::record::Record;
+use crate::types::Timestamp;
+use crate::types::record::Record;
 
 /// When the authority wants a certificate renewed (ACME renewal information, RFC 9773).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use super::HttpsSettings;
 use super::certificate::Source;
 use super::dns::DnsStatus;
 use super::route::Scheme;
-use crate::base::types::workload::addresses::is_relative;
-use crate::base::types::{NodeId, ObjectId, Timestamp};
+use crate::types::workload::addresses::is_relative;
+use crate::types::{NodeId, ObjectId, Timestamp};
 
 /// The state of HTTPS in the swarm, without the routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,7 +153,7 @@ pub struct Problem {
 
 impl Problem {
     /// Returns whether the problem is sure to keep every visitor out of a route that has a login.
-    pub(crate) fn closes_login(&self) -> bool {
+    pub fn closes_login(&self) -> bool {
         self.severity == Severity::Error && matches!(self.cause, Cause::LoginDown | Cause::RouteClosed)
     }
 

@@ -4,4 +4,4 @@
 //! managers and command lines. What is read here never changes, and a new fact or cause needs nothing here.
 
 pub(super) mod plugins;
-pub(crate) mod sentences;
+pub mod sentences;

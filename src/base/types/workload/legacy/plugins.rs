@@ -4,11 +4,11 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 
-use crate::base::types::object::NodeDescription;
-use crate::base::types::workload::addresses::AddressCheck;
-use crate::base::types::workload::facts::{ExecutorState, NodeFacts};
-use crate::base::types::workload::printable;
-use crate::base::types::workload::tunnel::{Encryption, End, Fault, PATH_MTUS, Report, is_key};
+use crate::types::object::NodeDescription;
+use crate::types::workload::addresses::AddressCheck;
+use crate::types::workload::facts::{ExecutorState, NodeFacts};
+use crate::types::workload::printable;
+use crate::types::workload::tunnel::{Encryption, End, Fault, PATH_MTUS, Report, is_key};
 
 /// Adds the facts that have entries to `others`.
 pub fn read(description: &NodeDescription, others: NodeFacts) -> NodeFacts {
@@ -95,37 +95,44 @@ pub fn says_shutting_down(description: &NodeDescription) -> bool {
 /// Single facts. Those that the scheduler asks for allocate nothing.
 impl NodeDescription {
     /// `None` if the node has not described itself.
-    pub(crate) fn feature_level(&self) -> Option<u32> {
+    #[doc(hidden)]
+    pub fn feature_level(&self) -> Option<u32> {
         self.stated_level().or_else(|| (!self.engine_version.is_empty()).then_some(UNSTATED_LEVEL))
     }
 
-    pub(crate) fn task_ports(&self) -> Option<RangeInclusive<u16>> {
+    #[doc(hidden)]
+    pub fn task_ports(&self) -> Option<RangeInclusive<u16>> {
         let (first, last) = self.pairs(TASK_PORTS, "-").next()?;
         Some(first.parse().ok()?..=last.parse().ok()?)
     }
 
-    pub(crate) fn daemon_ports(&self) -> impl Iterator<Item = (u16, &str)> {
+    #[doc(hidden)]
+    pub fn daemon_ports(&self) -> impl Iterator<Item = (u16, &str)> {
         self.pairs(DAEMON_PORT, ": ").filter_map(|(port, flag)| Some((port.parse().ok()?, flag)))
     }
 
     /// A node below feature level 4 states none.
-    pub(crate) fn link_addresses(&self) -> impl Iterator<Item = IpNet> {
+    #[doc(hidden)]
+    pub fn link_addresses(&self) -> impl Iterator<Item = IpNet> {
         self.entries(LINK_ADDRESS).filter_map(|address| address.parse().ok())
     }
 
-    pub(crate) fn executor(&self, name: &str) -> ExecutorState<'_> {
+    #[doc(hidden)]
+    pub fn executor(&self, name: &str) -> ExecutorState<'_> {
         if self.entries(EXECUTOR).any(|ready| ready == name) {
             return ExecutorState::Ready;
         }
         self.reason(EXECUTOR_UNAVAILABLE, name).map_or(ExecutorState::Missing, ExecutorState::Unavailable)
     }
 
-    pub(crate) fn container_engine_version(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn container_engine_version(&self) -> Option<&str> {
         self.entries(ENGINE_VERSION).next()
     }
 
     /// `None` until the node has looked.
-    pub(crate) fn has_device(&self, path: &str) -> Option<bool> {
+    #[doc(hidden)]
+    pub fn has_device(&self, path: &str) -> Option<bool> {
         let is_listed = |kind| self.entries(kind).any(|listed| listed == path);
         is_listed(DEVICE).then_some(true).or(is_listed(DEVICE_MISSING).then_some(false))
     }
@@ -135,7 +142,8 @@ impl NodeDescription {
     }
 
     /// `None` also for an end that is malformed. Its key becomes an argument of `wg` on other nodes.
-    pub(crate) fn tunnel_end(&self) -> Option<End> {
+    #[doc(hidden)]
+    pub fn tunnel_end(&self) -> Option<End> {
         let mut words = self.entries(TUNNEL_END).next()?.split(' ');
         let public_key = words.next().filter(|key| is_key(key))?.to_owned();
         let port = words.next()?.parse().ok().filter(|port| *port > 0)?;
@@ -143,11 +151,13 @@ impl NodeDescription {
         Some(End { public_key, port, link_mtu })
     }
 
-    pub(crate) fn tunnel_error(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn tunnel_error(&self) -> Option<&str> {
         self.entries(TUNNEL_ERROR).next()
     }
 
-    pub(crate) fn tunnel_report(&self) -> Report {
+    #[doc(hidden)]
+    pub fn tunnel_report(&self) -> Report {
         let pairs = |kind| self.pairs(kind, " ");
         let fault = |name: &str| Fault::ALL.into_iter().find(|fault| fault.name() == name);
         Report {
@@ -158,15 +168,18 @@ impl NodeDescription {
         }
     }
 
-    pub(crate) fn has_port_error(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_port_error(&self) -> bool {
         self.entries(PORT_UNAVAILABLE).next().is_some()
     }
 
-    pub(crate) fn port_error(&self, port: &str) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn port_error(&self, port: &str) -> Option<&str> {
         self.reason(PORT_UNAVAILABLE, port)
     }
 
-    pub(crate) fn address_check(&self) -> AddressCheck {
+    #[doc(hidden)]
+    pub fn address_check(&self) -> AddressCheck {
         let unconfirmed = self.entries(ADDRESS_UNCONFIRMED).next().map(|_| AddressCheck::Unconfirmed);
         let refused = || self.entries(ADDRESS_REFUSED).next().map(|stated| AddressCheck::Refused(stated.to_owned()));
         unconfirmed.or_else(refused).unwrap_or_default()

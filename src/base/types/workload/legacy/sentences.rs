@@ -2,11 +2,11 @@
 //!
 //! A message has the form `STEP[; image DIGEST...][; WARNING]...[; for the update to version N: PULL]`.
 
-use crate::base::types::Revision;
-use crate::base::types::object::{TaskState, TaskStatus};
-use crate::base::types::workload::ReasonKind;
-use crate::base::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
-use crate::base::types::workload::pull::PullState;
+use crate::types::Revision;
+use crate::types::object::{TaskState, TaskStatus};
+use crate::types::workload::ReasonKind;
+use crate::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
+use crate::types::workload::pull::PullState;
 
 /// The step of a task that serves.
 pub const STARTED: &str = "started";

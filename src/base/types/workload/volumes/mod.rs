@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use self::transfer::Hold;
-use crate::base::types::NodeId;
-use crate::base::types::labels::{CONCURRENT_VOLUMES, DISPOSABLE_VOLUMES, SHARED_PATHS};
-use crate::base::types::object::{Mount, ServiceMode, ServiceSpec, Task};
-use crate::base::types::record::Record;
+use crate::types::NodeId;
+use crate::types::labels::{CONCURRENT_VOLUMES, DISPOSABLE_VOLUMES, SHARED_PATHS};
+use crate::types::object::{Mount, ServiceMode, ServiceSpec, Task};
+use crate::types::record::Record;
 
 /// The service label that asks for claims. Its only value is [`PIN`].
 pub const LABEL: &str = "skep.volumes";
@@ -84,7 +84,7 @@ pub struct VolumeSummary {
 
 impl VolumeSummary {
     /// Returns whether a service would lose its data if `node` were removed.
-    pub(crate) fn is_live_on(&self, node: NodeId) -> bool {
+    pub fn is_live_on(&self, node: NodeId) -> bool {
         self.claim.node == node && self.claim.exists && !self.services.is_empty()
     }
 }

@@ -6,9 +6,9 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::sys::file_names::is_finder_file;
-use crate::base::types::record::Record;
-use crate::base::types::workload::survey::Found;
+use crate::sys::file_names::is_finder_file;
+use crate::types::record::Record;
+use crate::types::workload::survey::Found;
 
 /// The feature level from which the swarm remembers a stack's paths, and nodes check a path before they mount it.
 pub const LEVEL: u32 = 6;

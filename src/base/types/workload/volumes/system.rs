@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::base::types::object::Mount;
-use crate::base::types::workload::docker_socket::clean;
+use crate::types::object::Mount;
+use crate::types::workload::docker_socket::clean;
 
 /// Returns whether a path in a container holds only temporary files. Images declare such paths as a `VOLUME` for speed.
 pub fn is_scratch(target: &str) -> bool {

@@ -19,9 +19,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{Claim, path_of};
-use crate::base::types::NodeId;
-use crate::base::types::workload::backup::coverage::Commands;
-use crate::base::types::workload::survey::WritingContainer;
+use crate::types::NodeId;
+use crate::types::workload::backup::coverage::Commands;
+use crate::types::workload::survey::WritingContainer;
 
 /// The feature level that a transfer needs in the swarm and on both nodes.
 pub const LEVEL: u32 = 5;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::pki::{self, NodeIdentity, PkiError, Trust};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::types::api::{Answer, Call, IssueRequest, ReportRequest, SessionRequest};
-use crate::base::types::object::{Availability, NodeDescription, Sensitive};
-use crate::base::types::{ChangeId, Code, Status};
-use crate::transport::client::{AssignmentStream, Client, ClientError, Session, TlsTarget};
+use skep_base::pki::{self, NodeIdentity, PkiError, Trust};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::types::api::{Answer, Call, IssueRequest, ReportRequest, SessionRequest};
+use skep_base::types::object::{Availability, NodeDescription, Sensitive};
+use skep_base::types::{ChangeId, Code, Status};
+use skep_transport::client::{AssignmentStream, Client, ClientError, Session, TlsTarget};
 
 /// What a node needs to join.
 #[derive(Debug)]

@@ -14,12 +14,12 @@ use rustix::event::{PollFlags, Timespec, epoll};
 
 use super::dial::{Dialer, Link, Swarm};
 use super::node::{Readable, SimulatedNode};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread::{self, Thread};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::sys::wake::Wake;
-use crate::base::types::{Code, Status};
-use crate::transport::client::ClientError;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread::{self, Thread};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::wake::Wake;
+use skep_base::types::{Code, Status};
+use skep_transport::client::ClientError;
 
 /// Totals over all simulated nodes.
 #[derive(Clone, Debug, Default)]
@@ -196,7 +196,7 @@ impl Server {
     fn redial(&mut self, dialer: Dialer, error: ClientError) {
         let status = error.into_status();
         let is_final = matches!(status.code, Code::PermissionDenied | Code::InvalidArgument);
-        self.counts.is_refused |= is_final || crate::manager::ca::is_waiting(&status);
+        self.counts.is_refused |= is_final || skep_manager::ca::is_waiting(&status);
         self.counts.last_error = Some(status);
         if !self.counts.is_refused {
             self.to_dial.try_send(dialer).expect("the queue has room for every node");

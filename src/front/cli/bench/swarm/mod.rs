@@ -13,20 +13,18 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::limits::allow_open_files;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::api::{Answer, Call, Filter, QueryKind, Write};
-use crate::base::types::object::{
-    Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig,
-};
-use crate::base::types::{Code, Kind, ObjectId, Role, Status};
-use crate::front::cli::bench_args::SwarmBenchArgs;
-use crate::front::command::args::Common;
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::output::{Output, tell};
-use crate::transport::client::{Client, ClientError};
+use crate::cli::bench_args::SwarmBenchArgs;
+use crate::command::args::Common;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::exit::{Exit, Failure};
+use crate::command::output::{Output, tell};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::limits::allow_open_files;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::{Answer, Call, Filter, QueryKind, Write};
+use skep_base::types::object::{Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig};
+use skep_base::types::{Code, Kind, ObjectId, Role, Status};
+use skep_transport::client::{Client, ClientError};
 
 mod dial;
 mod fleet;

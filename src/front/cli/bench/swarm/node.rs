@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use super::dial::Link;
 use super::fleet::Counts;
-use crate::base::sys::time::{Instant, wall_ms};
-use crate::base::template::NodeFields;
-use crate::base::types::object::{TaskState, TaskStatus};
-use crate::base::types::workload::pull::PullState;
-use crate::base::types::workload::wire::{Assignment, NodeCall};
-use crate::base::types::{Code, ObjectId, Status, Timestamp};
-use crate::transport::client::ClientError;
-use crate::worker::executor::Reports;
-use crate::worker::tasks::{Effect, LeaseRequest, Machine};
+use skep_base::sys::time::{Instant, wall_ms};
+use skep_base::template::NodeFields;
+use skep_base::types::object::{TaskState, TaskStatus};
+use skep_base::types::workload::pull::PullState;
+use skep_base::types::workload::wire::{Assignment, NodeCall};
+use skep_base::types::{Code, ObjectId, Status, Timestamp};
+use skep_transport::client::ClientError;
+use skep_worker::executor::Reports;
+use skep_worker::tasks::{Effect, LeaseRequest, Machine};
 
 #[derive(Debug)]
 pub struct SimulatedNode {

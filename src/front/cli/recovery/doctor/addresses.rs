@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use super::facts::ManagerFacts;
 use super::host_ports::PassingPorts;
-use crate::base::sys::error::describe;
-use crate::base::types::api::{Filter, StatusReport};
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::workload::addresses::AddressCheck;
-use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
-use crate::base::types::{Kind, Object};
-use crate::front::daemon::advertise;
-use crate::manager::allocator::links;
-use crate::manager::constraint::{host, host_of};
-use crate::manager::dispatcher::node_list;
-use crate::manager::encryption;
-use crate::node::PortNotes;
-use crate::transport::client::Client;
-use crate::worker::network::driver::NetworksClient;
-use crate::worker::network::node_list::SavedList;
-use crate::worker::network::paths::{self, Paths, Swarm};
-use crate::worker::network::sandbox::passage::{self, ClosedChain};
-use crate::worker::network::state::TunnelStatus;
-use crate::worker::network::{firewall, proxy};
-use crate::worker::shim::layout::Layout;
+use crate::daemon::advertise;
+use skep_base::sys::error::describe;
+use skep_base::types::api::{Filter, StatusReport};
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::workload::addresses::AddressCheck;
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
+use skep_base::types::{Kind, Object};
+use skep_manager::allocator::links;
+use skep_manager::constraint::{host, host_of};
+use skep_manager::dispatcher::node_list;
+use skep_manager::encryption;
+use skep_node::PortNotes;
+use skep_transport::client::Client;
+use skep_worker::network::driver::NetworksClient;
+use skep_worker::network::node_list::SavedList;
+use skep_worker::network::paths::{self, Paths, Swarm};
+use skep_worker::network::sandbox::passage::{self, ClosedChain};
+use skep_worker::network::state::TunnelStatus;
+use skep_worker::network::{firewall, proxy};
+use skep_worker::shim::layout::Layout;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddressFacts {

@@ -10,27 +10,25 @@ use super::addresses::AddressFacts;
 use super::features::{BackupFacts, HttpsFacts, PlacementFacts, collect_alerts};
 use super::kernel::KernelFacts;
 use super::runtimes::{self, Flaw};
-use crate::base::pki::{self, Identity};
-use crate::base::sys::files::RealDisk;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{
-    Answer, Call, Diagnosis, MemberReport, QueryKind, RaftState, ReportedState, StatusReport,
-};
-use crate::base::types::finding::Judgement;
-use crate::base::types::workload::disk::{Content, Disk};
-use crate::base::types::{Code, Status};
-use crate::consensus::wal::Found;
-use crate::front::cli::recovery::wal;
-use crate::front::command::args::Common;
-use crate::front::command::context::{self, OPTIONS_FILE};
-use crate::front::command::exit::Failure;
-use crate::front::daemon::run::STOPPED_FILE;
-use crate::node::{repair, retired_logs};
-use crate::transport::client::Client;
-use crate::worker::data::{disks, usage};
-use crate::worker::docker::Discovery;
-use crate::worker::network::sandbox::filters;
-use crate::worker::oci::{apparmor, runtime};
+use crate::cli::recovery::wal;
+use crate::command::args::Common;
+use crate::command::context::{self, OPTIONS_FILE};
+use crate::command::exit::Failure;
+use crate::daemon::run::STOPPED_FILE;
+use skep_base::pki::{self, Identity};
+use skep_base::sys::files::RealDisk;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Answer, Call, Diagnosis, MemberReport, QueryKind, RaftState, ReportedState, StatusReport};
+use skep_base::types::finding::Judgement;
+use skep_base::types::workload::disk::{Content, Disk};
+use skep_base::types::{Code, Status};
+use skep_consensus::wal::Found;
+use skep_node::{repair, retired_logs};
+use skep_transport::client::Client;
+use skep_worker::data::{disks, usage};
+use skep_worker::docker::Discovery;
+use skep_worker::network::sandbox::filters;
+use skep_worker::oci::{apparmor, runtime};
 
 /// The input of the checks.
 #[derive(Clone, Debug, PartialEq)]
@@ -142,7 +140,7 @@ impl ContainerSupport {
             lacks_engine: !Discovery::is_engine_installed() && rustix::process::geteuid().is_root(),
             has_runtime: runtime::installed().is_some(),
             runtime_flaws: runtimes::flaws(),
-            has_old_defaults: !crate::node::has_current_defaults(data_dir),
+            has_old_defaults: !skep_node::has_current_defaults(data_dir),
             lacks_init: runtime::init_program().is_err(),
             lacks_apparmor_parser: apparmor::lacks_parser(),
             lacks_filters: filters::are_missing(),
@@ -306,7 +304,7 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
         certificate.map(|read| read.and_then(|text| pki::identity_of_pem(&text).map_err(|error| error.to_string())));
     facts.missing = ["pki/node.key", "pki/node.crt", "pki/root.crt"].into_iter().find(|name| !path.join(name).exists());
     facts.barred = read(&path.join("node.json")).and_then(Result::ok).and_then(|text| barred(&text));
-    facts.is_sealed = crate::node::is_locked(path);
+    facts.is_sealed = skep_node::is_locked(path);
     let raft = path.join("raft");
     let mut names = names(&raft);
     names.retain(|name| name.starts_with("wal-") || name.starts_with("snap-"));
@@ -317,9 +315,9 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
         facts.damage = damage(path);
     }
     facts.lost_and_found = self::names(&raft.join("lost+found")).len();
-    facts.executor_error = crate::worker::shim::layout::unavailable_reason(path);
-    facts.unreachable_peers = crate::worker::shim::layout::unreachable_peers(path);
-    facts.engine = crate::worker::executor::choice::state(path);
+    facts.executor_error = skep_worker::shim::layout::unavailable_reason(path);
+    facts.unreachable_peers = skep_worker::shim::layout::unreachable_peers(path);
+    facts.engine = skep_worker::executor::choice::state(path);
     facts.containers = ContainerSupport::of(path);
     facts.lacks_memory_controller = lacks_memory_controller();
     facts.stopped = read(&path.join(STOPPED_FILE))
@@ -381,7 +379,7 @@ pub fn names(dir: &Path) -> Vec<String> {
 fn damage(dir: &Path) -> Option<String> {
     // Verifying a snapshot's contents needs its key. If the key is locked, only headers and checksums are checked.
     let keys = repair::data_keys(dir, None).ok().flatten();
-    match crate::consensus::wal::inspect(&RealDisk, &dir.join("raft"), keys.as_ref()) {
+    match skep_consensus::wal::inspect(&RealDisk, &dir.join("raft"), keys.as_ref()) {
         Ok(mut inspecting) => {
             // Skip batches: the log's data may not fit in memory.
             let found: Vec<Found> = inspecting.by_ref().filter(|found| !matches!(found, Found::Batch { .. })).collect();
@@ -456,9 +454,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::base::types::api::Admin;
-    use crate::front::command::output::Output;
-    use crate::node::{Config, Node};
+    use crate::command::output::Output;
+    use skep_base::types::api::Admin;
+    use skep_node::{Config, Node};
 
     #[test]
     fn the_holder_of_a_lock_is_found_by_the_files_number() {

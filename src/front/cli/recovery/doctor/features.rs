@@ -4,23 +4,23 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::facts::ManagerFacts;
-use crate::base::sys::child::find_program;
-use crate::base::sys::error::describe;
-use crate::base::types::api::Filter;
-use crate::base::types::finding::Judgement;
-use crate::base::types::workload::backup::Fault;
-use crate::base::types::workload::backup::status::BackupStatus;
-use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
-use crate::base::types::workload::https::status::{Problem, Scope};
-use crate::front::command::placement;
-use crate::front::setup::options::Flags;
-use crate::manager::https::judge;
-use crate::manager::notify::judgement;
-use crate::transport::client::Client;
-use crate::worker::https::client::ShimClient;
-use crate::worker::https::protocol::{Request, Response};
-use crate::worker::shim::layout::Layout;
-use crate::worker::{backup, restic};
+use crate::command::placement;
+use crate::setup::options::Flags;
+use skep_base::sys::child::find_program;
+use skep_base::sys::error::describe;
+use skep_base::types::api::Filter;
+use skep_base::types::finding::Judgement;
+use skep_base::types::workload::backup::Fault;
+use skep_base::types::workload::backup::status::BackupStatus;
+use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
+use skep_base::types::workload::https::status::{Problem, Scope};
+use skep_manager::https::judge;
+use skep_manager::notify::judgement;
+use skep_transport::client::Client;
+use skep_worker::https::client::ShimClient;
+use skep_worker::https::protocol::{Request, Response};
+use skep_worker::shim::layout::Layout;
+use skep_worker::{backup, restic};
 
 /// Returns the swarm's findings, or `None` for a manager that is too old for alerts.
 /// The reads are stale, so no leader is needed.

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 
-use crate::base::types::object::PublishMode;
-use crate::base::types::workload::host_ports::{Port, protocol_name};
-use crate::front::install::firewall::{active_name, skipped_rule};
-use crate::worker::docker::{Engine, Records};
-use crate::worker::executor::container::Binding;
-use crate::worker::executor::status::Status;
-use crate::worker::network::firewall;
-use crate::worker::oci::bundle::Bundle;
-use crate::worker::shim::Record;
-use crate::worker::shim::layout::Layout;
+use crate::install::firewall::{active_name, skipped_rule};
+use skep_base::types::object::PublishMode;
+use skep_base::types::workload::host_ports::{Port, protocol_name};
+use skep_worker::docker::{Engine, Records};
+use skep_worker::executor::container::Binding;
+use skep_worker::executor::status::Status;
+use skep_worker::network::firewall;
+use skep_worker::oci::bundle::Bundle;
+use skep_worker::shim::Record;
+use skep_worker::shim::layout::Layout;
 
 /// The ports in host mode that an active firewall does not apply to.
 #[derive(Clone, Debug, Default, PartialEq)]

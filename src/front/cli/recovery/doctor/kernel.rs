@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::reboot::RebootNeed;
-use crate::base::sys::netlink::{Netlink, array, value};
-use crate::worker::network::driver::NetworksClient;
-use crate::worker::network::state::NetworkState;
-use crate::worker::shim::layout::Layout;
+use skep_base::sys::netlink::{Netlink, array, value};
+use skep_worker::network::driver::NetworksClient;
+use skep_worker::network::state::NetworkState;
+use skep_worker::shim::layout::Layout;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KernelFacts {

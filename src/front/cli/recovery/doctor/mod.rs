@@ -15,11 +15,11 @@ mod runtimes;
 
 pub use checks::examine;
 
-use crate::front::cli::swarm::doctor::findings::{Finding, exit, line, rows};
-use crate::front::command::args::Common;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Ended;
-use crate::front::command::output::{Output, Written, tell};
+use crate::cli::swarm::doctor::findings::{Finding, exit, line, rows};
+use crate::command::args::Common;
+use crate::command::escape::clean;
+use crate::command::exit::Ended;
+use crate::command::output::{Output, Written, tell};
 
 /// Runs `skep doctor`.
 pub fn run(common: &Common, out: &mut Output) -> Ended {

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::base::sys::child::{self, find_program};
-use crate::base::sys::time::monotonic;
+use skep_base::sys::child::{self, find_program};
+use skep_base::sys::time::monotonic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flaw {

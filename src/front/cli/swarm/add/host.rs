@@ -3,11 +3,11 @@
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Command, Stdio};
 
-use crate::base::types::Code;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Failure, refusal};
-use crate::front::command::output::progress;
-use crate::transport::client::{SSH_FAILED, SshStage, SshUser};
+use crate::command::escape::clean;
+use crate::command::exit::{Failure, refusal};
+use crate::command::output::progress;
+use skep_base::types::Code;
+use skep_transport::client::{SSH_FAILED, SshStage, SshUser};
 
 pub struct Host<'a> {
     pub destination: &'a str,

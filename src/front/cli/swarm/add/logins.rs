@@ -5,12 +5,12 @@
 use std::path::Path;
 
 use super::host::quote;
-use crate::base::sys::time::monotonic;
-use crate::front::command::context::{CommandContext, SHARED_SOCKET};
-use crate::front::command::exit::{Failure, refusal};
-use crate::front::command::remote::{MAX_MANAGERS, SavedContexts};
-use crate::front::setup::options::Flags;
-use crate::transport::client::{Client, SshTarget};
+use crate::command::context::{CommandContext, SHARED_SOCKET};
+use crate::command::exit::{Failure, refusal};
+use crate::command::remote::{MAX_MANAGERS, SavedContexts};
+use crate::setup::options::Flags;
+use skep_base::sys::time::monotonic;
+use skep_transport::client::{Client, SshTarget};
 
 /// Returns the destinations of the managers that the command reaches by `ssh://`.
 pub fn managers(context: &CommandContext) -> Vec<String> {

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
-use crate::front::command::exit::{Failure, refusal};
+use crate::command::exit::{Failure, refusal};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {

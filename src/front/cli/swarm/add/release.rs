@@ -11,13 +11,13 @@ use ureq::http::{Request, Response, StatusCode, Uri};
 use ureq::{Agent, Body};
 
 use super::binary::Binary;
-use crate::base::image::digest::Digest;
-use crate::base::image::transport::{header, host, is_plain, join};
-use crate::base::outbound::dial::is_loopback;
-use crate::base::outbound::proxy::Proxies;
-use crate::base::outbound::{self, tls};
-use crate::base::types::Code;
-use crate::front::command::exit::{Failure, refusal};
+use crate::command::exit::{Failure, refusal};
+use skep_base::image::digest::Digest;
+use skep_base::image::transport::{header, host, is_plain, join};
+use skep_base::outbound::dial::is_loopback;
+use skep_base::outbound::proxy::Proxies;
+use skep_base::outbound::{self, tls};
+use skep_base::types::Code;
 
 /// The address of all releases.
 pub struct Releases {

@@ -4,19 +4,19 @@ use serde_json::{Value, json};
 
 use super::receivers::{STANDBY, is_on_standby};
 use super::{read_all, silence};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::alert::{Alert, AlertKind, AlertSettings};
-use crate::base::types::api::{Answer, QueryKind};
-use crate::base::types::duration::{ago, short_duration};
-use crate::base::types::finding::Finding;
-use crate::base::types::receiver::{Delivery, Format, Receiver, Silence};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Exit, Failure};
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::{table, warn};
-use crate::manager::notify::{judgement, open_alerts};
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Exit, Failure};
+use crate::command::format::FormatArg;
+use crate::command::output::{table, warn};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::alert::{Alert, AlertKind, AlertSettings};
+use skep_base::types::api::{Answer, QueryKind};
+use skep_base::types::duration::{ago, short_duration};
+use skep_base::types::finding::Finding;
+use skep_base::types::receiver::{Delivery, Format, Receiver, Silence};
+use skep_manager::notify::{judgement, open_alerts};
 
 /// Everything that the command shows.
 struct Listing {

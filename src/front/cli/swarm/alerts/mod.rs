@@ -11,15 +11,15 @@ use serde_json::{Value, json};
 
 use self::receivers::AddArgs;
 use self::silence::ScopeArgs;
-use crate::base::types::alert::AlertSettings;
-use crate::base::types::record::Record;
-use crate::base::types::{Expect, receiver};
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::Output;
-use crate::front::command::parse;
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::format::FormatArg;
+use crate::command::output::Output;
+use crate::command::parse;
+use skep_base::types::alert::AlertSettings;
+use skep_base::types::record::Record;
+use skep_base::types::{Expect, receiver};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum AlertCommand {

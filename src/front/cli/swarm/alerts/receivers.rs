@@ -9,21 +9,21 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use serde_json::{Value, json};
 
 use super::print_result;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::finding::Impact;
-use crate::base::types::object::Sensitive;
-use crate::base::types::receiver::{Delivery, Format, Receiver};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::{Code, Expect, ObjectId, Status};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{tell, warn};
-use crate::front::command::parse;
-use crate::front::command::several::at_name;
-use crate::front::command::text::TextFile;
-use crate::manager::notify::endpoint::{Endpoint, MAX_URL_BYTES};
-use crate::manager::notify::rules::{MAX_ROOTS_BYTES, check_name, check_receiver};
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{tell, warn};
+use crate::command::parse;
+use crate::command::several::at_name;
+use crate::command::text::TextFile;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::finding::Impact;
+use skep_base::types::object::Sensitive;
+use skep_base::types::receiver::{Delivery, Format, Receiver};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::{Code, Expect, ObjectId, Status};
+use skep_manager::notify::endpoint::{Endpoint, MAX_URL_BYTES};
+use skep_manager::notify::rules::{MAX_ROOTS_BYTES, check_name, check_receiver};
 
 #[derive(Clone, Debug, Args)]
 pub struct AddArgs {

@@ -7,17 +7,17 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use serde_json::{Value, json};
 
 use super::{print_result, read_all};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::alert::AlertKind;
-use crate::base::types::api::{Answer, Filter, QueryKind};
-use crate::base::types::receiver::{Silence, SilenceScope};
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, Kind, Object, Timestamp};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Failure};
-use crate::front::command::nodes::resolve_self;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{Ended, Failure};
+use crate::command::nodes::resolve_self;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::alert::AlertKind;
+use skep_base::types::api::{Answer, Filter, QueryKind};
+use skep_base::types::receiver::{Silence, SilenceScope};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, Kind, Object, Timestamp};
 
 #[derive(Clone, Debug, Args)]
 #[group(multiple = false)]

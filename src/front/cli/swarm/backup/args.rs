@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::front::command::passphrase::PassphraseArgs;
+use crate::command::passphrase::PassphraseArgs;
 
 #[derive(Clone, Debug, Args)]
 pub struct SaveArgs {

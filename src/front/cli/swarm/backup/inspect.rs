@@ -6,11 +6,11 @@ use std::path::Path;
 
 use super::opened::{Opened, failed};
 use super::save::{is_stream, shown};
-use crate::base::types::Code;
-use crate::consensus::backup::BackupError;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::Output;
-use crate::front::command::passphrase::{Passphrase, PassphraseArgs};
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::Output;
+use crate::command::passphrase::{Passphrase, PassphraseArgs};
+use skep_base::types::Code;
+use skep_consensus::backup::BackupError;
 
 /// Runs `skep backup inspect`.
 pub fn run(file: &Path, passphrase: &PassphraseArgs, out: Output) -> Ended {

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, RenameFlags, linkat, renameat_with};
 
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::files;
-use crate::base::types::Code;
-use crate::front::command::exit::Failure;
-use crate::front::command::sudo;
+use crate::command::exit::Failure;
+use crate::command::sudo;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::files;
+use skep_base::types::Code;
 
 /// A file that gets its name only when it is complete.
 ///

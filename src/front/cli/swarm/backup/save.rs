@@ -8,16 +8,16 @@ use serde_json::Value;
 use super::args::SaveArgs;
 use super::opened::{Opened, describe_info, failed};
 use super::pending_file::{PendingFile, exists};
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::types::api::BackupInfo;
-use crate::base::types::{Code, Revision};
-use crate::consensus::backup::{Summary, Writer};
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::{Output, tell, warn};
-use crate::front::command::passphrase::Passphrase;
-use crate::transport::client;
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::{Output, tell, warn};
+use crate::command::passphrase::Passphrase;
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::types::api::BackupInfo;
+use skep_base::types::{Code, Revision};
+use skep_consensus::backup::{Summary, Writer};
+use skep_transport::client;
 
 pub const WITHOUT_IMAGES: &str = "a backup holds only the names of pushed images; push them again after a restore";
 

@@ -4,25 +4,25 @@
 use std::collections::BTreeMap;
 
 use super::successors::{ResumePlan, StandbySwarm};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::duration::ago;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{BackupState, Method, Standby};
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::base::types::workload::volumes::transfer::Subject;
-use crate::base::types::workload::volumes::{Claim, path_of};
-use crate::base::types::{Code, NodeId, Timestamp};
-use crate::front::cli::workload::volume::nodes::Peer;
-use crate::front::cli::workload::volume::restore::pick;
-use crate::front::command::backup_jobs::list_copies;
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::command::progress::Progress;
-use crate::manager::volumes::replicas;
-use crate::manager::volumes::tied::overlap;
+use crate::cli::workload::volume::nodes::Peer;
+use crate::cli::workload::volume::restore::pick;
+use crate::command::backup_jobs::list_copies;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::progress::Progress;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::duration::ago;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{BackupState, Method, Standby};
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_base::types::workload::volumes::transfer::Subject;
+use skep_base::types::workload::volumes::{Claim, path_of};
+use skep_base::types::{Code, NodeId, Timestamp};
+use skep_manager::volumes::replicas;
+use skep_manager::volumes::tied::overlap;
 
 /// The volumes of the lost nodes, by the names of their claims.
 pub type LostVolumes = BTreeMap<String, LostVolume>;

@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::args::ResumeArgs;
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Availability, MembershipState, Node, NodeState, Service};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::volumes::VolumeSummary;
-use crate::base::types::{Code, NodeId, Role};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::stack::NODE_CONSTRAINT;
-use crate::manager::constraint::{Constraint, has_platform};
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::stack::NODE_CONSTRAINT;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Availability, MembershipState, Node, NodeState, Service};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::volumes::VolumeSummary;
+use skep_base::types::{Code, NodeId, Role};
+use skep_manager::constraint::{Constraint, has_platform};
 
 /// The swarm on standby, as `skep backup resume` has read it.
 pub struct StandbySwarm {
@@ -246,8 +246,8 @@ fn not_found(none: &str, reference: &str) -> Failure {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Placement;
-    use crate::base::types::workload::volumes::Claim;
+    use skep_base::types::object::Placement;
+    use skep_base::types::workload::volumes::Claim;
 
     /// Returns a swarm in which the former worker `a` has the label `disk=ssd`, and the volume of the service `db`.
     fn swarm(new_nodes: &[(&str, Role)], constraint: &str) -> StandbySwarm {

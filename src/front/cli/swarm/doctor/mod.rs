@@ -12,17 +12,17 @@ use std::time::Duration;
 use findings::{Finding, Scope, Severity, exit, line, rows};
 use serde_json::json;
 
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Answer, Filter, QueryKind};
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::workload::stream::DOCTOR_LEVEL;
-use crate::base::types::{Code, Kind, Object, Role, Status};
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Ended, Failure};
-use crate::front::command::output::tell;
-use crate::manager::notify::judgement;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::escape::clean;
+use crate::command::exit::{Ended, Failure};
+use crate::command::output::tell;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Answer, Filter, QueryKind};
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::workload::stream::DOCTOR_LEVEL;
+use skep_base::types::{Code, Kind, Object, Role, Status};
+use skep_manager::notify::judgement;
 
 /// What one node has found, or the finding that it has not answered.
 #[derive(Debug)]

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::view::View;
-use crate::base::types::MemberRole;
-use crate::base::types::object::{MountKind, Node, NodeState, Service, Task};
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::base::types::workload::volumes::{STACK_LABEL, is_shared, path_name, system};
-use crate::front::cli::swarm::baseline::Baseline;
-use crate::front::command::exit::{Failure, refusal};
-use crate::manager::constraint::{Constraint, has_platform};
-use crate::manager::volumes;
+use crate::cli::swarm::baseline::Baseline;
+use crate::command::exit::{Failure, refusal};
+use skep_base::types::MemberRole;
+use skep_base::types::object::{MountKind, Node, NodeState, Service, Task};
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_base::types::workload::volumes::{STACK_LABEL, is_shared, path_name, system};
+use skep_manager::constraint::{Constraint, has_platform};
+use skep_manager::volumes;
 
 /// Nothing can be copied from a node that does not answer.
 pub fn check_up(view: &View) -> Result<(), Failure> {

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 
 use super::room::{Room, listed_reasons, mounts_any};
 use super::view::View;
-use crate::base::sys::order::Order as _;
-use crate::base::types::NodeId;
-use crate::base::types::object::Task;
-use crate::base::types::workload::backup::Cause;
-use crate::base::types::workload::backup::order::{Job, Outcome};
-use crate::base::types::workload::volumes::{STACK_LABEL, VolumeSummary};
-use crate::front::cli::workload::volume::nodes::Peer;
-use crate::front::cli::workload::volume::relocate;
-use crate::front::command::backup_jobs::{self, Runner, SHARE_DIRECTORY, can_be_asked};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{Failure, refusal};
+use crate::cli::workload::volume::nodes::Peer;
+use crate::cli::workload::volume::relocate;
+use crate::command::backup_jobs::{self, Runner, SHARE_DIRECTORY, can_be_asked};
+use crate::command::context::CommandContext;
+use crate::command::exit::{Failure, refusal};
+use skep_base::sys::order::Order as _;
+use skep_base::types::NodeId;
+use skep_base::types::object::Task;
+use skep_base::types::workload::backup::Cause;
+use skep_base::types::workload::backup::order::{Job, Outcome};
+use skep_base::types::workload::volumes::{STACK_LABEL, VolumeSummary};
 
 /// One `skep volume move`.
 pub struct Move {

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::view::View;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Received, bounded};
-use crate::base::sys::time::monotonic;
-use crate::base::sys::{lookup, thread};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::time::monotonic;
+use skep_base::sys::{lookup, thread};
 
 /// Returns nothing for a node that serves no site.
 pub fn reminder(view: &View) -> Option<String> {

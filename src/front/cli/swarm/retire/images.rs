@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use crate::base::sys::time::monotonic;
-use crate::base::types::NodeId;
-use crate::base::types::workload::pushed::{PushedImage, Version};
-use crate::base::types::workload::stream::Message;
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::exit::{Failure, refusal};
-use crate::front::command::output::progress;
-use crate::front::deploy::images::upload;
-use crate::transport::client::of_manager;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::exit::{Failure, refusal};
+use crate::command::output::progress;
+use crate::deploy::images::upload;
+use skep_base::sys::time::monotonic;
+use skep_base::types::NodeId;
+use skep_base::types::workload::pushed::{PushedImage, Version};
+use skep_base::types::workload::stream::Message;
+use skep_transport::client::of_manager;
 
 pub fn hand_over(context: &mut CommandContext, retiring: NodeId) -> Result<(), Failure> {
     let images = context.client.records::<PushedImage>("", false, context.timeout)?;

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::view::View;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{Node, Task};
-use crate::base::types::{Lineage, NodeId};
-use crate::consensus::store::State;
-use crate::front::command::exit::{Failure, refusal};
-use crate::manager::scheduler::{Needs, NodeLoad, holds_resources};
-use crate::manager::volumes;
+use crate::command::exit::{Failure, refusal};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::{Node, Task};
+use skep_base::types::{Lineage, NodeId};
+use skep_consensus::store::State;
+use skep_manager::scheduler::{Needs, NodeLoad, holds_resources};
+use skep_manager::volumes;
 
 /// The loads of the other nodes, with the tasks that the plan has given them so far.
 pub struct Room {

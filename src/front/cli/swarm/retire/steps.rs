@@ -7,20 +7,20 @@ use super::data::{self, Backups, Move};
 use super::images;
 use super::room::Room;
 use super::view::{BASELINE_LABEL, View};
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{QueryKind, Write};
-use crate::base::types::object::{Availability, Node};
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::base::types::{Code, Kind, ObjectId};
-use crate::front::cli::swarm::baseline::{Baseline, Services, Settling};
-use crate::front::cli::workload::service::drain;
-use crate::front::cli::workload::volume::relocate;
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::output::progress;
-use crate::front::deploy::wait::{WaitOptions, Waiter};
-use crate::transport::client::ClientError;
+use crate::cli::swarm::baseline::{Baseline, Services, Settling};
+use crate::cli::workload::service::drain;
+use crate::cli::workload::volume::relocate;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{Exit, Failure};
+use crate::command::output::progress;
+use crate::deploy::wait::{WaitOptions, Waiter};
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{QueryKind, Write};
+use skep_base::types::object::{Availability, Node};
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_base::types::{Code, Kind, ObjectId};
+use skep_transport::client::ClientError;
 
 /// Takes the data and the tasks off the node, and waits until the services run elsewhere. Returns the moves that it has made.
 pub fn empty(

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::room::Room;
 use super::view::{BASELINE_LABEL, View, idle_tasks};
 use super::{checks, dns};
-use crate::base::types::api::MemberReport;
-use crate::base::types::object::{
+use crate::cli::swarm::baseline::Services;
+use crate::cli::swarm::baseline::tests::summary;
+use crate::command::exit::Failure;
+use skep_base::types::api::MemberReport;
+use skep_base::types::object::{
     Availability, ContainerSpec, Mount, MountKind, Node, NodeState, Placement, Runtime, Task, TaskState,
 };
-use crate::base::types::workload::TaskSummary;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::status::{EntryStatus, HttpsStatus, RouteStatus};
-use crate::base::types::workload::volumes::{Claim, VolumeSummary};
-use crate::base::types::{MemberRole, NodeId, ObjectId, RaftId, Role};
-use crate::front::cli::swarm::baseline::Services;
-use crate::front::cli::swarm::baseline::tests::summary;
-use crate::front::command::exit::Failure;
+use skep_base::types::workload::TaskSummary;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::status::{EntryStatus, HttpsStatus, RouteStatus};
+use skep_base::types::workload::volumes::{Claim, VolumeSummary};
+use skep_base::types::{MemberRole, NodeId, ObjectId, RaftId, Role};
 
 /// The first node retires, and runs one task of `web`. A name with `m` is a manager, and one with `u` a manager that is unreachable.
 fn view(names: &str) -> View {
@@ -185,12 +185,7 @@ fn the_data_of_a_service_that_does_not_run_is_not_left_behind() {
     let mut ended = view.tasks.remove(0);
     ended.status.state = TaskState::Shutdown;
     view.services.summaries[0].service.spec.task = ended.spec.clone();
-    let listed = |task: &Task, sequence| TaskSummary {
-        task: task.clone(),
-        name: String::new(),
-        node_name: String::new(),
-        sequence,
-    };
+    let listed = |task: &Task, sequence| TaskSummary::new(task.clone(), String::new(), String::new(), sequence);
     assert!(idle_tasks(&[listed(&ended, 0), listed(&task(1), 1)], NodeId(0)).is_empty());
     view.idle_tasks = idle_tasks(&[listed(&ended, 0)], NodeId(0));
     refuses(&view, "volume data of service web is not pinned");

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::MemberReport;
-use crate::base::types::object::{Availability, Node, Service, Task, TaskState};
-use crate::base::types::workload::https::status::HttpsStatus;
-use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL, VolumeSummary};
-use crate::base::types::workload::{Convergence, TaskFilter, TaskSummary};
-use crate::base::types::{Code, NodeId, ObjectId};
-use crate::front::cli::swarm::baseline::{Baseline, Services};
-use crate::front::command::backup_jobs;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::nodes::member_reports;
+use crate::cli::swarm::baseline::{Baseline, Services};
+use crate::command::backup_jobs;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::nodes::member_reports;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::MemberReport;
+use skep_base::types::object::{Availability, Node, Service, Task, TaskState};
+use skep_base::types::workload::https::status::HttpsStatus;
+use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL, VolumeSummary};
+use skep_base::types::workload::{Convergence, TaskFilter, TaskSummary};
+use skep_base::types::{Code, NodeId, ObjectId};
 
 /// The label of a node that holds the [`Baseline`] of its retirement.
 pub const BASELINE_LABEL: &str = "skep.retiring";

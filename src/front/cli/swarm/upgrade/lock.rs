@@ -12,12 +12,12 @@ use std::path::PathBuf;
 use rustix::fs::{FlockOperation, flock};
 
 use super::view::activity;
-use crate::base::types::api::{Filter, Write};
-use crate::base::types::{Code, Kind, Object};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::nodes::member_reports;
-use crate::front::command::output::warn;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::nodes::member_reports;
+use crate::command::output::warn;
+use skep_base::types::api::{Filter, Write};
+use skep_base::types::{Code, Kind, Object};
 
 pub struct Lock {
     holder: String,

@@ -13,19 +13,19 @@ use super::run::{Before, Run};
 use super::target::{Boot, Target};
 use super::view::{Seat, Swarm, activity, tasks_on};
 use super::{COLUMNS, conclude, rows};
-use crate::base::types::NodeId;
-use crate::base::types::api::ReportedState;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::TaskFilter;
-use crate::front::cli::swarm::add::destination;
-use crate::front::cli::swarm::baseline::{Baseline, Services, Settling};
-use crate::front::cli::swarm::unlock;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{progress, table, warn};
-use crate::front::command::pinned;
-use crate::front::command::several;
-use crate::manager::volumes;
+use crate::cli::swarm::add::destination;
+use crate::cli::swarm::baseline::{Baseline, Services, Settling};
+use crate::cli::swarm::unlock;
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{progress, table, warn};
+use crate::command::pinned;
+use crate::command::several;
+use skep_base::types::NodeId;
+use skep_base::types::api::ReportedState;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::TaskFilter;
+use skep_manager::volumes;
 
 #[derive(Clone, Debug, Args)]
 pub struct RebootArgs {
@@ -204,7 +204,7 @@ fn warn_of_data(context: &mut CommandContext, nodes: &[NodeId]) -> Result<(), Fa
     pinned::report(context, |volume| nodes.contains(&volume.claim.node), "its tasks wait while that machine reboots");
     let claims = context.client.volumes(false, context.timeout)?;
     let nodes = nodes.iter().map(NodeId::to_string).collect();
-    let filter = TaskFilter { nodes, states: vec![TaskState::Running], ..TaskFilter::default() };
+    let filter = TaskFilter::default().with_nodes(nodes).with_states(vec![TaskState::Running]);
     for summary in context.client.tasks(&filter, false, context.timeout)? {
         let names = volumes::volume_names(&summary.task);
         if let Some(name) = names.iter().find(|name| !claims.iter().any(|it| it.claim.name == **name)) {

@@ -11,13 +11,13 @@ use super::lock::Lock;
 use super::plan::{self, Plan, Progress, unready};
 use super::target::Target;
 use super::view::{Member, Swarm, Tasks, activity, tasks_on};
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::Admin;
-use crate::base::types::{Code, NodeId};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::progress;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::progress;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::Admin;
+use skep_base::types::{Code, NodeId};
 
 pub struct Run<'a> {
     context: &'a mut CommandContext,

@@ -3,11 +3,11 @@
 use super::plan::{self, Candidate};
 use super::target::Target;
 use super::view::Swarm;
-use crate::base::types::NodeId;
-use crate::front::cli::swarm::add::sources::Sources;
-use crate::front::command::exit::{Failure, refusal};
-use crate::front::command::output::warn;
-use crate::front::setup::VERSION;
+use crate::cli::swarm::add::sources::Sources;
+use crate::command::exit::{Failure, refusal};
+use crate::command::output::warn;
+use crate::setup::VERSION;
+use skep_base::types::NodeId;
 
 /// The machines that have answered, and what is wrong with the others. The first two lists have the same order.
 #[derive(Default)]

@@ -5,15 +5,15 @@ use std::rc::Rc;
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
-use crate::base::image::digest::Digest;
-use crate::base::types::api::ReportedState;
-use crate::base::types::{ClusterId, Index, NodeId};
-use crate::front::cli::swarm::add::binary::{Binary, Copied, in_directory, is_version};
-use crate::front::cli::swarm::add::host::{Host, Logins, quote};
-use crate::front::cli::swarm::add::machine::{Access, Machine, PROBE};
-use crate::front::command::exit::{Exit, Failure, refusal};
-use crate::front::command::unlock_key::read_unseen;
-use crate::front::setup::PACKAGED_BINARY;
+use crate::cli::swarm::add::binary::{Binary, Copied, in_directory, is_version};
+use crate::cli::swarm::add::host::{Host, Logins, quote};
+use crate::cli::swarm::add::machine::{Access, Machine, PROBE};
+use crate::command::exit::{Exit, Failure, refusal};
+use crate::command::unlock_key::read_unseen;
+use crate::setup::PACKAGED_BINARY;
+use skep_base::image::digest::Digest;
+use skep_base::types::api::ReportedState;
+use skep_base::types::{ClusterId, Index, NodeId};
 
 pub struct Target<'a> {
     pub host: Host<'a>,

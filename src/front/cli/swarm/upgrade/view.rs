@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::{Answer, DiskLevel, Filter, QueryKind, RaftState};
-use crate::base::types::object::{Cluster, Node, NodeState, TaskState};
-use crate::base::types::workload::revision::StackLease;
-use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
-use crate::base::types::workload::{Convergence, TaskFilter, TaskSummary};
-use crate::base::types::{ClusterId, Code, Index, Kind, MemberRole, NodeId, Object, ObjectId};
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::exit::{Failure, refusal};
-use crate::front::command::nodes::member_reports;
-use crate::manager::orchestrator::progress::CRASH_LOOP_MS;
-use crate::manager::orchestrator::record::Record;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::exit::{Failure, refusal};
+use crate::command::nodes::member_reports;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::{Answer, DiskLevel, Filter, QueryKind, RaftState};
+use skep_base::types::object::{Cluster, Node, NodeState, TaskState};
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
+use skep_base::types::workload::{Convergence, TaskFilter, TaskSummary};
+use skep_base::types::{ClusterId, Code, Index, Kind, MemberRole, NodeId, Object, ObjectId};
+use skep_manager::orchestrator::progress::CRASH_LOOP_MS;
+use skep_manager::orchestrator::record::Record;
 
 #[derive(Clone, Debug)]
 pub struct Swarm {
@@ -159,7 +159,7 @@ impl Tasks {
 
 pub fn tasks_on(context: &mut CommandContext, node: NodeId) -> Result<Tasks, Failure> {
     let states = vec![TaskState::Running, TaskState::Complete];
-    let filter = TaskFilter { nodes: vec![node.to_string()], states, ..TaskFilter::default() };
+    let filter = TaskFilter::default().with_nodes(vec![node.to_string()]).with_states(states);
     Ok(Tasks::of(context.client.tasks(&filter, false, context.timeout)?, wall_ms()))
 }
 
@@ -208,7 +208,7 @@ const WAIT: &str = "wait until that has ended";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::Task;
+    use skep_base::types::object::Task;
 
     /// Returns whether the end of a task counts against the upgrade.
     fn check(restarts: u64, age_ms: u64) -> bool {
@@ -217,7 +217,7 @@ mod tests {
         let mut task = Task { desired_state: TaskState::Running, ..Task::default() };
         task.status.state = TaskState::Running;
         task.annotations.labels = record.labels();
-        let summary = TaskSummary { task, name: "web.1".to_owned(), node_name: String::new(), sequence: 0 };
+        let summary = TaskSummary::new(task, "web.1".to_owned(), String::new(), 0);
         !Tasks::of(vec![summary], age_ms).lost_by(&Tasks::default()).is_empty()
     }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::types::Code;
-use crate::base::types::preview::{self, Preview};
-use crate::base::types::record::UPGRADE_HINT;
-use crate::base::types::user::{self, User, UserRole};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use skep_base::types::Code;
+use skep_base::types::preview::{self, Preview};
+use skep_base::types::record::UPGRADE_HINT;
+use skep_base::types::user::{self, User, UserRole};
 
 /// Parses the value of `--stack`, which is the name of a stack or a pattern.
 pub fn stack(text: &str) -> Result<String, String> {

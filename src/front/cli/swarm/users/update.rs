@@ -4,14 +4,14 @@ use clap::{ArgGroup, Args};
 
 use super::grant::{self, stack};
 use super::{LIST_HINT, document, find, name, role, warn_of_access_to_nodes, write_failure};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::preview::host_pattern;
-use crate::base::types::record::UPGRADE_HINT;
-use crate::base::types::user::{UPDATE_LEVEL, User, UserRole};
-use crate::base::types::{Code, Timestamp};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::tell;
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::tell;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::preview::host_pattern;
+use skep_base::types::record::UPGRADE_HINT;
+use skep_base::types::user::{UPDATE_LEVEL, User, UserRole};
+use skep_base::types::{Code, Timestamp};
 
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("change").required(true).multiple(true)))]

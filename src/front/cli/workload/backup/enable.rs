@@ -8,17 +8,17 @@ use super::key::KeyFile;
 use super::list;
 use super::source::SourceArgs;
 use super::trial::Trial;
-use crate::base::types::api::Filter;
-use crate::base::types::labels::schedule::{Schedule, time_zone};
-use crate::base::types::workload::backup::repository::Location;
-use crate::base::types::workload::backup::{BackupSettings, HOURLY_LEVEL, Retention};
-use crate::base::types::{Expect, Kind, Object};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::tell;
-use crate::front::command::parse;
-use crate::front::command::steps::milliseconds;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::tell;
+use crate::command::parse;
+use crate::command::steps::milliseconds;
+use skep_base::types::api::Filter;
+use skep_base::types::labels::schedule::{Schedule, time_zone};
+use skep_base::types::workload::backup::repository::Location;
+use skep_base::types::workload::backup::{BackupSettings, HOURLY_LEVEL, Retention};
+use skep_base::types::{Expect, Kind, Object};
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {

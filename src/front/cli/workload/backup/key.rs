@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::source::SourceArgs;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::error::describe;
-use crate::base::sys::files;
-use crate::base::types::Code;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::repository::RecoveryKey;
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{tell, warn};
-use crate::front::command::sudo;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{tell, warn};
+use crate::command::sudo;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::describe;
+use skep_base::sys::files;
+use skep_base::types::Code;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::repository::RecoveryKey;
 
 /// A recovery key, and the path of its file.
 pub struct KeyFile {

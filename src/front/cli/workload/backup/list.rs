@@ -3,21 +3,21 @@
 use serde_json::{Value, json};
 
 use super::{claim_name, find, not_found, with_hint};
-use crate::base::sys::order::Order as _;
-use crate::base::types::duration::{ago, short_duration};
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::coverage::{DEFAULT_CHECK_SCHEDULE, Gap};
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
-use crate::base::types::workload::backup::{Method, Work};
-use crate::base::types::workload::volumes::{is_name, path_of};
-use crate::front::command::backup_jobs::{describe_progress, list_copies};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended};
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::{self, tell, word};
-use crate::manager::backup::not_enabled;
+use crate::command::backup_jobs::{describe_progress, list_copies};
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended};
+use crate::command::format::FormatArg;
+use crate::command::output::{self, tell, word};
+use skep_base::sys::order::Order as _;
+use skep_base::types::duration::{ago, short_duration};
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::coverage::{DEFAULT_CHECK_SCHEDULE, Gap};
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
+use skep_base::types::workload::backup::{Method, Work};
+use skep_base::types::workload::volumes::{is_name, path_of};
+use skep_manager::backup::not_enabled;
 
 /// Runs `skep backup ls` without a name. Shows each part with its last good copy, and then the data that has no backup.
 pub fn parts(context: &mut CommandContext, format: &FormatArg) -> Ended {

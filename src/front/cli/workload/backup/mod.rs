@@ -12,19 +12,19 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 
-use crate::base::types::Code;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
-use crate::base::types::workload::backup::{BackupSettings, Work};
-use crate::base::types::workload::volumes::{path_name, path_of};
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::{Output, tell};
-use crate::front::command::question;
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::format::FormatArg;
+use crate::command::output::{Output, tell};
+use crate::command::question;
+use skep_base::types::Code;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
+use skep_base::types::workload::backup::{BackupSettings, Work};
+use skep_base::types::workload::volumes::{path_name, path_of};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {

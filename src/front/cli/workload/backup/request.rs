@@ -9,22 +9,22 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{find, list, names, not_found, with_hint};
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::monotonic;
-use crate::base::types::Code;
-use crate::base::types::duration::short_duration;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
-use crate::base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Work};
-use crate::front::command::backup_jobs::describe_progress;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{tell, warn};
-use crate::front::command::progress::Progress;
-use crate::manager::backup::not_enabled;
-use crate::transport::client::ClientError;
+use crate::command::backup_jobs::describe_progress;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{tell, warn};
+use crate::command::progress::Progress;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::monotonic;
+use skep_base::types::Code;
+use skep_base::types::duration::short_duration;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
+use skep_base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Work};
+use skep_manager::backup::not_enabled;
+use skep_transport::client::ClientError;
 
 #[derive(Clone, Debug, Args)]
 pub struct RequestArgs {
@@ -343,8 +343,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::Timestamp;
-    use crate::base::types::workload::backup::BackupState;
+    use skep_base::types::Timestamp;
+    use skep_base::types::workload::backup::BackupState;
 
     #[test]
     fn an_earlier_success_is_not_the_outcome_of_a_request() {

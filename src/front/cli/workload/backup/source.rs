@@ -7,13 +7,13 @@ use clap::Args;
 use zeroize::Zeroizing;
 
 use super::super::credentials::{Credentials, Meaning, Reader};
-use crate::base::types::Code;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::backup::repository::{Location, RecoveryKey};
-pub use crate::front::command::backup_jobs::local_path;
-use crate::front::command::context::read_data;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
+pub use crate::command::backup_jobs::local_path;
+use crate::command::context::read_data;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use skep_base::types::Code;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::repository::{Location, RecoveryKey};
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct SourceArgs {

@@ -7,19 +7,19 @@ use serde_json::{Value, json};
 
 use super::key::KeyFile;
 use super::source::local_path;
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::workload::backup::order::{Access, Job, Outcome};
-use crate::base::types::workload::backup::repository::{Location, Part};
-use crate::base::types::workload::backup::status::BackupStatus;
-use crate::base::types::workload::backup::{Cause, Fault, Limits};
-use crate::base::types::{Code, Role};
-use crate::front::command::backup_jobs::{self, Runner, can_be_asked, failure_on};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{tell, warn};
-use crate::manager::volumes::search::may_have_volumes;
+use crate::command::backup_jobs::{self, Runner, can_be_asked, failure_on};
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::{tell, warn};
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::workload::backup::order::{Access, Job, Outcome};
+use skep_base::types::workload::backup::repository::{Location, Part};
+use skep_base::types::workload::backup::status::BackupStatus;
+use skep_base::types::workload::backup::{Cause, Fault, Limits};
+use skep_base::types::{Code, Role};
+use skep_manager::volumes::search::may_have_volumes;
 
 /// A test of whether the nodes can use a repository.
 pub struct Trial<'a> {

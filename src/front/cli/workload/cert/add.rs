@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 use super::changes::{self, Changes};
-use crate::base::pki::site::{Assembled, Parts, subject_of};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::api::Filter;
-use crate::base::types::workload::https::certificate::{Certificate, Source};
-use crate::front::command::context::{CommandContext, read_data};
-use crate::front::command::exit::{Ended, Failure};
-use crate::front::command::output::{tell, warn};
-use crate::front::command::question;
-use crate::front::command::text::TextFile;
+use crate::command::context::{CommandContext, read_data};
+use crate::command::exit::{Ended, Failure};
+use crate::command::output::{tell, warn};
+use crate::command::question;
+use crate::command::text::TextFile;
+use skep_base::pki::site::{Assembled, Parts, subject_of};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::certificate::{Certificate, Source};
 
 /// Assembles a certificate from the files, and warns if its chain may be incomplete or it is not valid yet.
 pub fn read(files: &[PathBuf], is_json: bool) -> Result<Certificate, Failure> {

@@ -9,10 +9,10 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 
-use crate::base::outbound::tls;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{Certificate, Source};
-use crate::base::types::workload::https::status::RouteStatus;
+use skep_base::outbound::tls;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::{Certificate, Source};
+use skep_base::types::workload::https::status::RouteStatus;
 
 /// What a new certificate does to the hosts of the routes.
 #[derive(Debug, Default, PartialEq, Eq)]

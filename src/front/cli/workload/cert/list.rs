@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::Filter;
-use crate::base::types::record::Record;
-use crate::base::types::workload::https::certificate::{Certificate, Order, Source, is_private};
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::base::types::workload::https::renewal::{RenewalAdvice, renewal_time};
-use crate::base::types::workload::https::{HttpsSettings, mounted, route};
-use crate::base::types::{Code, Timestamp};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended};
-use crate::front::command::format::FormatArg;
-use crate::transport::client::{Client, ClientError};
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended};
+use crate::command::format::FormatArg;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::Filter;
+use skep_base::types::record::Record;
+use skep_base::types::workload::https::certificate::{Certificate, Order, Source, is_private};
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::https::renewal::{RenewalAdvice, renewal_time};
+use skep_base::types::workload::https::{HttpsSettings, mounted, route};
+use skep_base::types::{Code, Timestamp};
+use skep_transport::client::{Client, ClientError};
 
 /// Prints a row for each certificate, and for each order whose host has no certificate yet.
 pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> Ended {

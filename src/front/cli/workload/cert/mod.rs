@@ -12,21 +12,21 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::Code;
-use crate::base::types::record::Versioned;
-use crate::base::types::workload::https::certificate::{Certificate, Order};
-use crate::base::types::workload::https::dns::wildcard_over;
-use crate::base::types::workload::https::renewal::FormerCertificates;
-use crate::base::types::workload::https::route;
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::Output;
-use crate::front::command::several::at_name;
-use crate::transport::client::ClientError;
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::format::FormatArg;
+use crate::command::output::Output;
+use crate::command::several::at_name;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::Code;
+use skep_base::types::record::Versioned;
+use skep_base::types::workload::https::certificate::{Certificate, Order};
+use skep_base::types::workload::https::dns::wildcard_over;
+use skep_base::types::workload::https::renewal::FormerCertificates;
+use skep_base::types::workload::https::route;
+use skep_transport::client::ClientError;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum CertCommand {

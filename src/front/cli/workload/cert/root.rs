@@ -6,15 +6,15 @@ use clap::Args;
 use serde_json::json;
 
 use super::{POLL, cannot, not_found, request_failed, wait_deadline};
-use crate::base::sys::time::monotonic;
-use crate::base::types::Code;
-use crate::base::types::record::Versioned;
-use crate::base::types::workload::https::certificate::{Certificate, PrivateRoot};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::tell;
-use crate::front::command::parse;
-use crate::front::command::steps::milliseconds;
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::tell;
+use crate::command::parse;
+use crate::command::steps::milliseconds;
+use skep_base::sys::time::monotonic;
+use skep_base::types::Code;
+use skep_base::types::record::Versioned;
+use skep_base::types::workload::https::certificate::{Certificate, PrivateRoot};
 
 #[derive(Clone, Debug, Args)]
 pub struct RootArgs {

@@ -7,20 +7,20 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::NAMED_SITES;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::Filter;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::{
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::question;
+use crate::command::text::TextFile;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::Filter;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::https::certificate::{
     AUTHORITY_LEVEL, AcmeAccount, Certificate, ExternalAccount, is_staging,
 };
-use crate::base::types::workload::https::{HttpsSettings, mounted};
-use crate::base::types::{Kind, Object, Timestamp};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::command::question;
-use crate::front::command::text::TextFile;
+use skep_base::types::workload::https::{HttpsSettings, mounted};
+use skep_base::types::{Kind, Object, Timestamp};
 
 #[derive(Clone, Debug, Args)]
 pub struct BindingArgs {

@@ -6,16 +6,16 @@ use std::time::Duration;
 use clap::Args;
 
 use super::super::credentials::{Credentials, Meaning, Reader};
-use crate::base::types::duration::short_duration;
-use crate::base::types::record::{UPGRADE_HINT, Versioned};
-use crate::base::types::workload::https::dns::{self, DnsSettings, DnsStatus};
-use crate::base::types::workload::https::status::{Cause, Problem, Severity};
-use crate::base::types::{Code, Expect};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::command::parse;
-use crate::front::command::steps::milliseconds;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::parse;
+use crate::command::steps::milliseconds;
+use skep_base::types::duration::short_duration;
+use skep_base::types::record::{UPGRADE_HINT, Versioned};
+use skep_base::types::workload::https::dns::{self, DnsSettings, DnsStatus};
+use skep_base::types::workload::https::status::{Cause, Problem, Severity};
+use skep_base::types::{Code, Expect};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct DnsArgs {
@@ -230,7 +230,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::base::types::object::Sensitive;
+    use skep_base::types::object::Sensitive;
 
     #[derive(Parser)]
     struct Line {
@@ -256,8 +256,8 @@ mod tests {
 
     #[test]
     fn an_overdue_renewal_is_waited_for_and_a_failed_one_is_not() {
-        use crate::base::types::workload::https::dns::WildcardStatus;
-        use crate::base::types::workload::https::status::Scope;
+        use skep_base::types::workload::https::dns::WildcardStatus;
+        use skep_base::types::workload::https::status::Scope;
 
         for (cause, is_awaited) in [(Cause::NotRenewed, true), (Cause::DnsProviderFailed, false)] {
             let problem = Problem {

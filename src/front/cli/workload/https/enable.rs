@@ -9,20 +9,20 @@ use clap::{Args, ValueEnum};
 
 use super::authority::{self, BindingArgs};
 use super::{dns, status};
-use crate::base::sys::time::monotonic;
-use crate::base::types::workload::https::certificate::PRIVATE_DOMAINS;
-use crate::base::types::workload::https::status::{Cause, HttpsStatus, Problem, Severity};
-use crate::base::types::workload::https::{Cidr, FloatingIp, HttpsSettings};
-use crate::base::types::{Code, Expect};
-use crate::front::command::args::boolean;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{tell, warn};
-use crate::front::command::port_warnings::warn_of_closed_entry;
-use crate::front::command::steps::milliseconds;
-use crate::front::command::text::TextFile;
-use crate::front::command::{parse, question};
+use crate::command::args::boolean;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{tell, warn};
+use crate::command::port_warnings::warn_of_closed_entry;
+use crate::command::steps::milliseconds;
+use crate::command::text::TextFile;
+use crate::command::{parse, question};
+use skep_base::sys::time::monotonic;
+use skep_base::types::workload::https::certificate::PRIVATE_DOMAINS;
+use skep_base::types::workload::https::status::{Cause, HttpsStatus, Problem, Severity};
+use skep_base::types::workload::https::{Cidr, FloatingIp, HttpsSettings};
+use skep_base::types::{Code, Expect};
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {

@@ -10,20 +10,20 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::Filter;
-use crate::base::types::workload::https::entry::{AccessLine, AccessPage};
-use crate::base::types::workload::https::status::RouteStatus;
-use crate::base::types::workload::stream::{AccessQuery, MAX_ACCESS_LINES};
-use crate::base::types::{Code, NodeId, Timestamp};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::objects::SHORT_ID;
-use crate::front::command::output::{Written, is_read, warn};
-use crate::front::deploy::wait::is_transient;
-use crate::transport::client::ask_nodes;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::objects::SHORT_ID;
+use crate::command::output::{Written, is_read, warn};
+use crate::deploy::wait::is_transient;
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::entry::{AccessLine, AccessPage};
+use skep_base::types::workload::https::status::RouteStatus;
+use skep_base::types::workload::stream::{AccessQuery, MAX_ACCESS_LINES};
+use skep_base::types::{Code, NodeId, Timestamp};
+use skep_transport::client::ask_nodes;
 
 #[derive(Clone, Debug, Args)]
 pub struct LogsArgs {

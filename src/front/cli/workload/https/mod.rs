@@ -12,16 +12,16 @@ mod vacancy;
 
 use clap::Subcommand;
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::Filter;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::status::{Problem, Severity};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended};
-use crate::front::command::output::tell;
-use crate::front::command::question;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended};
+use crate::command::output::tell;
+use crate::command::question;
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::status::{Problem, Severity};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum HttpsCommand {

@@ -4,15 +4,15 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{describe, distinct};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::duration::short_duration;
-use crate::base::types::workload::https::route::Scheme;
-use crate::base::types::workload::https::status::{RouteStatus, state};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::{DONE, Ended};
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::{tell, word};
-use crate::front::command::parse::{self, FilterTerm};
+use crate::command::context::CommandContext;
+use crate::command::exit::{DONE, Ended};
+use crate::command::format::FormatArg;
+use crate::command::output::{tell, word};
+use crate::command::parse::{self, FilterTerm};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::duration::short_duration;
+use skep_base::types::workload::https::route::Scheme;
+use skep_base::types::workload::https::status::{RouteStatus, state};
 
 #[derive(Clone, Debug, Args)]
 pub struct LsArgs {

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{describe, distinct, dns};
-use crate::base::types::api::Filter;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::dns::DnsStatus;
-use crate::base::types::workload::https::route::Scheme;
-use crate::base::types::workload::https::status::{
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Exit};
+use crate::command::output;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::dns::DnsStatus;
+use skep_base::types::workload::https::route::Scheme;
+use skep_base::types::workload::https::status::{
     Cause, EntryStatus, HttpsStatus, Problem, RouteStatus, Scope, Severity, WHY_HTTP1, state,
 };
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Exit};
-use crate::front::command::output;
 
 pub fn run(context: &mut CommandContext) -> Ended {
     let status = context.client.https_status(context.stale, context.timeout)?;

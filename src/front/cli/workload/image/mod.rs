@@ -8,17 +8,17 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::pushed::{self, ImageSummary};
-use crate::base::types::workload::stream::Request;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Timestamp};
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{cannot, repeatable};
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::{Output, tell};
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::error::{cannot, repeatable};
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::format::FormatArg;
+use crate::command::output::{Output, tell};
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::pushed::{self, ImageSummary};
+use skep_base::types::workload::stream::Request;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Timestamp};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ImageCommand {

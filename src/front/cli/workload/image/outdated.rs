@@ -9,26 +9,26 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::base::image::digest::Digest;
-use crate::base::image::outdated::{self, Answer, Questions};
-use crate::base::image::reference::Reference;
-use crate::base::image::settings::SettingsDirs;
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Sensitive, Service, UpdateState};
-use crate::base::types::workload::image::{split, without_digest};
-use crate::base::types::workload::outdated::ImageState;
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::base::types::{Code, Kind, Object};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::format::FormatArg;
-use crate::front::command::heartbeat::Heartbeat;
-use crate::front::command::output::{Output, warn};
-use crate::front::deploy::images::pin::are_lookups_disabled;
-use crate::front::deploy::queries;
-use crate::front::stack::images::lookup::NAMES_AT_ONCE;
-use crate::manager::outdated::select;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::format::FormatArg;
+use crate::command::heartbeat::Heartbeat;
+use crate::command::output::{Output, warn};
+use crate::deploy::images::pin::are_lookups_disabled;
+use crate::deploy::queries;
+use crate::stack::images::lookup::NAMES_AT_ONCE;
+use skep_base::image::digest::Digest;
+use skep_base::image::outdated::{self, Answer, Questions};
+use skep_base::image::reference::Reference;
+use skep_base::image::settings::SettingsDirs;
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Sensitive, Service, UpdateState};
+use skep_base::types::workload::image::{split, without_digest};
+use skep_base::types::workload::outdated::ImageState;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, Kind, Object};
+use skep_manager::outdated::select;
 
 #[derive(Clone, Debug, Args)]
 pub struct OutdatedArgs {

@@ -8,21 +8,21 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::base::image::reference::Reference;
-use crate::base::image::saved::{Saved, SavedImage};
-use crate::base::sys::error::describe;
-use crate::base::types::Code;
-use crate::base::types::api::Filter;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::pushed::{self, Version};
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{cannot, repeatable};
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::command::progress::Progress;
-use crate::front::deploy::images::upload::{offer, send};
-use crate::manager::images::names::check_name;
+use crate::command::context::CommandContext;
+use crate::command::error::{cannot, repeatable};
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::progress::Progress;
+use crate::deploy::images::upload::{offer, send};
+use skep_base::image::reference::Reference;
+use skep_base::image::saved::{Saved, SavedImage};
+use skep_base::sys::error::describe;
+use skep_base::types::Code;
+use skep_base::types::api::Filter;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::pushed::{self, Version};
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_manager::images::names::check_name;
 
 pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_quiet: bool) -> Result<(), Failure> {
     let shown = if source == Path::new("-") { "standard input".into() } else { source.to_string_lossy() };

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::base::types::workload::network::OVERLAY_DRIVER;
-use crate::front::command::args::WriteArgs;
-use crate::front::command::format::FormatArg;
-use crate::front::command::parse::{self, FilterTerm};
-use crate::front::syntax::values;
+use crate::command::args::WriteArgs;
+use crate::command::format::FormatArg;
+use crate::command::parse::{self, FilterTerm};
+use crate::syntax::values;
+use skep_base::types::workload::network::OVERLAY_DRIVER;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum NetworkCommand {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::args::ContainerArgs;
-use crate::base::http::{Body, Request, Response, encode_path};
-use crate::base::types::Code;
-use crate::front::command::context::{CommandContext, DOCKER_SOCKET_FILE};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::transport::client::connect_unix;
+use crate::command::context::{CommandContext, DOCKER_SOCKET_FILE};
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use skep_base::http::{Body, Request, Response, encode_path};
+use skep_base::types::Code;
+use skep_transport::client::connect_unix;
 
 pub fn connect(context: &CommandContext, target: &ContainerArgs, aliases: &[String], ip: Option<Ipv4Addr>) -> Ended {
     let endpoint = json!({ "Aliases": aliases, "IPAMConfig": ip.map(|ip| json!({ "IPv4Address": ip })) });

@@ -8,23 +8,23 @@ use args::{CreateArgs, ListArgs, NetworkFilter};
 
 use serde_json::{Value, json};
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::api::Filter;
-use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
-use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
-use crate::base::types::workload::tunnel::{Encryption, TunnelSettings};
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Kind, Object};
-use crate::front::command::args::WriteArgs;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::format::rows;
-use crate::front::command::objects::SHORT_ID;
-use crate::front::command::output::warn;
-use crate::front::command::steps::{ids, pairs};
-use crate::front::command::{parse, several};
-use crate::manager::settings;
+use crate::command::args::WriteArgs;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::format::rows;
+use crate::command::objects::SHORT_ID;
+use crate::command::output::warn;
+use crate::command::steps::{ids, pairs};
+use crate::command::{parse, several};
+use skep_base::sys::order::Order as _;
+use skep_base::types::api::Filter;
+use skep_base::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
+use skep_base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Kind, Object};
+use skep_manager::settings;
 
 pub fn network(context: &mut CommandContext, command: &NetworkCommand) -> Ended {
     match command {

@@ -11,18 +11,18 @@ use serde_json::json;
 use socket2::SockRef;
 
 use super::target::Target;
-use crate::base::sys::error::describe;
-use crate::base::sys::limits::allow_open_files;
-use crate::base::sys::thread;
-use crate::base::types::object::Task;
-use crate::base::types::workload::stream::{Message, TaskAction};
-use crate::base::types::{Code, Status};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::{Ended, Exit, Failure};
-use crate::front::command::output::warn;
-use crate::transport::client::{ClientError, Dialer, of_manager};
-use crate::transport::stream::{join_socket, unexpected};
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::{Ended, Exit, Failure};
+use crate::command::output::warn;
+use skep_base::sys::error::describe;
+use skep_base::sys::limits::allow_open_files;
+use skep_base::sys::thread;
+use skep_base::types::object::Task;
+use skep_base::types::workload::stream::{Message, TaskAction};
+use skep_base::types::{Code, Status};
+use skep_transport::client::{ClientError, Dialer, of_manager};
+use skep_transport::stream::{join_socket, unexpected};
 
 #[derive(Clone, Debug, Args)]
 pub struct ForwardArgs {

@@ -3,25 +3,25 @@
 use std::time::Duration;
 
 use super::exec::{self, FAILED};
-use crate::base::sys::error::describe;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Received, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::{ContainerSpec, Task, TaskState};
-use crate::base::types::workload::TaskSummary;
-use crate::base::types::workload::one_off::{LEASE_MS, Overrides, Step};
-use crate::base::types::workload::stream::TaskAction;
-use crate::base::types::{Code, ObjectId};
-use crate::front::cli::workload::service::session_args::OneOffArgs;
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::Output;
-use crate::front::command::progress::Progress;
-use crate::transport::client::{Client, of_manager};
+use crate::cli::workload::service::session_args::OneOffArgs;
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::Output;
+use crate::command::progress::Progress;
+use skep_base::sys::error::describe;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::object::{ContainerSpec, Task, TaskState};
+use skep_base::types::workload::TaskSummary;
+use skep_base::types::workload::one_off::{LEASE_MS, Overrides, Step};
+use skep_base::types::workload::stream::TaskAction;
+use skep_base::types::{Code, ObjectId};
+use skep_transport::client::{Client, of_manager};
 
 /// Returns the command's exit code, or an error with the code for it.
 pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failure, u8)> {

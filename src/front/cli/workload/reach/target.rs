@@ -1,12 +1,12 @@
 //! Finds the running task that `SERVICE`, `SERVICE.SLOT` or a task's id names.
 
-use crate::base::sys::order::Order as _;
-use crate::base::types::Code;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::{TaskFilter, TaskSummary};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use skep_base::sys::order::Order as _;
+use skep_base::types::Code;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::{TaskFilter, TaskSummary};
 
 pub struct Target {
     pub task: TaskSummary,
@@ -24,19 +24,18 @@ impl Target {
         let parts: Vec<_> = word.splitn(2, '.').collect();
         let states = vec![TaskState::Starting, TaskState::Running];
         let is_id = word.len() == ID_CHARS && !word.contains('.');
-        let tasks =
-            match context.client.tasks(&TaskFilter { states, ..TaskFilter::of_service(parts[0]) }, stale, timeout) {
-                Err(error) if error.status().code == Code::NotFound && parts.len() == 1 => {
-                    return match context.client.task(word, stale, timeout) {
-                        Err(other) if other.status().code == Code::NotFound && !is_id => {
-                            Err(Failure::refused(Code::NotFound, "no service has this name, and no task this id")
-                                .with_hint("`skep service ls` lists the services"))
-                        }
-                        task => Self::named(task?),
-                    };
-                }
-                tasks => tasks?,
-            };
+        let tasks = match context.client.tasks(&TaskFilter::of_service(parts[0]).with_states(states), stale, timeout) {
+            Err(error) if error.status().code == Code::NotFound && parts.len() == 1 => {
+                return match context.client.task(word, stale, timeout) {
+                    Err(other) if other.status().code == Code::NotFound && !is_id => {
+                        Err(Failure::refused(Code::NotFound, "no service has this name, and no task this id")
+                            .with_hint("`skep service ls` lists the services"))
+                    }
+                    task => Self::named(task?),
+                };
+            }
+            tasks => tasks?,
+        };
         // During an update a slot has two tasks, and the newer one may not run yet.
         let is_meant = |it: &TaskSummary| match parts.get(1) {
             None => true,

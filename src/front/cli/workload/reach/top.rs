@@ -11,16 +11,16 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGWINCH};
 
-use crate::base::sys::order::Order as _;
-use crate::base::sys::ready::{self, Interest};
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::size::binary_size;
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::output::{table, warn};
-use crate::front::command::terminal::{self, RawMode};
-use crate::transport::client::{Figures, UsageReport, UsageSampler};
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::output::{table, warn};
+use crate::command::terminal::{self, RawMode};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::ready::{self, Interest};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::size::binary_size;
+use skep_transport::client::{Figures, UsageReport, UsageSampler};
 
 #[derive(Clone, Debug, Args)]
 pub struct TopArgs {
@@ -183,7 +183,7 @@ fn silences(report: &UsageReport) -> impl Iterator<Item = String> {
 
 /// Each row as JSON, with its figures, in the order of the view.
 fn rows(report: &UsageReport, view: View) -> Vec<(Value, Figures)> {
-    let group = |key: &'static str, sums: std::collections::BTreeMap<_, crate::transport::client::GroupFigures>| {
+    let group = |key: &'static str, sums: std::collections::BTreeMap<_, skep_transport::client::GroupFigures>| {
         sums.into_iter()
             .map(|(name, sum): (String, _)| {
                 let mut row = json!(sum);

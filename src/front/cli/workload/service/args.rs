@@ -4,13 +4,13 @@ use clap::{Args, Subcommand};
 
 use super::session_args::OneOffArgs;
 use super::spec::{CreateFlags, UpdateFlags};
-use crate::base::types::object::TaskState;
-use crate::front::command::args::{LsArgs, VersionArg, WriteArgs};
-use crate::front::command::exit::Failure;
-use crate::front::command::format::FormatArg;
-use crate::front::command::parse::{self, FilterTerm};
-use crate::front::deploy::wait::WaitOptions;
-use crate::front::syntax::values;
+use crate::command::args::{LsArgs, VersionArg, WriteArgs};
+use crate::command::exit::Failure;
+use crate::command::format::FormatArg;
+use crate::command::parse::{self, FilterTerm};
+use crate::deploy::wait::WaitOptions;
+use crate::syntax::values;
+use skep_base::types::object::TaskState;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ServiceCommand {

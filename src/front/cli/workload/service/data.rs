@@ -9,22 +9,22 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::WaitArgs;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::monotonic;
-use crate::base::types::api::{Answer, Filter, QueryKind, Write};
-use crate::base::types::labels::SCHEDULE;
-use crate::base::types::object::{Annotations, ConfigSpec, SecretSpec, Sensitive, Service, ServiceSpec, UpdateState};
-use crate::base::types::workload::revision::StackHistory;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Kind, Object};
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::error::{CommandError, cannot};
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{tell, warn};
-use crate::front::deploy::wait::{Goal, Target, Waiter};
-use crate::front::stack::versions::{self, FOLLOWED_LABEL, StoredData, VERSION_OF_LABEL};
-use crate::transport::client::ClientError;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::error::{CommandError, cannot};
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::{tell, warn};
+use crate::deploy::wait::{Goal, Target, Waiter};
+use crate::stack::versions::{self, FOLLOWED_LABEL, StoredData, VERSION_OF_LABEL};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{Answer, Filter, QueryKind, Write};
+use skep_base::types::labels::SCHEDULE;
+use skep_base::types::object::{Annotations, ConfigSpec, SecretSpec, Sensitive, Service, ServiceSpec, UpdateState};
+use skep_base::types::workload::revision::StackHistory;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Kind, Object};
+use skep_transport::client::ClientError;
 
 /// Runs `skep secret update NAME FILE` or `skep config update NAME FILE`. If `wait` is `None`, it returns right after
 /// the writes.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use crate::base::types::ObjectId;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::TaskFilter;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
-use crate::front::deploy::wait::{WaitOptions, Waiter, is_transient};
-use crate::transport::client::Client;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use crate::deploy::wait::{WaitOptions, Waiter, is_transient};
+use skep_base::types::ObjectId;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::TaskFilter;
+use skep_transport::client::Client;
 
 /// Waits until every task on the node has ended. `reference` selects the node, and `node` is its name in messages.
 pub fn wait(context: &mut CommandContext, reference: &str, node: &str) -> Result<(), Failure> {
@@ -17,7 +17,7 @@ pub fn wait(context: &mut CommandContext, reference: &str, node: &str) -> Result
     let mut poll = waiter.poll();
     let mut progress = waiter.progress();
     let states = TaskState::ALL.into_iter().filter(|state| !state.is_terminal()).collect();
-    let filter = TaskFilter { nodes: vec![reference.to_owned()], states, ..TaskFilter::default() };
+    let filter = TaskFilter::default().with_nodes(vec![reference.to_owned()]).with_states(states);
     loop {
         let listed =
             context.client.tasks_as(&filter, false, poll.read_timeout(), |summary| (summary.name, summary.task.id));

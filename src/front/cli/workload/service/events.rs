@@ -8,15 +8,15 @@ use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::{Value, json};
 
 use super::args::{Tail, tail};
-use crate::base::sys::thread;
-use crate::base::types::event::{Event, Gap, Item, Kind, Level, Query};
-use crate::base::types::{ObjectId, Timestamp};
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::{DONE, Ended, Failure};
-use crate::front::command::format::{Format, FormatArg};
-use crate::front::command::output::{Output, Written, is_read, tell, warn};
-use crate::front::syntax::values;
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::{DONE, Ended, Failure};
+use crate::command::format::{Format, FormatArg};
+use crate::command::output::{Output, Written, is_read, tell, warn};
+use crate::syntax::values;
+use skep_base::sys::thread;
+use skep_base::types::event::{Event, Gap, Item, Kind, Level, Query};
+use skep_base::types::{ObjectId, Timestamp};
 
 #[derive(Clone, Debug, Args)]
 pub struct EventsArgs {
@@ -271,7 +271,7 @@ const LAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::event::GapReason;
+    use skep_base::types::event::GapReason;
 
     #[test]
     fn an_event_is_one_line_whatever_its_names_hold() {

@@ -13,19 +13,23 @@ use time::macros::format_description;
 
 use super::args::LogArgs;
 use super::past;
-use crate::base::types::ObjectId;
-use crate::base::types::workload::{LogLine, LogStream, TaskFilter};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::command::objects::SHORT_ID;
-use crate::front::command::output::{Output, Written, is_read, warn};
-use crate::front::command::tasks::sanitize;
-use crate::transport::client::{LogEvent, LogOptions};
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::command::objects::SHORT_ID;
+use crate::command::output::{Output, Written, is_read, warn};
+use crate::command::tasks::sanitize;
+use skep_base::types::ObjectId;
+use skep_base::types::workload::{LogLine, LogStream, TaskFilter};
+use skep_transport::client::{LogEvent, LogOptions};
 
 /// Prints the lines of the tasks that `filter` selects.
 pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -> Result<(), Failure> {
     let tail = args.tail.and_then(|tail| tail.0);
-    let options = LogOptions { follow: args.follow, tail, since_ns: args.since.unwrap_or(0), stale: context.stale };
+    let mut options = LogOptions::default();
+    options.follow = args.follow;
+    options.tail = tail;
+    options.since_ns = args.since.unwrap_or(0);
+    options.stale = context.stale;
     let hidden = if tail.is_some() && args.since.is_none() { past::tasks(context, &filter)? } else { BTreeSet::new() };
     let out = &mut context.out;
     let mut printer =
@@ -41,6 +45,7 @@ pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -
             // This checks whether the reader has gone. If the tasks print nothing, no failed write would reveal that.
             LogEvent::CaughtUp if !is_read(&stdout()) => Written::Closed,
             LogEvent::CaughtUp => out.flush()?,
+            _ => Written::Yes,
         };
         if let Written::Closed = written {
             return Ok(());
@@ -115,7 +120,7 @@ fn timestamp(time_ns: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::front::syntax::values::time_ns as since_ns;
+    use crate::syntax::values::time_ns as since_ns;
 
     #[test]
     fn since_takes_times_and_durations() {

@@ -25,14 +25,14 @@ pub use read::node_ps;
 
 use serde_json::Value;
 
-use crate::base::types::workload::TaskFilter;
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, cannot};
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::output::Output;
-use crate::front::command::tasks::of_task;
-use crate::front::deploy::wait::{Goal, Target, Waiter};
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, cannot};
+use crate::command::exit::{Exit, Failure};
+use crate::command::output::Output;
+use crate::command::tasks::of_task;
+use crate::deploy::wait::{Goal, Target, Waiter};
+use skep_base::types::workload::TaskFilter;
 
 /// Runs a subcommand of `skep service`.
 pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result<Exit, CommandError> {
@@ -63,10 +63,10 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
         ServiceCommand::Wait { services, wait } => wait_for_services(&mut open()?, services, *wait)?,
         ServiceCommand::Ls(args) => read::services(&mut open()?, args)?,
         ServiceCommand::Ps { services, list } => {
-            read::tasks(&mut open()?, TaskFilter { services: services.clone(), ..TaskFilter::default() }, list)?;
+            read::tasks(&mut open()?, TaskFilter::default().with_services(services.clone()), list)?;
         }
         ServiceCommand::Inspect { services } => {
-            return Ok(crate::front::command::several::show(&mut open()?, services, read::service_document)?);
+            return Ok(crate::command::several::show(&mut open()?, services, read::service_document)?);
         }
         ServiceCommand::Run(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
         ServiceCommand::Why(arg) => why::service(&mut open()?, &arg.service)?,
@@ -83,7 +83,7 @@ pub fn task(context: &mut CommandContext, command: &TaskCommand) -> Result<Exit,
     match command {
         TaskCommand::Ls(args) => read::tasks(context, TaskFilter::default(), args)?,
         TaskCommand::Inspect { tasks } => {
-            return crate::front::command::several::show(context, tasks, read::task_document);
+            return crate::command::several::show(context, tasks, read::task_document);
         }
         TaskCommand::Why(arg) => why::task(context, &arg.task)?,
         TaskCommand::Logs { task, options } => {

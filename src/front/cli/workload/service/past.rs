@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::TaskFilter;
-use crate::base::types::{NodeId, ObjectId, Timestamp};
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::{NodeId, ObjectId, Timestamp};
 
 /// Returns the ids of the ended tasks among those that `filter` selects. The last ended task of a slot is not returned
 /// if it has just failed, or if the slot has no started task. A person looks for the cause of the trouble in that task.

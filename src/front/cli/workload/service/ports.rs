@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::object::{PublishMode, ServiceSpec, TaskState};
-use crate::base::types::workload::TaskFilter;
-use crate::base::types::workload::host_ports::{self, Reach};
-use crate::front::command::context::CommandContext;
-use crate::manager::settings;
+use crate::command::context::CommandContext;
+use skep_base::types::object::{PublishMode, ServiceSpec, TaskState};
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::workload::host_ports::{self, Reach};
+use skep_manager::settings;
 
 /// Returns a line that says where the service's ports with fixed numbers are open, or `None` if it has none.
 pub fn describe(context: &mut CommandContext, spec: &ServiceSpec) -> Option<String> {
@@ -52,7 +52,7 @@ fn numbers(spec: &ServiceSpec, mode: PublishMode) -> Option<String> {
 /// Returns a phrase that names the nodes on which the service runs.
 fn nodes(context: &mut CommandContext, service: &str) -> String {
     let running = vec![TaskState::Running];
-    let filter = TaskFilter { states: running.clone(), desired_states: running, ..TaskFilter::of_service(service) };
+    let filter = TaskFilter::of_service(service).with_states(running.clone()).with_desired_states(running);
     // A read that fails is ignored, because the command has done its work and must not fail over this line.
     let names = context.client.tasks_as(&filter, true, context.timeout, |task| task.node_name).unwrap_or_default();
     let names: BTreeSet<String> = names.into_iter().collect();

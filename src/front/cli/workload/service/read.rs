@@ -6,24 +6,24 @@ use serde_json::{Value, json};
 
 use super::args::{TaskFilterTerm, TaskListArgs};
 use super::rows;
-use crate::base::sys::order::Order as _;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::api::Filter;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::{Node, NodeState, Task, TaskState};
-use crate::base::types::workload::facts::ExecutorState;
-use crate::base::types::workload::https::route::{self, HttpRoute};
-use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
-use crate::base::types::{Kind, NodeId, Object, ObjectId};
-use crate::front::command::args::LsArgs;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
-use crate::front::command::nodes::resolve_self;
-use crate::front::command::output::word;
-use crate::front::command::steps::ids;
-use crate::front::command::tasks::task_order;
-use crate::front::command::{format, objects, parse};
+use crate::command::args::LsArgs;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use crate::command::nodes::resolve_self;
+use crate::command::output::word;
+use crate::command::steps::ids;
+use crate::command::tasks::task_order;
+use crate::command::{format, objects, parse};
+use skep_base::sys::order::Order as _;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::api::Filter;
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::{Node, NodeState, Task, TaskState};
+use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::https::route::{self, HttpRoute};
+use skep_base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
+use skep_base::types::{Kind, NodeId, Object, ObjectId};
 
 /// Runs `skep service ls`.
 pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failure> {
@@ -83,7 +83,7 @@ fn service_for_people(summary: &ServiceSummary) -> Value {
 /// Runs `skep node ps`. Without `nodes` it lists the tasks of the node that answers.
 pub fn node_ps(context: &mut CommandContext, nodes: &[String], args: &TaskListArgs) -> Result<(), Failure> {
     let nodes = if nodes.is_empty() { vec!["self".to_owned()] } else { nodes.to_vec() };
-    tasks(context, TaskFilter { nodes, ..TaskFilter::default() }, args)
+    tasks(context, TaskFilter::default().with_nodes(nodes), args)
 }
 
 /// Lists the tasks in `scope` that match the user's filters.
@@ -207,7 +207,7 @@ fn narrow(scope: TaskFilter, terms: &[TaskFilterTerm]) -> Result<TaskFilter, Fai
         }
         *wanted = wanted.take().or(value);
     }
-    Ok(TaskFilter { id_prefixes: common.id_prefixes, name_prefixes: common.name_prefixes, ..filter })
+    Ok(filter.with_id_prefixes(common.id_prefixes).with_name_prefixes(common.name_prefixes))
 }
 
 /// Reads these nodes. If they are many, it reads all nodes instead.
@@ -328,13 +328,13 @@ const MAX_NAMED_NODES: usize = 32;
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::front::command::parse::FilterTerm;
+    use crate::command::parse::FilterTerm;
 
     #[test]
     fn a_filter_narrows_the_labels_of_the_scope_and_never_replaces_them() {
         let label = |key: &str, value: Option<&str>| (key.to_owned(), value.map(str::to_owned));
         let narrowed = |(key, value)| {
-            let scope = TaskFilter { labels: [label("stack", Some("one"))].into(), ..TaskFilter::default() };
+            let scope = TaskFilter::default().with_labels([label("stack", Some("one"))].into());
             narrow(scope, &[TaskFilterTerm::Common(FilterTerm::Label(key, value))])
                 .ok()
                 .map(|filter| filter.labels.into_iter().collect::<Vec<_>>())

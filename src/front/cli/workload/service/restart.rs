@@ -2,18 +2,18 @@
 
 use super::args::ChangeArgs;
 use super::change::{show, target};
-use crate::base::sys::time::monotonic;
-use crate::base::types::Code;
-use crate::base::types::labels::{SCHEDULE, STOPPED};
-use crate::base::types::object::{Service, ServiceSpec, UpdateState};
-use crate::base::types::workload::revision::comparable;
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::front::command::args::WriteArgs;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, cannot};
-use crate::front::command::exit::Failure;
-use crate::front::deploy::wait::{Goal, Waiter};
-use crate::transport::client::Written;
+use crate::command::args::WriteArgs;
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, cannot};
+use crate::command::exit::Failure;
+use crate::deploy::wait::{Goal, Waiter};
+use skep_base::sys::time::monotonic;
+use skep_base::types::Code;
+use skep_base::types::labels::{SCHEDULE, STOPPED};
+use skep_base::types::object::{Service, ServiceSpec, UpdateState};
+use skep_base::types::workload::revision::comparable;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_transport::client::Written;
 
 /// Restarts the services, and waits for their updates. All names are checked before the first restart, so that a typing
 /// error changes nothing.

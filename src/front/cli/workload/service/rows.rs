@@ -2,11 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::base::types::object::{
-    PortConfig, Protocol, PublishMode, Service, ServiceMode, Task, TaskState, UpdateState,
-};
-use crate::base::types::workload::image::without_digest;
-use crate::base::types::workload::{ServiceSummary, TaskSummary};
+use skep_base::types::object::{PortConfig, Protocol, PublishMode, Service, ServiceMode, Task, TaskState, UpdateState};
+use skep_base::types::workload::image::without_digest;
+use skep_base::types::workload::{ServiceSummary, TaskSummary};
 
 pub fn service(summary: &ServiceSummary) -> Value {
     let service = &summary.service;

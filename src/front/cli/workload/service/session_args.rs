@@ -3,8 +3,8 @@
 
 use clap::Args;
 
-use crate::front::command::args::boolean;
-use crate::front::syntax::values::{Words, words};
+use crate::command::args::boolean;
+use crate::syntax::values::{Words, words};
 
 #[derive(Clone, Debug, Args)]
 pub struct OneOffArgs {

@@ -8,19 +8,19 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::events;
-use crate::base::sys::order::Order as _;
-use crate::base::types::ObjectId;
-use crate::base::types::api::{Answer, QueryKind};
-use crate::base::types::event::Event;
-use crate::base::types::finding::Finding;
-use crate::base::types::object::TaskState;
-use crate::base::types::workload::{Explanation, TaskFilter, TaskSummary};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::tasks::{describe_reason, last_lines};
-use crate::manager::notify::judgement;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::tasks::{describe_reason, last_lines};
+use skep_base::sys::order::Order as _;
+use skep_base::types::ObjectId;
+use skep_base::types::api::{Answer, QueryKind};
+use skep_base::types::event::Event;
+use skep_base::types::finding::Finding;
+use skep_base::types::object::TaskState;
+use skep_base::types::workload::{Explanation, TaskFilter, TaskSummary};
+use skep_manager::notify::judgement;
 
 /// The last lines that one task has printed.
 #[derive(Serialize)]
@@ -76,7 +76,7 @@ pub fn task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
 /// Returns the last output of one of the two newest tasks of a slot. It chooses a task that has ended by itself, or
 /// else one that is not healthy.
 fn output_of_slot(context: &mut CommandContext, service: &str, slot: &str) -> Option<LastOutput> {
-    let filter = TaskFilter { name_prefixes: vec![format!("{slot}.")], ..TaskFilter::of_service(service) };
+    let filter = TaskFilter::of_service(service).with_name_prefixes(vec![format!("{slot}.")]);
     let mut tasks = context.client.tasks(&filter, true, context.timeout).ok()?;
     tasks.order_by_key(|summary| Reverse(summary.sequence));
     tasks.truncate(2);

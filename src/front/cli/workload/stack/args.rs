@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::front::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
-use crate::front::command::args::LsArgs;
-use crate::front::command::format::FormatArg;
-use crate::front::deploy::project::files::FileOptions;
-use crate::front::deploy::rollback::RollbackOptions;
-use crate::front::deploy::rollout::RolloutOptions;
-use crate::front::stack::images::PullPolicy;
+use crate::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
+use crate::command::args::LsArgs;
+use crate::command::format::FormatArg;
+use crate::deploy::project::files::FileOptions;
+use crate::deploy::rollback::RollbackOptions;
+use crate::deploy::rollout::RolloutOptions;
+use crate::stack::images::PullPolicy;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum StackCommand {

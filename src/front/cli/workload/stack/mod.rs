@@ -1,6 +1,6 @@
 //! `skep stack`: parses the arguments of the stack commands, and prints their output.
 //!
-//! The code that changes a stack is in [`crate::front::deploy`].
+//! The code that changes a stack is in [`crate::deploy`].
 
 mod args;
 mod history;
@@ -15,25 +15,25 @@ use serde_json::json;
 use self::project::down;
 use self::report::StepReport;
 use super::service::{logs, read, sites};
-use crate::base::types::api::Filter;
-use crate::base::types::workload::ServiceSummary;
-use crate::base::types::workload::https::route;
-use crate::front::command::args::Common;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, cannot};
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::format::{FormatArg, rows};
-use crate::front::command::heartbeat::Heartbeat;
-use crate::front::command::output::Output;
-use crate::front::command::parse::FilterTerm;
-use crate::front::command::remote;
-use crate::front::deploy::observer::with_warnings;
-use crate::front::deploy::project::LoadedProject;
-use crate::front::deploy::project::files::{self, FileOptions};
-use crate::front::deploy::queries::{require, services_of, tasks_of};
-use crate::front::deploy::start_stop::{self, Switch};
-use crate::front::deploy::{git, removal, rollback, rollout};
-use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
+use crate::command::args::Common;
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, cannot};
+use crate::command::exit::{Exit, Failure};
+use crate::command::format::{FormatArg, rows};
+use crate::command::heartbeat::Heartbeat;
+use crate::command::output::Output;
+use crate::command::parse::FilterTerm;
+use crate::command::remote;
+use crate::deploy::observer::with_warnings;
+use crate::deploy::project::LoadedProject;
+use crate::deploy::project::files::{self, FileOptions};
+use crate::deploy::queries::{require, services_of, tasks_of};
+use crate::deploy::start_stop::{self, Switch};
+use crate::deploy::{git, removal, rollback, rollout};
+use crate::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
+use skep_base::types::api::Filter;
+use skep_base::types::workload::ServiceSummary;
+use skep_base::types::workload::https::route;
 
 pub use args::StackCommand;
 pub use project::{ProjectCommand, project};

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use crate::base::types::Kind;
-use crate::base::types::object::Service;
-use crate::front::command::context::CommandContext;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::deploy::mounts;
-use crate::front::deploy::observer::Observer;
-use crate::front::stack::{DeployPlan, MountRow, Step};
+use crate::command::context::CommandContext;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::deploy::mounts;
+use crate::deploy::observer::Observer;
+use crate::stack::{DeployPlan, MountRow, Step};
+use skep_base::types::Kind;
+use skep_base::types::object::Service;
 
 /// Prints a line for each step. With `--json` it prints an array of the steps at the end.
 #[derive(Default)]

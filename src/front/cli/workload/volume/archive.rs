@@ -16,19 +16,19 @@ use super::print_result;
 use super::replaced;
 use super::restore::dump;
 use super::session::{Session, Upload, amount, check_writers};
-use crate::base::image::compression::decompressed;
-use crate::base::sys::error::describe;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::stream::{CHUNK_BYTES, Message};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::volumes::transfer::{Action, Intent, Origin, Staging, Subject, Summary, contains};
-use crate::base::types::{Code, Status};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::Written;
-use crate::transport::client::of_manager;
-use crate::transport::stream::{Stream, unexpected};
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use crate::command::output::Written;
+use skep_base::image::compression::decompressed;
+use skep_base::sys::error::describe;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::stream::{CHUNK_BYTES, Message};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::transfer::{Action, Intent, Origin, Staging, Subject, Summary, contains};
+use skep_base::types::{Code, Status};
+use skep_transport::client::of_manager;
+use skep_transport::stream::{Stream, unexpected};
 
 #[derive(Clone, Debug, Args)]
 pub struct ExportArgs {

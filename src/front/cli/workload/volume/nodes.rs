@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::bounded;
-use crate::base::sys::thread;
-use crate::base::types::api::{Answer, Filter, QueryKind};
-use crate::base::types::object::{Node, NodeState};
-use crate::base::types::workload::stream::{Message, Request, VolumeAction};
-use crate::base::types::workload::volumes::transfer::{Action, Inspection, Plan, Subject};
-use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX, is_name, path_name, path_of};
-use crate::base::types::{Code, Kind, NodeId, Object, Status};
-use crate::front::command::backup_jobs::Runner;
-use crate::front::command::context::{CommandContext, unexpected};
-use crate::front::command::exit::Failure;
-use crate::front::command::nodes::resolve_self;
-use crate::manager::volumes::search::may_have_volumes;
-use crate::transport::client::{Dialer, of_manager};
-use crate::transport::stream::{self, Stream};
+use crate::command::backup_jobs::Runner;
+use crate::command::context::{CommandContext, unexpected};
+use crate::command::exit::Failure;
+use crate::command::nodes::resolve_self;
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::bounded;
+use skep_base::sys::thread;
+use skep_base::types::api::{Answer, Filter, QueryKind};
+use skep_base::types::object::{Node, NodeState};
+use skep_base::types::workload::stream::{Message, Request, VolumeAction};
+use skep_base::types::workload::volumes::transfer::{Action, Inspection, Plan, Subject};
+use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, is_name, path_name, path_of};
+use skep_base::types::{Code, Kind, NodeId, Object, Status};
+use skep_manager::volumes::search::may_have_volumes;
+use skep_transport::client::{Dialer, of_manager};
+use skep_transport::stream::{self, Stream};
 
 /// A node that this command asks about volumes, through a manager. Any thread may use a clone.
 #[derive(Clone)]

@@ -12,22 +12,22 @@ use super::nodes::{Peer, locate, not_found, resolve_name, subject};
 use super::print_result;
 use super::replaced;
 use super::session::{Session, Upload, check_writers, listed};
-use crate::base::types::workload::backup::order::{Job, Outcome};
-use crate::base::types::workload::stream::Message;
-use crate::base::types::workload::volumes::transfer::{
+use crate::command::backup_jobs::{self, Runner, SHARE_DIRECTORY};
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::question;
+use skep_base::types::workload::backup::order::{Job, Outcome};
+use skep_base::types::workload::stream::Message;
+use skep_base::types::workload::volumes::transfer::{
     Action, CopyDetails, Inspection, Intent, Origin, Owners, Plan, Staging, Subject, Summary,
 };
-use crate::base::types::workload::volumes::{Claim, path_of};
-use crate::base::types::{Code, Status};
-use crate::front::command::backup_jobs::{self, Runner, SHARE_DIRECTORY};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::command::question;
-use crate::transport::client::of_manager;
-use crate::transport::stream::{Stream, unexpected};
+use skep_base::types::workload::volumes::{Claim, path_of};
+use skep_base::types::{Code, Status};
+use skep_transport::client::of_manager;
+use skep_transport::stream::{Stream, unexpected};
 
 #[derive(Clone, Debug, Args)]
 pub struct MoveArgs {

@@ -6,21 +6,21 @@ use serde_json::{Value, json};
 
 use super::nodes::{Peer, ask_each, history, resolve_name, subject};
 use super::session::Session;
-use crate::base::sys::order::Order as _;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::volumes::transfer::{Action, COPY_LEVEL, Replaced, Retired, Step, Subject};
-use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX};
-use crate::base::types::{Code, Role, Timestamp};
-use crate::front::command::backup_jobs::nodes;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::format::FormatArg;
-use crate::front::command::output::{warn, word};
-use crate::front::command::question;
+use crate::command::backup_jobs::nodes;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::format::FormatArg;
+use crate::command::output::{warn, word};
+use crate::command::question;
+use skep_base::sys::order::Order as _;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::volumes::transfer::{Action, COPY_LEVEL, Replaced, Retired, Step, Subject};
+use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX};
+use skep_base::types::{Code, Role, Timestamp};
 
 /// Asks each node with an outdated copy to set it aside. No task uses such a copy, so a failure is only a warning.
 ///

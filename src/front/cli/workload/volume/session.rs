@@ -10,30 +10,30 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::nodes::Peer;
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Received, bounded};
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::stream::Message;
-use crate::base::types::workload::volumes::transfer::{
+use crate::cli::workload::service::ports;
+use crate::command::context::CommandContext;
+use crate::command::error::CommandError;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::progress::Progress;
+use crate::deploy::wait::{Goal, Target, WaitOptions, Waiter};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::stream::Message;
+use skep_base::types::workload::volumes::transfer::{
     CopyDetails, Inspection, Intent, LEASE_MS, Plan, Step, Subject, Summary,
 };
-use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, Status};
-use crate::front::cli::workload::service::ports;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::CommandError;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::warn;
-use crate::front::command::progress::Progress;
-use crate::front::deploy::wait::{Goal, Target, WaitOptions, Waiter};
-use crate::manager::volumes::holds::under_way;
-use crate::manager::volumes::search::stop_command;
-use crate::transport::client::{ClientError, of_manager};
-use crate::transport::stream::Stream;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, Status};
+use skep_manager::volumes::holds::under_way;
+use skep_manager::volumes::search::stop_command;
+use skep_transport::client::{ClientError, of_manager};
+use skep_transport::stream::Stream;
 
 /// The state of one command that transfers volumes: its progress line, and its hold (a lease on the claims). Dropping
 /// the session aborts a hold that was not committed.
@@ -228,7 +228,7 @@ impl<'a> Session<'a> {
         // Wait for the node's answer while the data is still being sent, because the node may refuse at any time.
         let receive = move || match target.receive_json::<Summary>(&receiving) {
             Ok(staged) => {
-                let fed_result = fed.recv().ok_or_else(crate::transport::stream::unexpected)?;
+                let fed_result = fed.recv().ok_or_else(skep_transport::stream::unexpected)?;
                 Ok((fed_result?, staged))
             }
             Err(status) => match fed.try_recv() {

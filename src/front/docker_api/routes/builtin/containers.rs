@@ -3,13 +3,13 @@
 use super::super::super::exchange::{Call, Reply};
 use super::super::super::filters::Filters;
 use super::{container, internal, running_container, view};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::workload::image;
-use crate::base::types::workload::process::signal_number;
-use crate::front::docker_api::views::builtin_view;
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::worker::container::Container;
-use crate::worker::tasks::reach;
+use crate::docker_api::views::builtin_view;
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::workload::image;
+use skep_base::types::workload::process::signal_number;
+use skep_worker::container::Container;
+use skep_worker::tasks::reach;
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let keys = ["id", "name", "label", "status", "health", "ancestor", "network", "volume", "exited", "is-task"];

@@ -9,14 +9,14 @@ use time::format_description::well_known::Rfc3339;
 
 use super::super::super::exchange::{Call, Reply};
 use super::view;
-use crate::base::image::error::PullError;
-use crate::base::image::reference::Reference;
-use crate::base::image::source;
-use crate::base::sys::order::Order as _;
-use crate::base::types::object::Sensitive;
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::worker::container::ContainerView;
-use crate::worker::image::Image;
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::image::error::PullError;
+use skep_base::image::reference::Reference;
+use skep_base::image::source;
+use skep_base::sys::order::Order as _;
+use skep_base::types::object::Sensitive;
+use skep_worker::container::ContainerView;
+use skep_worker::image::Image;
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["reference", "label", "dangling"])?;

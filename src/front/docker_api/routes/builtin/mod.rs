@@ -10,9 +10,9 @@ pub use images::resolve as resolve_image;
 
 use super::super::exchange::Call;
 use super::{Route, exec, logs, stats};
-use crate::base::types::access::Permission::{Administer, Exec, Operate, Read};
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::worker::container::{Container, ContainerView};
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::types::access::Permission::{Administer, Exec, Operate, Read};
+use skep_worker::container::{Container, ContainerView};
 
 /// As [`super::find`]. An image's name has slashes.
 pub fn find<'a>(method: &str, path: &'a str) -> Option<(Route, &'a str)> {

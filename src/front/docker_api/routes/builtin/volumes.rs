@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use super::super::super::exchange::{Call, Reply};
 use super::{internal, view};
-use crate::base::types::Timestamp;
-use crate::front::docker_model::error::{ApiError, Result};
-use crate::worker::container::RemoveError;
-use crate::worker::oci::volumes::{Volume, Volumes};
+use crate::docker_model::error::{ApiError, Result};
+use skep_base::types::Timestamp;
+use skep_worker::container::RemoveError;
+use skep_worker::oci::volumes::{Volume, Volumes};
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["name", "label", "driver", "dangling"])?;

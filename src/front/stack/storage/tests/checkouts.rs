@@ -4,9 +4,9 @@ use super::super::losses::losses;
 use super::super::past::EarlierDeploys;
 use super::super::places::Placer;
 use super::*;
-use crate::base::types::workload::volumes::paths;
-use crate::manager::volumes::mounts::host_path;
-use crate::manager::volumes::stacks::written_mounts;
+use skep_base::types::workload::volumes::paths;
+use skep_manager::volumes::mounts::host_path;
+use skep_manager::volumes::stacks::written_mounts;
 
 struct Deploy {
     swarm: Swarm,

@@ -5,13 +5,13 @@
 mod checkouts;
 
 use super::*;
-use crate::base::types::Role;
-use crate::base::types::object::{Node, NodeState, Task, TaskState};
-use crate::base::types::workload::DOCKER_EXECUTOR;
-use crate::base::types::workload::survey::{AnonymousVolume, Found, SourceKind, Survey, WritingContainer};
-use crate::base::types::workload::volumes::Claim;
-use crate::front::stack::tests::load;
-use crate::manager::volumes::sample;
+use crate::stack::tests::load;
+use skep_base::types::Role;
+use skep_base::types::object::{Node, NodeState, Task, TaskState};
+use skep_base::types::workload::DOCKER_EXECUTOR;
+use skep_base::types::workload::survey::{AnonymousVolume, Found, SourceKind, Survey, WritingContainer};
+use skep_base::types::workload::volumes::Claim;
+use skep_manager::volumes::sample;
 
 struct Swarm {
     facts: Facts,
@@ -301,7 +301,7 @@ fn a_project_is_not_deployed_twice_under_two_names() {
     let mut swarm = Swarm::new().has(1, DATA).running(FILES, &[]);
     let other = &mut swarm.services[0].spec.annotations;
     other.name = "old_app".to_owned();
-    other.labels.insert(crate::front::stack::NAMESPACE_LABEL.to_owned(), "old".to_owned());
+    other.labels.insert(crate::stack::NAMESPACE_LABEL.to_owned(), "old".to_owned());
     swarm.check_refused(FILES, "the service old_app of another stack writes to /srv/app/data");
     swarm.claimed(2, "old:/srv/app/data").check(FILES, &["s:/srv/app/data@1"]);
 }
@@ -321,7 +321,7 @@ fn a_project_moves_in_with_the_images_that_compose_has_run() {
     let check = |mut swarm: Swarm, pushed: &[String]| {
         swarm.survey(2).image_digests.insert("i".to_owned(), vec!["sha256:old".to_owned()]);
         let mut stack = stack(DB);
-        let crate::base::types::object::Runtime::Container(container) = &mut stack.services[0].spec.task.runtime else {
+        let skep_base::types::object::Runtime::Container(container) = &mut stack.services[0].spec.task.runtime else {
             panic!()
         };
         container.image = "i:latest@sha256:new".to_owned();

@@ -4,10 +4,10 @@ use ring::signature::EcdsaKeyPair;
 use serde_json::json;
 
 use super::{AcmeClient, encode, jwk, other, signed};
-use crate::base::pki::site;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{AccountKey, AcmeAccount};
-use crate::manager::https::certificates::jobs::{JobFailure, KeyChange, Loss};
+use crate::https::certificates::jobs::{JobFailure, KeyChange, Loss};
+use skep_base::pki::site;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::{AccountKey, AcmeAccount};
 
 impl AcmeClient {
     /// Gives the account the key `next`. The call may be repeated after any failure, even by another leader.
@@ -81,8 +81,8 @@ const OUTAGE_TIMEOUT_MS: u64 = 3_600_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::https::certificate::{OrderCause, OrderFailure};
-    use crate::manager::https::certificates::problem::ProblemDocument;
+    use crate::https::certificates::problem::ProblemDocument;
+    use skep_base::types::workload::https::certificate::{OrderCause, OrderFailure};
 
     #[test]
     fn the_next_key_is_kept_after_a_first_refusal_and_through_an_hour_of_outage() {

@@ -22,13 +22,13 @@ use ureq::http::{HeaderMap, Method, Request, Uri};
 use super::binding;
 use super::jobs::{Authority, JobFailure, JobOutcome, Loss};
 use super::problem::{ProblemDocument, retry_after_ms};
-use crate::base::outbound::proxy::Proxies;
-use crate::base::outbound::{self, printable, tls};
-use crate::base::pki::{PkiError, site};
-use crate::base::sys::mutex::lock;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{
+use skep_base::outbound::proxy::Proxies;
+use skep_base::outbound::{self, printable, tls};
+use skep_base::pki::{PkiError, site};
+use skep_base::sys::mutex::lock;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::{
     AccountKey, AcmeAccount, Certificate, OrderCause, PlacedOrder, Registration, Source,
 };
 

@@ -11,10 +11,10 @@ use ureq::http::Method;
 use x509_parser::extensions::ParsedExtension;
 
 use super::{AcmeClient, Answer, Session, encode, other};
-use crate::base::outbound::printable;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::OrderCause;
-use crate::manager::https::certificates::jobs::{JobFailure, RenewalWindow};
+use crate::https::certificates::jobs::{JobFailure, RenewalWindow};
+use skep_base::outbound::printable;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::OrderCause;
 
 impl AcmeClient {
     /// Asks when the first certificate of `chain` should be renewed (section 4.1). The request needs no account.

@@ -6,10 +6,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
-use crate::base::outbound::is_unsafe;
-use crate::base::types::workload::https::certificate::OrderCause;
-use crate::manager::https::certificates::jobs::{JobFailure, Loss};
-use crate::manager::https::certificates::problem::ProblemDocument;
+use crate::https::certificates::jobs::{JobFailure, Loss};
+use crate::https::certificates::problem::ProblemDocument;
+use skep_base::outbound::is_unsafe;
+use skep_base::types::workload::https::certificate::OrderCause;
 
 /// Classifies a run that has brought no certificate. `secrets` has the values to hide, each with its name.
 pub(super) fn classify(output: &str, acme_url: &str, secrets: &[(&str, &[u8])]) -> JobFailure {

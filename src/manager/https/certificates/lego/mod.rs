@@ -28,15 +28,15 @@ use self::program::Lego;
 pub use self::program::LegoWatch;
 use self::workspace::Workspace;
 use super::jobs::{DnsOrder, JobFailure};
-use crate::base::outbound::proxy::Proxies;
-use crate::base::pki::site;
-use crate::base::sys::confined;
-use crate::base::sys::error::describe;
-use crate::base::sys::time::{monotonic, wall_ms};
-use crate::base::types::Timestamp;
-use crate::base::types::duration::short_duration;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::{Certificate, OrderCause, Source};
+use skep_base::outbound::proxy::Proxies;
+use skep_base::pki::site;
+use skep_base::sys::confined;
+use skep_base::sys::error::describe;
+use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::Timestamp;
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::https::certificate::{Certificate, OrderCause, Source};
 
 /// Gets a certificate. This blocks for as long as lego runs, or until `must_stop` returns true.
 pub fn obtain(order: &DnsOrder, proxies: &Proxies, must_stop: &dyn Fn() -> bool) -> Result<Certificate, JobFailure> {

@@ -12,13 +12,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::workspace::Workspace;
-use crate::base::sys::child::find_program;
-use crate::base::sys::error::describe;
-use crate::base::sys::mutex::lock;
-use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::Revision;
-use crate::base::types::workload::https::dns::{DnsSettings, LegoReport};
+use skep_base::sys::child::find_program;
+use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
+use skep_base::sys::thread;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::Revision;
+use skep_base::types::workload::https::dns::{DnsSettings, LegoReport};
 
 /// A lego that has the swarm's provider.
 #[derive(Clone, Debug, PartialEq, Eq)]

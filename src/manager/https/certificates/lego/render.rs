@@ -11,10 +11,10 @@ use ureq::http::Uri;
 use zeroize::Zeroizing;
 
 use super::program::{Dialect, Lego};
-use crate::base::outbound::proxy::Proxies;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::OrderCause;
-use crate::manager::https::certificates::jobs::{DnsOrder, JobFailure};
+use crate::https::certificates::jobs::{DnsOrder, JobFailure};
+use skep_base::outbound::proxy::Proxies;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::https::certificate::OrderCause;
 
 /// All that lego is given. Paths are relative to lego's working directory.
 #[derive(Debug, Default)]
@@ -180,9 +180,9 @@ const PUBLIC_ENDINGS: [&str; 13] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::pki::site;
-    use crate::base::types::workload::https::certificate::{AcmeAccount, Registration};
-    use crate::base::types::workload::https::dns::DnsSettings;
+    use skep_base::pki::site;
+    use skep_base::types::workload::https::certificate::{AcmeAccount, Registration};
+    use skep_base::types::workload::https::dns::DnsSettings;
 
     fn check(dialect: Dialect) -> Input {
         let registration = Some(Registration::default());

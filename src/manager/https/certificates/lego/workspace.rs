@@ -13,9 +13,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::render::{CHAIN_PATH, Input};
-use crate::base::sys::confined::{self, LEGO_USER};
-use crate::base::sys::entropy::{Entropy as _, OsEntropy};
-use crate::base::sys::tree;
+use skep_base::sys::confined::{self, LEGO_USER};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::tree;
 
 /// A private directory, which is removed when the value is dropped.
 pub(super) struct Workspace {

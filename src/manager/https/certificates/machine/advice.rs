@@ -5,13 +5,13 @@
 
 use super::host::{Next, Pass};
 use super::{Issuer, JobClass};
-use crate::base::codec::digest128;
-use crate::base::sys::backoff::Backoff;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{Certificate, OrderFailure};
-use crate::base::types::workload::https::renewal::{RenewalAdvice, renewal_time};
-use crate::manager::https::certificates::jobs::{Authority, Job, JobFailure, RenewalWindow, Subject};
-use crate::manager::records;
+use crate::https::certificates::jobs::{Authority, Job, JobFailure, RenewalWindow, Subject};
+use crate::records;
+use skep_base::codec::digest128;
+use skep_base::sys::backoff::Backoff;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::{Certificate, OrderFailure};
+use skep_base::types::workload::https::renewal::{RenewalAdvice, renewal_time};
 
 /// The leader's requests about one certificate. Times are on the controller's steady clock.
 #[derive(Debug, Default)]

@@ -2,10 +2,10 @@
 
 use super::Issuer;
 use super::host::Pass;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{Certificate, Order, is_private};
-use crate::base::types::workload::https::dns::{DnsSettings, wildcard_over};
-use crate::manager::records;
+use crate::records;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::{Certificate, Order, is_private};
+use skep_base::types::workload::https::dns::{DnsSettings, wildcard_over};
 
 impl Issuer {
     /// Makes all hosts due after a change of the settings of DNS-01.

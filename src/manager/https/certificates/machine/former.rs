@@ -4,9 +4,9 @@
 //! leave a site without a trusted certificate for days.
 
 use super::host::{Next, Pass};
-use crate::base::types::workload::https::certificate::Certificate;
-use crate::base::types::workload::https::renewal::FormerCertificates;
-use crate::manager::records;
+use crate::records;
+use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::https::renewal::FormerCertificates;
 
 /// Keeps the host's stored certificate if `successor`, which the batch writes in its place, is from another authority.
 pub(super) fn keep_replaced(host: &str, successor: &Certificate, pass: &mut Pass<'_>) {

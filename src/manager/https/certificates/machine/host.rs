@@ -2,19 +2,19 @@
 
 use super::advice::{self, Polling};
 use super::{Issuer, JobClass, dns, former};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::{
+use crate::controller::{Batch, Clock};
+use crate::https::certificates::backoff;
+use crate::https::certificates::jobs::{Authority, DnsOrder, Job, JobFailure, JobOutcome, Subject};
+use crate::https::dns::settings_version;
+use crate::records::{self, Rules, Writer};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::{
     AcmeAccount, Certificate, Order, OrderCause, PrivateRoot, is_private,
 };
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
-use crate::base::types::{Operation, Timestamp};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Clock};
-use crate::manager::https::certificates::backoff;
-use crate::manager::https::certificates::jobs::{Authority, DnsOrder, Job, JobFailure, JobOutcome, Subject};
-use crate::manager::https::dns::settings_version;
-use crate::manager::records::{self, Rules, Writer};
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::{Operation, Timestamp};
+use skep_consensus::store::State;
 
 /// The state of a host that is kept only in memory. A new leader does not need this state. All times are on the
 /// controller's steady clock.
@@ -109,7 +109,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Adds the operations of a write to the batch, or converts the store's refusal of the write into a failure.
-    fn push(&mut self, operations: Result<Vec<Operation>, crate::base::types::Status>) -> Result<(), JobFailure> {
+    fn push(&mut self, operations: Result<Vec<Operation>, skep_base::types::Status>) -> Result<(), JobFailure> {
         let operations = operations.map_err(|status| JobFailure::new(OrderCause::Other, status.message))?;
         for operation in operations {
             self.batch.push(operation);

@@ -14,19 +14,19 @@ use std::collections::BTreeMap;
 use self::host::{HostProgress, Next, Pass};
 use self::rotation::Rotations;
 use super::jobs::{Authority, Job, JobFailure, JobOutcome, Loss, Runner, Subject};
-use crate::base::types::object::Service;
-use crate::base::types::record::{Record as _, StoredRecord};
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::https::certificate::{
+use crate::controller::{Batch, Changed, Clock, Controller};
+use crate::https;
+use crate::records::{self, Rules, Writer};
+use skep_base::types::object::Service;
+use skep_base::types::record::{Record as _, StoredRecord};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::https::certificate::{
     AcmeAccount, Certificate, ExternalAccount, Order, PrivateRoot, Source, is_private,
 };
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
-use crate::base::types::workload::https::{HttpsSettings, mounted, route};
-use crate::consensus::store::State;
-use crate::manager::controller::{Batch, Changed, Clock, Controller};
-use crate::manager::https;
-use crate::manager::records::{self, Rules, Writer};
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::workload::https::{HttpsSettings, mounted, route};
+use skep_consensus::store::State;
 
 /// The controller that orders and renews certificates.
 pub struct Issuer {

@@ -9,12 +9,12 @@
 
 use super::host::{Next, Pass};
 use super::{Issuer, JobClass};
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::certificate::{
+use crate::https::certificates::jobs::{Job, JobFailure, KeyChange, Subject};
+use crate::records::{self, Writer};
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::certificate::{
     AccountKey, AcmeAccount, KeyRotation, Order, OrderFailure, is_private,
 };
-use crate::manager::https::certificates::jobs::{Job, JobFailure, KeyChange, Subject};
-use crate::manager::records::{self, Writer};
 
 /// The state of rotations that is kept only in memory. A new leader does not need this state. All times are on the
 /// controller's steady clock.

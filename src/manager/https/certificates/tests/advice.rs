@@ -2,8 +2,8 @@
 
 use super::super::jobs::RenewalWindow;
 use super::*;
-use crate::base::types::Timestamp;
-use crate::base::types::workload::https::renewal::RenewalAdvice;
+use skep_base::types::Timestamp;
+use skep_base::types::workload::https::renewal::RenewalAdvice;
 
 /// Makes the authority advise a renewal within one hour, which begins `from_now_ms` from now.
 fn advise(swarm: &Swarm, from_now_ms: u64, retry_after_ms: Option<u64>) {

@@ -4,10 +4,10 @@ use serde_json::json;
 
 use super::super::binding;
 use super::*;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::ExternalAccount;
-use crate::base::types::workload::https::renewal::FormerCertificates;
-use crate::manager::records::Rules as _;
+use crate::records::Rules as _;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::https::certificate::ExternalAccount;
+use skep_base::types::workload::https::renewal::FormerCertificates;
 
 fn external(acme_url: &str, key: &str) -> ExternalAccount {
     ExternalAccount { acme_url: acme_url.to_owned(), key_id: "kid-1".to_owned(), hmac_key: Sensitive(key.into()) }

@@ -3,14 +3,14 @@
 use super::super::jobs::{JobFailure, Loss};
 use super::SHOP;
 use super::swarm::*;
-use crate::base::types::Code;
-use crate::base::types::object::Sensitive;
-use crate::base::types::workload::https::certificate::Order;
-use crate::base::types::workload::https::certificate::OrderCause::*;
-use crate::base::types::workload::https::dns::DnsSettings;
-use crate::base::types::workload::https::status::Cause;
-use crate::manager::https::judge;
-use crate::manager::records;
+use crate::https::judge;
+use crate::records;
+use skep_base::types::Code;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::https::certificate::Order;
+use skep_base::types::workload::https::certificate::OrderCause::*;
+use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::https::status::Cause;
 
 const WILDCARD: &str = "*.preview.test";
 const PREVIEW: &str = "pr-1.preview.test";

@@ -9,11 +9,11 @@ mod swarm;
 
 use self::swarm::*;
 use super::jobs::JobFailure;
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::OrderCause::*;
-use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot, Source};
-use crate::manager::records;
+use crate::records;
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::OrderCause::*;
+use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot, Source};
 
 const SHOP: &str = "shop.test";
 

@@ -10,13 +10,13 @@ use super::super::check::{Ports, check};
 use super::super::jobs::Loss;
 use super::super::problem::{ProblemDocument, retry_after_ms};
 use super::*;
-use crate::base::pki::site;
-use crate::base::sys::entropy::OsEntropy;
-use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::record::{Edit, Keys, RecordRead, RecordWrite};
-use crate::base::types::workload::https::certificate::PlacedOrder;
-use crate::manager::records::{Rules as _, requests};
+use crate::records::{Rules as _, requests};
+use skep_base::pki::site;
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
+use skep_base::types::record::{Edit, Keys, RecordRead, RecordWrite};
+use skep_base::types::workload::https::certificate::PlacedOrder;
 
 #[test]
 fn an_order_that_the_authority_does_not_find_is_kept_for_two_minutes() {

@@ -2,12 +2,12 @@
 
 use super::swarm::*;
 use super::{SHOP, served};
-use crate::base::types::Status;
-use crate::base::types::record::Record as _;
-use crate::base::types::workload::backup::Standby;
-use crate::base::types::workload::https::certificate::{AcmeAccount, OrderCause, PrivateRoot};
-use crate::manager::https::certificates::jobs::JobFailure;
-use crate::manager::records::{self, Rules as _};
+use crate::https::certificates::jobs::JobFailure;
+use crate::records::{self, Rules as _};
+use skep_base::types::Status;
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::https::certificate::{AcmeAccount, OrderCause, PrivateRoot};
 
 const APP: &str = "app.lan";
 

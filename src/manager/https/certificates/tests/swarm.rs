@@ -8,16 +8,16 @@ use raft::eraftpb::Entry;
 
 use super::super::Issuer;
 use super::super::jobs::{Job, JobFailure, JobOutcome, KeyChange, Loss, RenewalWindow, Runner, Subject};
-use crate::base::types::log::Command;
-use crate::base::types::object::{Cluster, Profile, RootCa, Sensitive, Service};
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::https::certificate::*;
-use crate::base::types::{self, *};
-use crate::consensus::apply::{self, Applier};
-use crate::consensus::store::{State, Store};
-use crate::manager::controller::{Machine, Now};
-use crate::manager::records::{self, Rules};
-use crate::manager::term::Ended;
+use crate::controller::{Machine, Now};
+use crate::records::{self, Rules};
+use crate::term::Ended;
+use skep_base::types::log::Command;
+use skep_base::types::object::{Cluster, Profile, RootCa, Sensitive, Service};
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::https::certificate::*;
+use skep_base::types::{self, *};
+use skep_consensus::apply::{self, Applier};
+use skep_consensus::store::{State, Store};
 
 pub const SECOND: u64 = 1000;
 pub const MINUTE: u64 = 60 * SECOND;

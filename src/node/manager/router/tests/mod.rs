@@ -4,16 +4,16 @@ mod previews;
 mod roles;
 
 use super::*;
-use crate::base::codec::envelope;
-use crate::base::pki;
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::types::api::Answer;
-use crate::base::types::object::{Availability, CaSettings, Cluster, Node, NodeDescription, Profile, Sensitive};
-use crate::base::types::{
+use skep_base::codec::envelope;
+use skep_base::pki;
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::types::api::Answer;
+use skep_base::types::object::{Availability, CaSettings, Cluster, Node, NodeDescription, Profile, Sensitive};
+use skep_base::types::{
     ChangeId, ClusterId, Kind, Lineage, Object, Operation, Position, Revision, Role, Term, Timestamp,
 };
-use crate::manager::control::Context;
-use crate::transport::net::handler::{ConnectionId, StreamId};
+use skep_manager::control::Context;
+use skep_transport::net::handler::{ConnectionId, StreamId};
 
 const CLUSTER: ClusterId = ClusterId(0xC1);
 const FIRST: NodeId = NodeId(0xF1);
@@ -52,7 +52,7 @@ impl Leader {
             data_dir: "/var/lib/skep".to_owned(),
             version: "1.2.3".to_owned(),
             sync_us: 0,
-            raft: crate::node::manager::assemble::empty_report(),
+            raft: crate::manager::assemble::empty_report(),
             links: Vec::new(),
             full_disks: Default::default(),
             certificate: None,
@@ -122,7 +122,7 @@ impl Leader {
     }
 }
 
-fn cluster(root_ca: crate::base::types::object::RootCa) -> Cluster {
+fn cluster(root_ca: skep_base::types::object::RootCa) -> Cluster {
     let mut cluster = Cluster::new(CLUSTER, root_ca, Profile::Lan);
     cluster.spec.ca.node_certificate_expiry_ms = 7_200_000;
     cluster.spec.ca.expired_grace_ms = 0;
@@ -219,7 +219,7 @@ fn a_flood_of_newcomers_is_held_back_and_renewals_are_not() {
 
 #[test]
 fn a_list_takes_long_once_it_can_be_answered_and_nothing_else_does() {
-    use crate::base::types::api::{Filter, QueryKind};
+    use skep_base::types::api::{Filter, QueryKind};
     let leader = Leader::new();
     let takes_long = |what: QueryKind, stale: bool, confirmed: bool| {
         let body = envelope::encode(&Query { stale, what }).into();

@@ -2,18 +2,18 @@
 
 use super::roles::{World, named, spec, version};
 use super::*;
-use crate::base::types::object::{Mount, MountKind, Placement, ServiceSpec, VolumeOptions};
-use crate::base::types::preview::Preview;
-use crate::base::types::record::{Keys, Record, RecordRead};
-use crate::base::types::user::{User, UserRole};
-use crate::base::types::workload::https::certificate::{AcmeAccount, Certificate, Order};
-use crate::base::types::workload::pushed::PushedImage;
-use crate::base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose, StackHistory};
-use crate::base::types::workload::stream::{Request, VolumeAction};
-use crate::base::types::workload::volumes::Claim;
-use crate::base::types::workload::wire::{WorkloadRead, WorkloadWrite};
-use crate::manager::control::scope::Scope;
-use crate::manager::records;
+use skep_base::types::object::{Mount, MountKind, Placement, ServiceSpec, VolumeOptions};
+use skep_base::types::preview::Preview;
+use skep_base::types::record::{Keys, Record, RecordRead};
+use skep_base::types::user::{User, UserRole};
+use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, Order};
+use skep_base::types::workload::pushed::PushedImage;
+use skep_base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose, StackHistory};
+use skep_base::types::workload::stream::{Request, VolumeAction};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::wire::{WorkloadRead, WorkloadWrite};
+use skep_manager::control::scope::Scope;
+use skep_manager::records;
 
 const STACK: &str = "shop-pr-1";
 

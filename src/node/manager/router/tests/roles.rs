@@ -6,36 +6,36 @@
 use std::fmt::Debug;
 
 use super::*;
-use crate::base::types::alert::{Alert, Subject};
-use crate::base::types::api::{
+use crate::common::operations;
+use crate::manager::queries;
+use skep_base::types::alert::{Alert, Subject};
+use skep_base::types::api::{
     Admin, Filter, LeaveRequest, QueryKind, RaftState, WatchItem, WatchRequest, Write, WriteRequest,
 };
-use crate::base::types::event::{self, Event, Reading};
-use crate::base::types::object::{
+use skep_base::types::event::{self, Event, Reading};
+use skep_base::types::object::{
     Annotations, ConfigSpec, ContainerSpec, ContainerStatus, Mount, MountKind, NetworkSpec, Runtime, SecretSpec,
     ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
 };
-use crate::base::types::receiver::{self, Delivery, Silence};
-use crate::base::types::record::{Edit, Keys, Record, RecordRead, RecordWrite};
-use crate::base::types::user::{User, UserRole};
-use crate::base::types::workload::backup::BackupSettings;
-use crate::base::types::workload::https::HttpsSettings;
-use crate::base::types::workload::pushed::{Blob, PushedImage, Version};
-use crate::base::types::workload::revision::{DeployStep, LeaseAction, Purpose, RevisionSpec, StackHistory};
-use crate::base::types::workload::stream::{
+use skep_base::types::receiver::{self, Delivery, Silence};
+use skep_base::types::record::{Edit, Keys, Record, RecordRead, RecordWrite};
+use skep_base::types::user::{User, UserRole};
+use skep_base::types::workload::backup::BackupSettings;
+use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::pushed::{Blob, PushedImage, Version};
+use skep_base::types::workload::revision::{DeployStep, LeaseAction, Purpose, RevisionSpec, StackHistory};
+use skep_base::types::workload::stream::{
     AccessQuery, EntryAction, ExecSpec, Request, TaskAction, TaskUsage, VolumeAction,
 };
-use crate::base::types::workload::survey::{self, Adoption, AnonymousVolume};
-use crate::base::types::workload::volumes::{Claim, STACK_LABEL};
-use crate::base::types::workload::wire::{
+use skep_base::types::workload::survey::{self, Adoption, AnonymousVolume};
+use skep_base::types::workload::volumes::{Claim, STACK_LABEL};
+use skep_base::types::workload::wire::{
     NodeCall, NodeReport, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
-use crate::base::types::workload::{LogPosition, TaskFilter};
-use crate::manager::control::scope::{self, Scope};
-use crate::manager::records;
-use crate::node::common::operations;
-use crate::node::manager::queries;
-use crate::transport::access::authorize;
+use skep_base::types::workload::{LogPosition, TaskFilter};
+use skep_manager::control::scope::{self, Scope};
+use skep_manager::records;
+use skep_transport::access::authorize;
 
 /// What a viewer, the deployer and an admin get.
 type Verdicts = [&'static str; 3];
@@ -161,7 +161,7 @@ impl World {
         let message = error.to_owned();
         let error = error.to_owned();
         let status = TaskStatus { state: TaskState::Failed, message, error, container, ..TaskStatus::default() };
-        let task = crate::manager::volumes::sample(&service, 1);
+        let task = skep_manager::volumes::sample(&service, 1);
         let task = Task { id, status, node_id: Some(FIRST), desired_state: TaskState::Running, ..task };
         self.apply(vec![Operation::Create(task.into())]);
     }

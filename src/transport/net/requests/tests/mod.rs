@@ -12,12 +12,12 @@ mod writes;
 use std::collections::VecDeque;
 
 use super::*;
-use crate::base::codec::frame::INITIAL_CREDIT;
-use crate::base::sys::metrics::Metrics;
-use crate::base::types::Outcome;
-use crate::base::types::api::{FORGOTTEN, Write};
-use crate::base::types::{Caller, ChangeId, ClusterId, Kind, ObjectId, Refusal, Revision, Role, Timestamp};
-use crate::transport::net::handler::ConnectionId;
+use crate::net::handler::ConnectionId;
+use skep_base::codec::frame::INITIAL_CREDIT;
+use skep_base::sys::metrics::Metrics;
+use skep_base::types::Outcome;
+use skep_base::types::api::{FORGOTTEN, Write};
+use skep_base::types::{Caller, ChangeId, ClusterId, Kind, ObjectId, Refusal, Revision, Role, Timestamp};
 
 /// A [`Responder`] whose behaviour is selected by the text of each request.
 #[derive(Debug, Default)]
@@ -135,15 +135,15 @@ fn text(request: &Incoming) -> String {
 }
 
 fn change(attempt: u32, bytes: usize) -> Change {
-    let mut config = crate::base::types::object::Config::default();
+    let mut config = skep_base::types::object::Config::default();
     config.spec.data = vec![0; bytes];
-    let operations = vec![crate::base::types::Operation::Create(crate::base::types::Object::from(config))];
+    let operations = vec![skep_base::types::Operation::Create(skep_base::types::Object::from(config))];
     Change { id: ChangeId(attempt.into()), after: Revision(0), time: Timestamp(0), term: None, operations }
 }
 
 fn update(attempt: u32, object: u128) -> Change {
-    let config = crate::base::types::object::Config { id: ObjectId(object), ..Default::default() };
-    let operations = vec![Operation::Update(crate::base::types::Object::from(config))];
+    let config = skep_base::types::object::Config { id: ObjectId(object), ..Default::default() };
+    let operations = vec![Operation::Update(skep_base::types::Object::from(config))];
     Change { operations, ..change(attempt, 0) }
 }
 
@@ -398,7 +398,7 @@ fn strangers_that_wait_take_no_place_of_a_member() {
     let expired = |number| {
         let Event::Request(incoming) = ask(number, Call::Issue, "x") else { unreachable!() };
         let node_id = NodeId(5);
-        let cluster_id = crate::base::types::ClusterId(1);
+        let cluster_id = skep_base::types::ClusterId(1);
         let caller = Caller::Node { node_id, role: Role::Worker, cluster_id, expired: true };
         Event::Request(Incoming { caller, ..incoming })
     };
@@ -631,7 +631,7 @@ fn what_the_node_answers_itself_is_handed_over() {
 /// Whatever happens in whatever order, every request is answered exactly once and nothing is left behind.
 #[test]
 fn random_histories_answer_every_request_once() {
-    use crate::base::sys::entropy::SeededEntropy;
+    use skep_base::sys::entropy::SeededEntropy;
     for seed in 0..200 {
         let mut random = SeededEntropy::new(seed);
         let mut run = Run::new(Limits { held: 8, strangers: 2, ..Limits::default() });

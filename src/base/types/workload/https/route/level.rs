@@ -8,8 +8,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::HttpRoute;
-use crate::base::types::api::FEATURE_LEVEL;
-use crate::base::types::workload::https::LEVEL;
+use crate::types::api::FEATURE_LEVEL;
+use crate::types::workload::https::LEVEL;
 
 /// The real values of the fields that [`HttpRoute::seal`] has overwritten.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ impl HttpRoute {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::https::route::syntax;
+    use crate::types::workload::https::route::syntax;
 
     fn route(options: &str) -> HttpRoute {
         syntax::parse(&format!("host=a.test,port=80,{options}")).unwrap().remove(0)

@@ -1,7 +1,7 @@
 //! HTTP routes. A route says which requests the entry nodes send to a service, and how.
 
 mod level;
-pub(crate) mod protection;
+pub mod protection;
 pub mod syntax;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use self::level::Seal;
 use super::Cidr;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{PortConfig, Protocol, Sensitive};
-use crate::base::types::workload::Backend;
+use crate::types::ObjectId;
+use crate::types::object::{PortConfig, Protocol, Sensitive};
+use crate::types::workload::Backend;
 
 /// The key of the label that holds a service's route. Further routes have the key `skep.route.NAME`.
 pub const LABEL: &str = "skep.route";

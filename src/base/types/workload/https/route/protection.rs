@@ -3,11 +3,11 @@
 use std::fmt;
 
 use super::HttpRoute;
-use crate::base::types::object::ServiceSpec;
+use crate::types::object::ServiceSpec;
 
 /// The protections that one route loses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Loss {
+pub struct Loss {
     address: String,
     /// The address of the route that leads to the same tasks afterwards. It is usually `address`.
     successor: String,
@@ -17,7 +17,7 @@ pub(crate) struct Loss {
 
 impl Loss {
     /// Returns what is lost if `new` serves what `old` has served. A redirect reveals nothing, so it loses nothing.
-    pub(crate) fn between(old: &HttpRoute, new: &HttpRoute) -> Option<Self> {
+    pub fn between(old: &HttpRoute, new: &HttpRoute) -> Option<Self> {
         let remaining = protections(new);
         let mut lost = protections(old);
         lost.retain(|option| !remaining.contains(option));
@@ -28,7 +28,7 @@ impl Loss {
     }
 
     /// Whether `forward-auth=` is lost. Only a person may decide that. Scripts may depend on dropping the other options.
-    pub(crate) fn is_of_login(&self) -> bool {
+    pub fn is_of_login(&self) -> bool {
         self.lost.contains(&LOGIN)
     }
 }
@@ -50,7 +50,7 @@ impl fmt::Display for Loss {
 
 /// Returns what is lost if the services `after` replace the services `before`. A route that is merely removed serves
 /// nothing, and so loses nothing.
-pub(crate) fn losses(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> Vec<Loss> {
+pub fn losses(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> Vec<Loss> {
     let all_after: Vec<HttpRoute> = after.iter().copied().flat_map(routes).collect();
     let mut losses = Vec::new();
     for old_spec in before {
@@ -75,7 +75,7 @@ pub(crate) fn losses(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> Vec<Los
 }
 
 /// Describes all `losses` in one clause.
-pub(crate) fn describe(losses: &[Loss]) -> String {
+pub fn describe(losses: &[Loss]) -> String {
     let mut clauses: Vec<String> = losses.iter().take(MAX_DESCRIBED).map(Loss::to_string).collect();
     if losses.len() > MAX_DESCRIBED {
         clauses.push(format!("{} more routes lose a protection", losses.len() - MAX_DESCRIBED));
@@ -84,7 +84,7 @@ pub(crate) fn describe(losses: &[Loss]) -> String {
 }
 
 /// Returns the route among `all` that would get the requests for `route` while `route` is missing.
-pub(crate) fn fallback<'a>(route: &HttpRoute, all: &'a [HttpRoute]) -> Option<&'a HttpRoute> {
+pub fn fallback<'a>(route: &HttpRoute, all: &'a [HttpRoute]) -> Option<&'a HttpRoute> {
     let others: Vec<&HttpRoute> = all.iter().filter(|other| other.address() != route.address()).collect();
 
     // The requests go to the wildcard host only if no other route has the exact host.

@@ -1,13 +1,13 @@
 //! The checks of the daemon: whether it runs, its state, its certificate and its limits.
 
 use super::{DAY_MS, Found, Severity, damage, disk, fail, manager, ok, status, warn};
-use crate::base::types::api::{ReportedState, StatusReport};
-use crate::base::types::duration::short_duration;
-use crate::front::cli::recovery::doctor::facts::{Facts, JOINING, NoReport};
-use crate::front::command::exit::Exit;
-use crate::manager::control::{WarningKind, even_managers};
-use crate::worker::network::peers::is_about_tunnel;
-use crate::worker::shim::ShimFailure;
+use crate::cli::recovery::doctor::facts::{Facts, JOINING, NoReport};
+use crate::command::exit::Exit;
+use skep_base::types::api::{ReportedState, StatusReport};
+use skep_base::types::duration::short_duration;
+use skep_manager::control::{WarningKind, even_managers};
+use skep_worker::network::peers::is_about_tunnel;
+use skep_worker::shim::ShimFailure;
 
 pub(super) fn daemon(facts: &Facts) -> Vec<Found> {
     if facts.worker.is_some() {

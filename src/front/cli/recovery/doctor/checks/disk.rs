@@ -1,10 +1,10 @@
 //! The checks of the disk, the log and the data directory.
 
 use super::{Found, MIB, damage, fail, manager, ok, recent_events, warn};
-use crate::base::types::api::{DiskLevel, DiskSpace};
-use crate::base::types::duration::short_duration;
-use crate::base::types::workload::disk::{Content, Disk, Space};
-use crate::front::cli::recovery::doctor::facts::{DirFacts, Facts};
+use crate::cli::recovery::doctor::facts::{DirFacts, Facts};
+use skep_base::types::api::{DiskLevel, DiskSpace};
+use skep_base::types::duration::short_duration;
+use skep_base::types::workload::disk::{Content, Disk, Space};
 
 pub(super) fn disk_space(facts: &Facts) -> Vec<Found> {
     if facts.dir.read_only {

@@ -3,11 +3,11 @@
 //! Most of them only warn, because the node itself may be well.
 
 use super::{Facts, Found, Severity, fail, ok, warn};
-use crate::base::types::duration::short_duration;
-use crate::base::types::finding::{Cause, Finding};
-use crate::base::types::workload::backup::status::BackupStatus;
-use crate::base::types::workload::https::status::{self, Problem};
-use crate::front::command::placement::{ADD_RUNTIME, rebalance_advice};
+use crate::command::placement::{ADD_RUNTIME, rebalance_advice};
+use skep_base::types::duration::short_duration;
+use skep_base::types::finding::{Cause, Finding};
+use skep_base::types::workload::backup::status::BackupStatus;
+use skep_base::types::workload::https::status::{self, Problem};
 
 /// Shows the swarm's findings, except those about receivers.
 pub(super) fn open_alerts(facts: &Facts) -> Vec<Found> {

@@ -1,8 +1,8 @@
 //! The checks. They read no clock and no files: all input comes from [`Facts`].
 
 use super::facts::{Facts, ManagerFacts};
-use crate::base::types::api::StatusReport;
-use crate::front::cli::swarm::doctor::findings::{Finding, Scope, Severity};
+use crate::cli::swarm::doctor::findings::{Finding, Scope, Severity};
+use skep_base::types::api::StatusReport;
 
 mod containers;
 mod daemon;
@@ -125,7 +125,7 @@ fn status(facts: &Facts) -> Option<&StatusReport> {
 fn recent_events<'a>(
     manager: &'a ManagerFacts,
     kind: &'a str,
-) -> impl Iterator<Item = &'a crate::base::types::api::RaftEvent> {
+) -> impl Iterator<Item = &'a skep_base::types::api::RaftEvent> {
     manager.diagnosis.events.iter().filter(move |event| event.kind == kind && event.age_ms < HOUR_MS)
 }
 

@@ -1,10 +1,10 @@
 //! The checks that rest on packets: the paths to the other nodes, and the way out of containers.
 
 use super::{Facts, Found, fail, ok, warn};
-use crate::base::types::workload::path_test::Reply;
-use crate::front::daemon::advertise::NO_WAY_OUT;
-use crate::worker::executor::choice::is_of_builtin;
-use crate::worker::network::paths::{Echo, Forwarding, NodePath};
+use crate::daemon::advertise::NO_WAY_OUT;
+use skep_base::types::workload::path_test::Reply;
+use skep_worker::executor::choice::is_of_builtin;
+use skep_worker::network::paths::{Echo, Forwarding, NodePath};
 
 pub(super) fn nodes(facts: &Facts) -> Vec<Found> {
     let paths = &facts.addresses.paths;

@@ -1,12 +1,12 @@
 //! The checks of the managers as a Raft group.
 
 use super::{Found, damage, fail, manager, ok, recent_events, status, warn};
-use crate::base::types::MemberRole;
-use crate::base::types::api::MemberReport;
-use crate::base::types::finding::SiteState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::front::cli::recovery::doctor::facts::Facts;
-use crate::manager::control::is_outlived_notice;
+use crate::cli::recovery::doctor::facts::Facts;
+use skep_base::types::MemberRole;
+use skep_base::types::api::MemberReport;
+use skep_base::types::finding::SiteState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_manager::control::is_outlived_notice;
 
 pub(super) fn voters(facts: &Facts) -> Vec<Found> {
     let Some(status) = status(facts) else { return Vec::new() };

@@ -3,19 +3,19 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::base::pki::Identity;
-use crate::base::types::api::{
+use crate::cli::recovery::doctor::facts::{DirFacts, NoReport, ProcessFacts};
+use crate::cli::recovery::doctor::kernel::Table;
+use crate::cli::recovery::doctor::lines;
+use crate::cli::swarm::doctor::findings::{exit, rows};
+use crate::command::exit::Exit;
+use skep_base::pki::Identity;
+use skep_base::types::api::{
     Diagnosis, DiskLevel, DiskSpace, LinkReport, MemberReport, QueueReport, RaftEvent, RaftReport, RaftState,
 };
-use crate::base::types::finding;
-use crate::base::types::workload::disk::{Content, Disk, Space};
-use crate::base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
-use crate::front::cli::recovery::doctor::facts::{DirFacts, NoReport, ProcessFacts};
-use crate::front::cli::recovery::doctor::kernel::Table;
-use crate::front::cli::recovery::doctor::lines;
-use crate::front::cli::swarm::doctor::findings::{exit, rows};
-use crate::front::command::exit::Exit;
-use crate::manager::control::OUTLIVED;
+use skep_base::types::finding;
+use skep_base::types::workload::disk::{Content, Disk, Space};
+use skep_base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
+use skep_manager::control::OUTLIVED;
 
 const NOW: u64 = 1_800_000_000_000;
 
@@ -270,9 +270,9 @@ fn an_open_alert_and_a_failing_receiver_are_warnings_that_survive_the_json() {
 
 #[test]
 fn one_manager_is_no_warning_once_the_swarm_has_a_backup() {
-    use crate::base::types::workload::backup::BackupState;
-    use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-    use crate::base::types::workload::backup::status::{BackupStatus, PartStatus};
+    use skep_base::types::workload::backup::BackupState;
+    use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+    use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
     let saved = |facts: &mut Facts| {
         status_mut(facts).voters = 1;
         let state = Some(BackupState { last_good: Some(GoodCopy::default()), ..BackupState::default() });
@@ -340,7 +340,7 @@ fn a_lost_quorum_names_who_is_gone_and_the_next_commands() {
 
 #[test]
 fn a_lost_quorum_names_the_sites_that_are_down() {
-    use crate::base::types::finding::{Judgement, Site, SiteState};
+    use skep_base::types::finding::{Judgement, Site, SiteState};
     let lose = |facts: &mut Facts| {
         status_mut(facts).reachable = 1;
         let site = |address: &str, state| Site { address: address.to_owned(), state, ..Site::default() };
@@ -483,7 +483,7 @@ fn damage_is_distinguished_from_other_failures() {
 
 #[test]
 fn backups_that_are_off_are_no_warning_and_an_overdue_one_is() {
-    use crate::base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
+    use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
     let mut status = BackupStatus::default();
     status.parts.push(PartStatus { node: Some(NodeId(1)), ..PartStatus::default() });
     check(|facts| facts.backups.status = Some(status.clone()), "backups", Severity::Ok, &["`skep backup enable`"]);
@@ -496,17 +496,17 @@ fn backups_that_are_off_are_no_warning_and_an_overdue_one_is() {
 
 #[test]
 fn only_this_entry_nodes_own_fault_fails_the_check_of_https() {
-    use crate::base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
+    use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
     let fault = Some(EntryFault { cause: EntryCause::ProgramMissing, detail: "haproxy is not installed".to_owned() });
     let problems =
-        || crate::manager::https::judge::of_report("m1", &EntryReport { fault: fault.clone(), ..Default::default() });
+        || skep_manager::https::judge::of_report("m1", &EntryReport { fault: fault.clone(), ..Default::default() });
     check(|facts| facts.https.own = Some(problems()), "https", Severity::Fail, &["apt-get install haproxy"]);
     check(|facts| facts.https.others = problems(), "https", Severity::Warn, &["entry node m1"]);
 }
 
 #[test]
 fn a_member_that_was_turned_away_says_so_when_it_does_not_run() {
-    use crate::front::cli::recovery::doctor::facts::StoppedFacts;
+    use crate::cli::recovery::doctor::facts::StoppedFacts;
     let stopped = |exit| StoppedFacts { exit, reason: "node x was rolled back".to_owned(), hint: "join".to_owned() };
     let turned_away = |exit| {
         move |facts: &mut Facts| {

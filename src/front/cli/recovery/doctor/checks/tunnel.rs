@@ -1,9 +1,9 @@
 //! The check of the tunnel that carries encrypted traffic.
 
 use super::{Facts, Found, fail, ok, warn};
-use crate::base::types::duration::short_duration;
-use crate::base::types::workload::tunnel::Encryption;
-use crate::worker::network::state::{PeerStatus, TunnelStatus};
+use skep_base::types::duration::short_duration;
+use skep_base::types::workload::tunnel::Encryption;
+use skep_worker::network::state::{PeerStatus, TunnelStatus};
 
 pub(super) fn own(facts: &Facts) -> Vec<Found> {
     match &facts.addresses.tunnel {

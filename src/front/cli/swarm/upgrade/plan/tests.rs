@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::base::types::ClusterId;
+use skep_base::types::ClusterId;
 
 /// A name that begins with `l` is the leader, with `m` a follower, with `u` an unreachable manager, and else a worker.
 fn swarm(names: &str) -> Swarm {

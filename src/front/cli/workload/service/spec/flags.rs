@@ -7,15 +7,15 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::networks::{self, NetworkFlag};
-use crate::base::types::object::{
+use crate::command::parse;
+use crate::syntax::mounts;
+use crate::syntax::ports::{self, Ports};
+use crate::syntax::values::{self, FileReference, Words};
+use skep_base::types::object::{
     CredentialSpec, FailureAction, GenericResource, Isolation, Mount, ResolutionMode, RestartCondition, ServiceMode,
     Ulimit, UpdateOrder,
 };
-use crate::base::types::workload::devices::Device;
-use crate::front::command::parse;
-use crate::front::syntax::mounts;
-use crate::front::syntax::ports::{self, Ports};
-use crate::front::syntax::values::{self, FileReference, Words};
+use skep_base::types::workload::devices::Device;
 
 /// What `service create` takes.
 #[derive(Clone, Debug, Args)]

@@ -1,16 +1,16 @@
 //! Adapts a single service to the platforms and volumes of its new image, by the same rules as a deploy
 //! (`front::stack::images`).
 
-use crate::base::types::Code;
-use crate::base::types::object::{ContainerSpec, MountKind, Node, ServiceMode, ServiceSpec};
-use crate::base::types::workload::image::{IMAGE_LABEL, without_digest};
-use crate::base::types::workload::volumes::STACK_LABEL;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::front::stack::Swarm;
-use crate::front::stack::images::volumes::{self, Difference};
-use crate::front::stack::images::{KnownImages, image_of, placement};
-use crate::manager::constraint::has_platform;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::stack::Swarm;
+use crate::stack::images::volumes::{self, Difference};
+use crate::stack::images::{KnownImages, image_of, placement};
+use skep_base::types::Code;
+use skep_base::types::object::{ContainerSpec, MountKind, Node, ServiceMode, ServiceSpec};
+use skep_base::types::workload::image::{IMAGE_LABEL, without_digest};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_manager::constraint::has_platform;
 
 /// Gives `spec` the platforms and the new volumes of its image, unless `old` has the same image. Returns warnings.
 pub fn follow(

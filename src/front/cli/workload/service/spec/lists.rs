@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use super::flags::{Additions, Removals};
 use super::{container_of, edit, edit_access, routes};
-use crate::base::sys::order::Order as _;
-use crate::base::types::ObjectId;
-use crate::base::types::object::{
+use crate::command::environment::{self, name_of};
+use crate::command::exit::Failure;
+use crate::syntax::ports::Ports;
+use crate::syntax::values::{self, FileReference};
+use skep_base::sys::order::Order as _;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{
     ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement,
     ResourceRequirements, ResourceReservations, SecretReference, ServiceSpec,
 };
-use crate::front::command::environment::{self, name_of};
-use crate::front::command::exit::Failure;
-use crate::front::syntax::ports::Ports;
-use crate::front::syntax::values::{self, FileReference};
-use crate::manager::settings::limits;
+use skep_manager::settings::limits;
 
 impl<const UPDATE: bool> Additions<UPDATE> {
     /// Reads the variables of `--env-file` and `--env`. This is no part of [`Self::apply`], which may run several

@@ -18,12 +18,12 @@ mod warnings;
 
 pub use flags::{CreateFlags, UpdateFlags};
 
-use crate::base::types::Code;
-use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
-use crate::base::types::workload::devices::HostAccess;
-use crate::front::command::exit::Failure;
-use crate::manager::settings::gaps::Gaps;
-use crate::manager::settings::limits;
+use crate::command::exit::Failure;
+use skep_base::types::Code;
+use skep_base::types::object::{ContainerSpec, Runtime, ServiceSpec};
+use skep_base::types::workload::devices::HostAccess;
+use skep_manager::settings::gaps::Gaps;
+use skep_manager::settings::limits;
 
 /// Returns the spec of a new service, and warnings for the user. It reads the files that the flags name.
 pub fn create(flags: &CreateFlags) -> Result<(ServiceSpec, Vec<String>), Failure> {

@@ -1,12 +1,12 @@
 //! Parses and applies `--network`, `--network-add` and `--network-rm`. A flag has the name of a network, and a spec has
 //! its id.
 
-use crate::base::types::ObjectId;
-use crate::base::types::object::{NetworkAttachmentConfig, ServiceSpec};
-use crate::base::types::workload::network::BRIDGE_NETWORK;
-use crate::front::command::exit::Failure;
-use crate::front::syntax::values::{fields, pair};
-use crate::manager::settings::warnings::BRIDGE_WITH_OTHERS;
+use crate::command::exit::Failure;
+use crate::syntax::values::{fields, pair};
+use skep_base::types::ObjectId;
+use skep_base::types::object::{NetworkAttachmentConfig, ServiceSpec};
+use skep_base::types::workload::network::BRIDGE_NETWORK;
+use skep_manager::settings::warnings::BRIDGE_WITH_OTHERS;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkFlag {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::Code;
-use crate::base::types::workload::https::route::{self, HttpRoute, syntax};
-use crate::front::command::exit::Failure;
+use crate::command::exit::Failure;
+use skep_base::types::Code;
+use skep_base::types::workload::https::route::{self, HttpRoute, syntax};
 
 type Labels = BTreeMap<String, String>;
 

@@ -4,9 +4,9 @@ use clap::Parser as _;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::front::cli::grammar::{Cli, Command};
-use crate::front::cli::workload::service::ServiceCommand;
-use crate::front::syntax::values;
+use crate::cli::grammar::{Cli, Command};
+use crate::cli::workload::service::ServiceCommand;
+use crate::syntax::values;
 
 fn parse(line: &str) -> Result<ServiceCommand, String> {
     let words = shlex::split(&format!("skep service {line}")).unwrap();
@@ -103,7 +103,7 @@ fn a_job_runs_all_its_tasks_at_once_unless_told_otherwise() {
 fn ports_have_a_short_form_a_long_form_and_ranges() {
     let ports = |flags: &str| {
         let spec = created(&format!("{flags} host true")).unwrap();
-        crate::front::cli::workload::service::rows::ports(&spec.endpoint.unwrap().ports)
+        crate::cli::workload::service::rows::ports(&spec.endpoint.unwrap().ports)
     };
     assert_eq!(ports("-p 8080:80 -p 53/udp"), "*:8080->80/tcp,*:0->53/udp");
     assert_eq!(ports("-p 8000-8001:90-91 -p 70-71:7"), "*:8000->90/tcp,*:8001->91/tcp,*:70->7/tcp,*:71->7/tcp");
@@ -197,7 +197,7 @@ fn a_removal_that_matches_nothing_is_reported() {
 fn a_log_option_without_a_driver_is_for_the_default_one() {
     check("--log-opt max-size=10m", "/task/log_driver", json!({"name": "", "options": {"max-size": "10m"}}));
     assert_eq!(
-        crate::manager::control::workload::check_service(&created("--log-opt max-file=3 host true").unwrap()),
+        skep_manager::control::workload::check_service(&created("--log-opt max-file=3 host true").unwrap()),
         Ok(())
     );
 }

@@ -1,13 +1,13 @@
-//! Warns of the flags that have no effect and leave no trace in the spec. [`crate::manager::settings::warnings`] warns
+//! Warns of the flags that have no effect and leave no trace in the spec. [`skep_manager::settings::warnings`] warns
 //! of the settings that are stored but have no effect.
 
 use std::collections::BTreeMap;
 
 use super::flags::{Additions, SettingFlags};
-use crate::base::types::ObjectId;
-use crate::base::types::object::{NetworkAttachmentConfig, RestartCondition, ServiceSpec};
-use crate::base::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID};
-use crate::manager::settings;
+use skep_base::types::ObjectId;
+use skep_base::types::object::{NetworkAttachmentConfig, RestartCondition, ServiceSpec};
+use skep_base::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID};
+use skep_manager::settings;
 
 /// Returns the warnings about the flags and about `spec`. `spec` is the result of the flags, but does not have their
 /// networks yet.

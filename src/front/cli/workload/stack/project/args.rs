@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::front::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
+use crate::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ProjectCommand {

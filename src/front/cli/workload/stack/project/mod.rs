@@ -18,24 +18,24 @@ use std::collections::BTreeSet;
 
 use self::args::{DownArgs, ProjectArgs, PsArgs, RestartArgs};
 use super::report::StepReport;
-use crate::base::sys::order::Order as _;
-use crate::base::types::Code;
-use crate::base::types::labels::STOPPED;
-use crate::base::types::workload::{ServiceSummary, TaskFilter};
-use crate::front::cli::workload::service::{ChangeArgs, logs, past, read, restart};
-use crate::front::command::args::{Common, WriteArgs};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::{CommandError, cannot};
-use crate::front::command::exit::{Exit, Failure};
-use crate::front::command::heartbeat::Heartbeat;
-use crate::front::command::output::{Output, tell};
-use crate::front::deploy::observer::with_warnings;
-use crate::front::deploy::project::LoadedProject;
-use crate::front::deploy::project::files::FileOptions;
-use crate::front::deploy::queries::{services_of, tasks_of};
-use crate::front::deploy::start_stop::{self, Switch};
-use crate::front::deploy::wait::WaitOptions;
-use crate::front::stack::Warnings;
+use crate::cli::workload::service::{ChangeArgs, logs, past, read, restart};
+use crate::command::args::{Common, WriteArgs};
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, cannot};
+use crate::command::exit::{Exit, Failure};
+use crate::command::heartbeat::Heartbeat;
+use crate::command::output::{Output, tell};
+use crate::deploy::observer::with_warnings;
+use crate::deploy::project::LoadedProject;
+use crate::deploy::project::files::FileOptions;
+use crate::deploy::queries::{services_of, tasks_of};
+use crate::deploy::start_stop::{self, Switch};
+use crate::deploy::wait::WaitOptions;
+use crate::stack::Warnings;
+use skep_base::sys::order::Order as _;
+use skep_base::types::Code;
+use skep_base::types::labels::STOPPED;
+use skep_base::types::workload::{ServiceSummary, TaskFilter};
 
 pub use self::args::ProjectCommand;
 
@@ -204,7 +204,7 @@ fn scope(stack: &str, words: &[String], services: &[ServiceSummary]) -> TaskFilt
     if words.is_empty() {
         return tasks_of(stack);
     }
-    TaskFilter { services: services.iter().map(name).collect(), ..TaskFilter::default() }
+    TaskFilter::default().with_services(services.iter().map(name).collect())
 }
 
 fn name(summary: &ServiceSummary) -> String {

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::base::types::NodeId;
-use crate::base::types::object::{MountKind, Service};
-use crate::base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL, path_of};
-use crate::manager::previews;
-use crate::manager::volumes::{mounts, sample, slots};
+use skep_base::types::NodeId;
+use skep_base::types::object::{MountKind, Service};
+use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL, path_of};
+use skep_manager::previews;
+use skep_manager::volumes::{mounts, sample, slots};
 
 /// The facts from the swarm and the Compose files that decide which volumes of a stack may be deleted.
 #[derive(Default)]
@@ -217,7 +217,7 @@ fn volumes(service: &Service) -> BTreeSet<(String, bool)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::object::{ContainerSpec, Mount, MountConsistency, Runtime, ServiceMode, VolumeOptions};
+    use skep_base::types::object::{ContainerSpec, Mount, MountConsistency, Runtime, ServiceMode, VolumeOptions};
 
     /// The stack declares each volume except the one with the name `external`.
     fn service(stack: &str, mode: ServiceMode, sources: &[&str]) -> Service {

@@ -1,6 +1,6 @@
 //! `skep up`: parses the command's arguments, and prints its output.
 //!
-//! The code that builds, pushes and deploys is in [`crate::front::deploy`].
+//! The code that builds, pushes and deploys is in [`crate::deploy`].
 
 mod view;
 
@@ -10,15 +10,15 @@ use clap::Args;
 
 use self::view::UpView;
 use super::args::pull_policy;
-use crate::front::command::args::Common;
-use crate::front::command::error::CommandError;
-use crate::front::command::exit::Exit;
-use crate::front::command::output::Output;
-use crate::front::deploy::images::build::BuildOptions;
-use crate::front::deploy::prepare::{self, Prepared, UpOptions};
-use crate::front::deploy::project::files::FileOptions;
-use crate::front::deploy::rollout::{self, RolloutOptions};
-use crate::front::deploy::wait::WaitOptions;
+use crate::command::args::Common;
+use crate::command::error::CommandError;
+use crate::command::exit::Exit;
+use crate::command::output::Output;
+use crate::deploy::images::build::BuildOptions;
+use crate::deploy::prepare::{self, Prepared, UpOptions};
+use crate::deploy::project::files::FileOptions;
+use crate::deploy::rollout::{self, RolloutOptions};
+use crate::deploy::wait::WaitOptions;
 
 #[derive(Clone, Debug, Args)]
 pub struct UpArgs {

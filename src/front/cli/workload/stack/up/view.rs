@@ -6,22 +6,22 @@ use std::rc::Rc;
 use serde_json::{Value, json};
 
 use super::UpArgs;
-use crate::base::types::Kind;
-use crate::base::types::api::Filter;
-use crate::base::types::workload::ServiceSummary;
-use crate::base::types::workload::https::route;
-use crate::base::types::workload::https::status::RouteStatus;
-use crate::front::cli::workload::service::{ports, sites};
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::CommandError;
-use crate::front::command::escape::clean;
-use crate::front::command::exit::Failure;
-use crate::front::command::output::{tell, warn};
-use crate::front::command::progress::Board;
-use crate::front::deploy::mounts;
-use crate::front::deploy::observer::Observer;
-use crate::front::deploy::wait::{Target, Waiter};
-use crate::front::stack::{Action, Change, DeployPlan, MountRow, Stack, Step, Warnings, stack_labels};
+use crate::cli::workload::service::{ports, sites};
+use crate::command::context::CommandContext;
+use crate::command::error::CommandError;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::{tell, warn};
+use crate::command::progress::Board;
+use crate::deploy::mounts;
+use crate::deploy::observer::Observer;
+use crate::deploy::wait::{Target, Waiter};
+use crate::stack::{Action, Change, DeployPlan, MountRow, Stack, Step, Warnings, stack_labels};
+use skep_base::types::Kind;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::ServiceSummary;
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::https::status::RouteStatus;
 
 /// Shows the deploy of `skep up`. The progress lines (`board`) are on the terminal only while the deploy waits for
 /// services. At any other time the deploy can print warnings without disturbing them.

@@ -8,23 +8,23 @@ use std::time::Duration;
 use super::super::nodes::{Peer, claim_of};
 use super::super::session::Session;
 use super::job;
-use crate::base::sys::time::monotonic;
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::{Task, TaskState};
-use crate::base::types::workload::TaskFilter;
-use crate::base::types::workload::backup::coverage::Commands;
-use crate::base::types::workload::backup::order::Job;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{BackupState, Cause, Fault, Standby};
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::base::types::workload::volumes::transfer::{Intent, Plan};
-use crate::base::types::{Code, Expect};
-use crate::front::command::backup_jobs::failure_on;
-use crate::front::command::context::CommandContext;
-use crate::front::command::exit::Failure;
-use crate::manager::orchestrator::isolation;
-use crate::manager::volumes::{self, slots};
-use crate::transport::client::ClientError;
+use crate::command::backup_jobs::failure_on;
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use skep_base::sys::time::monotonic;
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{Task, TaskState};
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::workload::backup::coverage::Commands;
+use skep_base::types::workload::backup::order::Job;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{BackupState, Cause, Fault, Standby};
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_base::types::workload::volumes::transfer::{Intent, Plan};
+use skep_base::types::{Code, Expect};
+use skep_manager::orchestrator::isolation;
+use skep_manager::volumes::{self, slots};
+use skep_transport::client::ClientError;
 
 /// Loads each dump that a restored volume still awaits, once the volume's service runs. If one dump fails, the other
 /// dumps are still loaded.
@@ -236,7 +236,7 @@ fn feed(session: &mut Session<'_>, name: &str, copy: &GoodCopy, peer: &Peer) -> 
 
 /// Returns the serving task of `service` that mounts the volume `name`. If there are several, the lowest slot wins.
 fn serving_task(context: &mut CommandContext, service: &str, name: &str) -> Result<Option<Task>, Failure> {
-    let filter = TaskFilter { desired_states: vec![TaskState::Running], ..TaskFilter::of_service(service) };
+    let filter = TaskFilter::of_service(service).with_desired_states(vec![TaskState::Running]);
     let tasks = context.client.tasks(&filter, false, context.timeout)?.into_iter().map(|summary| summary.task);
     let mounting = tasks.filter(|task| task.is_serving() && volumes::names(task).iter().any(|it| it == name));
     Ok(mounting.min_by_key(|task| task.slot))

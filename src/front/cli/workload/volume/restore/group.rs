@@ -9,17 +9,17 @@ use super::super::relocate::owners_differ;
 use super::super::replaced;
 use super::super::session::{Session, StagedData, check_writers, listed};
 use super::{dump, job};
-use crate::base::sys::time::wall_ms;
-use crate::base::types::duration::short_duration;
-use crate::base::types::size::binary_size;
-use crate::base::types::workload::backup::Method;
-use crate::base::types::workload::backup::order::Job;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::volumes::transfer::{Intent, Plan, Staging, Subject};
-use crate::base::types::workload::volumes::{Claim, path_of};
-use crate::base::types::{Code, Timestamp};
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use skep_base::sys::time::wall_ms;
+use skep_base::types::duration::short_duration;
+use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::Method;
+use skep_base::types::workload::backup::order::Job;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::volumes::transfer::{Intent, Plan, Staging, Subject};
+use skep_base::types::workload::volumes::{Claim, path_of};
+use skep_base::types::{Code, Timestamp};
 
 /// The claims that are restored together on one node.
 pub struct Group {

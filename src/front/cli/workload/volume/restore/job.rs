@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::super::nodes::Peer;
 use super::super::session::{Session, StagedData};
-use crate::base::types::Status;
-use crate::base::types::workload::backup::Fault;
-use crate::base::types::workload::backup::order::{Event, Job, Outcome, Progress, Reply};
-use crate::front::command::backup_jobs::{OpenJob, describe_progress, failure_on};
-use crate::front::command::exit::Failure;
-use crate::transport::stream::unexpected;
+use crate::command::backup_jobs::{OpenJob, describe_progress, failure_on};
+use crate::command::exit::Failure;
+use skep_base::types::Status;
+use skep_base::types::workload::backup::Fault;
+use skep_base::types::workload::backup::order::{Event, Job, Outcome, Progress, Reply};
+use skep_transport::stream::unexpected;
 
 /// Runs a [`Job::Restore`] until the node has staged the backup. Dropping the result makes the node delete the staged
 /// data.

@@ -8,13 +8,13 @@ use super::group::Group;
 use super::pick::Moment;
 use super::sets::{self, ReplicaSet};
 use super::{RestoreArgs, Siblings, confirm, install, prepare, start};
-use crate::base::types::Code;
-use crate::base::types::workload::backup::BackupState;
-use crate::base::types::workload::backup::repository::Part;
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use skep_base::types::Code;
+use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::volumes::paths::quoted;
 
 pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<(), Failure> {
     if let Some(Moment::Id(_)) = args.at {

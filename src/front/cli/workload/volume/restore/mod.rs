@@ -24,18 +24,18 @@ use self::sets::ReplicaSet;
 use super::nodes::{Peer, ask_each, claim_of, history, resolve_name, subject};
 use super::print_result;
 use super::session::{Session, listed};
-use crate::base::sys::order::Order as _;
-use crate::base::types::workload::backup::repository::{GoodCopy, Part};
-use crate::base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, Standby};
-use crate::base::types::workload::volumes::is_name;
-use crate::base::types::workload::volumes::transfer::{Action, Inspection, Intent};
-use crate::base::types::{Code, NodeId};
-use crate::front::command::backup_jobs::failure_on;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
-use crate::front::command::question;
-use crate::manager::backup::not_enabled;
+use crate::command::backup_jobs::failure_on;
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use crate::command::question;
+use skep_base::sys::order::Order as _;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, Standby};
+use skep_base::types::workload::volumes::is_name;
+use skep_base::types::workload::volumes::transfer::{Action, Inspection, Intent};
+use skep_base::types::{Code, NodeId};
+use skep_manager::backup::not_enabled;
 
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {

@@ -8,16 +8,16 @@ use super::super::session::Session;
 use super::group::Group;
 use super::pick::{self, Moment};
 use super::{RestoreArgs, Siblings, confirm, install, prepare};
-use crate::base::types::Code;
-use crate::base::types::api::Filter;
-use crate::base::types::labels::STOPPED;
-use crate::base::types::object::Service;
-use crate::base::types::workload::volumes::paths::quoted;
-use crate::front::command::context::CommandContext;
-use crate::front::command::error::cannot;
-use crate::front::command::exit::Failure;
-use crate::front::deploy::start_stop::set_stopped;
-use crate::manager::volumes::{replicas, slots};
+use crate::command::context::CommandContext;
+use crate::command::error::cannot;
+use crate::command::exit::Failure;
+use crate::deploy::start_stop::set_stopped;
+use skep_base::types::Code;
+use skep_base::types::api::Filter;
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::Service;
+use skep_base::types::workload::volumes::paths::quoted;
+use skep_manager::volumes::{replicas, slots};
 
 /// A service whose replicas copy each other's data.
 pub struct ReplicaSet {

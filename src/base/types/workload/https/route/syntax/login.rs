@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::headers::FRAMING_HEADERS;
 use super::{MAX_URL_BYTES, Options, consists_of, fields, joined, port};
-use crate::base::types::workload::https::route::{Login, Scheme};
+use crate::types::workload::https::route::{Login, Scheme};
 
 /// Returns the route's login, or `None` if it has no `forward-auth=`.
 pub(super) fn parse(options: &Options) -> Result<Option<Login>, String> {
@@ -101,7 +101,7 @@ const ESSENTIAL_HEADERS: [&str; 8] = [
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::base::types::workload::https::route::{self, syntax};
+    use crate::types::workload::https::route::{self, syntax};
 
     fn login(options: &str) -> Result<Login, String> {
         Ok(syntax::parse(&format!("host=a.test,port=80,{options}"))?.remove(0).login.unwrap())

@@ -12,8 +12,8 @@ use std::ops::RangeInclusive;
 
 pub use self::login::with_login_service;
 use super::{CHALLENGE_PATH, HttpRoute, Scheme, Target};
-use crate::base::types::duration::any_duration;
-use crate::base::types::workload::https::HEALTH_PATH;
+use crate::types::duration::any_duration;
+use crate::types::workload::https::HEALTH_PATH;
 
 /// Parses one label, and returns a route for each of its hosts. The routes' `name` is left empty.
 pub fn parse(text: &str) -> Result<Vec<HttpRoute>, String> {

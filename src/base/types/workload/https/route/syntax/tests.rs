@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::base::types::labels;
-use crate::base::types::workload::https::route;
+use crate::types::labels;
+use crate::types::workload::https::route;
 
 fn one(text: &str) -> HttpRoute {
     let [route] = parse(text).expect(text).try_into().expect(text);

@@ -9,6 +9,8 @@
 //! sets how many of those there are; a failure names its seed, and `SKEP_SIM_SEED` runs that one alone. `released` compares
 //! what this build stores and sends with the bytes of the releases.
 
+#![cfg(test)]
+#![cfg(node)]
 #![allow(clippy::unwrap_used)]
 
 mod check;

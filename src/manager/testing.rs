@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::base::types::object::{Cluster, Node};
-use crate::base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Outcome, Position, Timestamp};
-use crate::consensus::store::{EventBatch, State, Store};
+use skep_base::types::object::{Cluster, Node};
+use skep_base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Outcome, Position, Timestamp};
+use skep_consensus::store::{EventBatch, State, Store};
 
 /// A state to which a test applies changes in order, as the log would. Tests of watches use an `Arc<Store>` for `S`.
 pub struct Swarm<S = State> {

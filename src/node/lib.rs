@@ -33,6 +33,11 @@
 //! - The boot counter is raised and synced before the node sends anything.
 //! - No global logger, signal handler or panic hook is installed, so several nodes can share a process.
 
+#![cfg(node)]
+
+#[macro_use]
+extern crate skep_base;
+
 mod common;
 mod context;
 mod datadir;
@@ -53,28 +58,30 @@ use std::time::Duration;
 
 use self::lifecycle::{ActiveRole, Shared};
 
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::thread::Thread;
-use crate::base::sys::time::monotonic;
-use crate::base::types::{NodeId, RaftId};
-use crate::transport::client::{Client, ClientError};
+use skep_base::sys::metrics::Metrics;
+use skep_base::sys::thread::Thread;
+use skep_base::sys::time::monotonic;
+use skep_base::types::{NodeId, RaftId};
+use skep_transport::client::{Client, ClientError};
 
-pub(crate) use common::exposure::PortNotes;
-pub(crate) use common::links::{LinkAddress, addresses, link_addresses};
-pub(crate) use common::sockets::{SocketName, bind_private_socket};
+pub use common::exposure::PortNotes;
+pub use common::links::{LinkAddress, addresses, link_addresses};
+pub use common::sockets::{SocketName, bind_private_socket};
 pub use common::stop::Stopped;
 pub use common::{Config, Options, StartError, StartFailure};
-pub(crate) use datadir::open::{forget_failed_start, has_raft_log};
-pub(crate) use datadir::purge::purge;
-pub use datadir::{NodeFile, Phase, first_advertised, is_member, is_worker, retired_logs};
-pub(crate) use datadir::{has_current_defaults, is_just_restored, joined_through, lock_data_dir, phase};
+pub use datadir::open::{forget_failed_start, has_raft_log};
+pub use datadir::purge::purge;
+pub use datadir::{
+    NodeFile, Phase, first_advertised, has_current_defaults, is_just_restored, is_member, is_worker, joined_through,
+    lock_data_dir, phase, retired_logs,
+};
 pub use lifecycle::is_locked;
 pub use manager::greeting;
-pub(crate) use recovery::standby::prepare as prepare_standby;
+pub use recovery::standby::prepare as prepare_standby;
 pub use recovery::{rebuild, recover, repair, restore};
 
 #[cfg(debug_assertions)]
-use crate::base::types::Change;
+use skep_base::types::Change;
 
 /// A running node. The crate documentation shows how to embed one.
 ///
@@ -108,7 +115,8 @@ impl Node {
     }
 
     /// [`Self::start_unlocked_by_others`] for a node that runs tasks.
-    pub(crate) fn start_waiting(
+    #[doc(hidden)]
+    pub fn start_waiting(
         config: Config,
         options: Options,
         while_waiting: &mut dyn FnMut(&str),

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::object::*;
-use crate::base::types::*;
+use skep_base::types::object::*;
+use skep_base::types::*;
 
-pub(super) fn text(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+pub fn text(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
@@ -29,7 +29,7 @@ fn key(subsystem: &str) -> EncryptionKey {
     EncryptionKey { subsystem: subsystem.into(), algorithm: 1, key: Sensitive(vec![9; 16]), lamport_time: 3 }
 }
 
-pub(crate) fn cluster() -> Object {
+pub fn cluster() -> Object {
     Cluster {
         id: ClusterId(0xc1),
         meta: meta(1),
@@ -82,7 +82,7 @@ pub(crate) fn cluster() -> Object {
     .into()
 }
 
-pub(super) fn node() -> Object {
+pub fn node() -> Object {
     let mut node = Node::new(NodeId(0x11), Role::Manager);
     node.meta = meta(2);
     node.spec.annotations = annotations("");
@@ -133,7 +133,7 @@ fn attachment() -> NetworkAttachment {
     }
 }
 
-pub(super) fn secret() -> Object {
+pub fn secret() -> Object {
     Secret {
         id: ObjectId(0x41),
         meta: meta(3),
@@ -148,7 +148,7 @@ pub(super) fn secret() -> Object {
     .into()
 }
 
-pub(super) fn config() -> Object {
+pub fn config() -> Object {
     let spec = ConfigSpec {
         annotations: annotations("nginx.conf"),
         data: b"listen 80;\n\xff".to_vec(),
@@ -157,7 +157,7 @@ pub(super) fn config() -> Object {
     Config { id: ObjectId(0x51), meta: meta(4), spec }.into()
 }
 
-pub(super) fn extension() -> Object {
+pub fn extension() -> Object {
     Extension {
         id: ObjectId(0x61),
         meta: meta(5),
@@ -167,7 +167,7 @@ pub(super) fn extension() -> Object {
     .into()
 }
 
-pub(super) fn resource() -> Object {
+pub fn resource() -> Object {
     Resource {
         id: ObjectId(0x71),
         meta: meta(6),
@@ -214,7 +214,7 @@ fn task_spec() -> TaskSpec {
     }
 }
 
-pub(super) fn service() -> Object {
+pub fn service() -> Object {
     Service {
         id: ObjectId(0x21),
         meta: meta(7),
@@ -238,7 +238,7 @@ pub(super) fn service() -> Object {
     .into()
 }
 
-pub(super) fn task() -> Object {
+pub fn task() -> Object {
     Task {
         id: ObjectId(0x81),
         meta: meta(8),
@@ -257,7 +257,7 @@ pub(super) fn task() -> Object {
     .into()
 }
 
-pub(super) fn network() -> Object {
+pub fn network() -> Object {
     Network {
         id: ObjectId(0x31),
         meta: meta(9),
@@ -271,7 +271,7 @@ pub(super) fn network() -> Object {
     .into()
 }
 
-pub(super) fn volume() -> Object {
+pub fn volume() -> Object {
     Volume {
         id: ObjectId(0x91),
         meta: meta(10),
@@ -293,7 +293,7 @@ pub(super) fn volume() -> Object {
     .into()
 }
 
-pub(super) fn token() -> Object {
+pub fn token() -> Object {
     Token {
         id: ObjectId(0xa1),
         meta: meta(11),
@@ -308,7 +308,7 @@ pub(super) fn token() -> Object {
 }
 
 /// One of each kind, in order of kind.
-pub(super) fn all() -> Vec<Object> {
+pub fn all() -> Vec<Object> {
     vec![
         node(),
         service(),

@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::base::sys::entropy::SeededEntropy;
-use crate::base::sys::files::{Disk, File};
+use crate::sys::entropy::SeededEntropy;
+use crate::sys::files::{Disk, File};
 
 const SECTOR: usize = 512;
 
 /// An in-memory disk. Clones share its state.
 #[derive(Clone, Debug)]
-pub(crate) struct TestDisk(Arc<Mutex<State>>);
+pub struct TestDisk(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -57,7 +57,7 @@ struct TestFile {
 }
 
 impl TestDisk {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::from_names(Names::new())
     }
 
@@ -78,7 +78,7 @@ impl TestDisk {
 
     /// Returns the disk after a power cut. `keep` decides, by path and sector number, which unsynced sectors survive.
     /// The first `names` unsynced name changes survive.
-    pub(crate) fn crash(&self, names: usize, mut keep: impl FnMut(&Path, usize) -> bool) -> Self {
+    pub fn crash(&self, names: usize, mut keep: impl FnMut(&Path, usize) -> bool) -> Self {
         let state = self.lock();
         let mut kept = state.durable.clone();
         for change in state.pending.iter().take(names) {
@@ -100,7 +100,7 @@ impl TestDisk {
     }
 
     /// The disk after a crash that kept a random part of what was not synced.
-    pub(crate) fn crash_at_random(&self, random: &mut SeededEntropy) -> Self {
+    pub fn crash_at_random(&self, random: &mut SeededEntropy) -> Self {
         let names = random.below(self.lock().pending.len() as u64 + 1) as usize;
         // Sometimes keep all sectors or none, which independent random choices would rarely do.
         let bias = random.below(4);
@@ -112,22 +112,22 @@ impl TestDisk {
     }
 
     /// Lets this many more operations succeed.
-    pub(crate) fn set_budget(&self, budget: u64) {
+    pub fn set_budget(&self, budget: u64) {
         self.lock().budget = budget;
     }
 
     /// Lets the next sync of a file fail.
-    pub(crate) fn fail_next_sync(&self) {
+    pub fn fail_next_sync(&self) {
         self.lock().fail_sync = true;
     }
 
     /// Sets whether `allocate` fails for lack of space.
-    pub(crate) fn set_full(&self, is_full: bool) {
+    pub fn set_full(&self, is_full: bool) {
         self.lock().is_full = is_full;
     }
 
     /// Limits the total size of the files. Removing a file frees its space.
-    pub(crate) fn set_capacity(&self, bytes: u64) {
+    pub fn set_capacity(&self, bytes: u64) {
         self.lock().capacity = bytes;
     }
 
@@ -141,21 +141,21 @@ impl TestDisk {
         Ok(())
     }
 
-    pub(crate) fn syncs(&self) -> u64 {
+    pub fn syncs(&self) -> u64 {
         self.lock().syncs
     }
 
-    pub(crate) fn operations(&self) -> u64 {
+    pub fn operations(&self) -> u64 {
         self.lock().operations
     }
 
     /// A copy of a file, as a process sees it.
-    pub(crate) fn bytes(&self, path: &Path) -> Vec<u8> {
+    pub fn bytes(&self, path: &Path) -> Vec<u8> {
         self.lock().live[path].lock().unwrap().live.clone()
     }
 
     /// Changes a file durably, bypassing the `File` interface.
-    pub(crate) fn change(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    pub fn change(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let state = self.lock();
         let mut contents = state.live[path].lock().unwrap();
         change(&mut contents.live);
@@ -164,12 +164,12 @@ impl TestDisk {
     }
 
     /// The paths of all files.
-    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+    pub fn paths(&self) -> Vec<PathBuf> {
         self.lock().live.keys().cloned().collect()
     }
 
     /// An independent copy of the disk in which all data is durable.
-    pub(crate) fn duplicate(&self) -> Self {
+    pub fn duplicate(&self) -> Self {
         let state = self.lock();
         let names = state.live.iter().map(|(path, contents)| {
             let bytes = contents.lock().unwrap().live.clone();

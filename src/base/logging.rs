@@ -1,8 +1,9 @@
 //! The logging macros. They are those of the `log` crate, with targets that stay the same when code moves.
 //!
-//! Embedders filter by target, so a target is part of the released interface. It is the module's path without the group
-//! (`skep::raft::run` for `consensus::raft::run`), unless [`MOVED`] has an entry for the module.
+//! Embedders filter by target, so a target is part of the released interface. It is the module's path with `skep` for its crate
+//! (`skep::raft::run` for `skep_consensus::raft::run`), unless [`MOVED`] has an entry for the module.
 
+#[macro_export]
 macro_rules! log {
     // `log` evaluates the target only if the level is enabled.
     ($level:expr, $($message:tt)+) => {
@@ -10,25 +11,29 @@ macro_rules! log {
     };
 }
 
+#[macro_export]
 macro_rules! error {
     ($($message:tt)+) => { log!(::log::Level::Error, $($message)+) };
 }
 
+#[macro_export]
 macro_rules! warn {
     ($($message:tt)+) => { log!(::log::Level::Warn, $($message)+) };
 }
 
+#[macro_export]
 macro_rules! info {
     ($($message:tt)+) => { log!(::log::Level::Info, $($message)+) };
 }
 
+#[macro_export]
 macro_rules! debug {
     ($($message:tt)+) => { log!(::log::Level::Debug, $($message)+) };
 }
 
 /// The log target of the module with this path.
-pub(crate) fn target(module_path: &str) -> String {
-    let module = module_path.strip_prefix("skep::").unwrap_or(module_path);
+pub fn target(module_path: &str) -> String {
+    let module = module_path.strip_prefix("skep_").unwrap_or(module_path);
     let name = match (MOVED.iter().find(|(path, _)| *path == module), module.split_once("::")) {
         (Some((_, released)), _) => released,
         (None, Some((group, rest))) if group != "node" => rest,
@@ -103,16 +108,16 @@ mod tests {
 
     #[test]
     fn a_target_is_the_released_path_of_its_module() {
-        assert_eq!(target("skep::consensus::raft::run"), "skep::raft::run");
-        assert_eq!(target("skep::node::join"), "skep::node::join");
-        assert_eq!(target("skep::node"), "skep::node");
-        assert_eq!(target("skep::node::manager::key_manager"), "skep::node::locksmith");
+        assert_eq!(target("skep_consensus::raft::run"), "skep::raft::run");
+        assert_eq!(target("skep_node::join"), "skep::node::join");
+        assert_eq!(target("skep_node"), "skep::node");
+        assert_eq!(target("skep_node::manager::key_manager"), "skep::node::locksmith");
     }
 
     #[test]
     fn every_moved_module_is_where_the_table_says() {
         for (module, _) in MOVED {
-            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module.replace("::", "/"));
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(module.replace("::", "/"));
             assert!(path.with_extension("rs").exists() || path.join("mod.rs").exists(), "{module} has moved again");
         }
     }

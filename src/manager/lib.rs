@@ -1,0 +1,67 @@
+//! What a manager does with the replicated state: it answers requests, and the leader runs the control loops.
+//!
+//! The code here compares what should be with what is, and proposes the difference as a change of the store. It runs no
+//! task, and knows nothing of `skep-worker`. The two meet in `skep-node`, and in the tests of `skep-simulation`.
+//!
+//! A folder may import only from folders above it in this table; `tests/layers.rs` reads the table and enforces that.
+//!
+//! | folder | charter |
+//! |---|---|
+//! | `testing` | the state of a swarm for unit tests, without Raft or threads |
+//! | `term` | the services of a leader: what each is told and may ask for |
+//! | `controller` | the loops of a leader over services and tasks: their trait, and the machine that runs them |
+//! | `constraint` | placement constraints |
+//! | `settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
+//! | `records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
+//! | `images` | the images that were pushed: their names in the store, and their blobs on disk |
+//! | `volumes` | the claims that keep tasks with their named volumes |
+//! | `previews` | the stacks that deployers have created through patterns, and clearing up after them |
+//! | `allocator` | gives out published ports, subnets and addresses |
+//! | `encryption` | which tasks need a tunnel, and which nodes can have one |
+//! | `https` | entry nodes, the routes of services, and certificates |
+//! | `backup` | decides what is saved when, and orders the nodes to do it |
+//! | `outdated` | finds the services whose tag names a newer image, and checks that weekly |
+//! | `users` | users: whether a key works, and which fields a deployer may change |
+//! | `scheduler` | gives pending tasks to nodes |
+//! | `orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
+//! | `revisions` | the lease and the revisions of each stack |
+//! | `control` | the service behind the command line: validation, changes, queries, redaction |
+//! | `alerts` | opens an alert for each failure that lasts, and ends it |
+//! | `notify` | sends alerts and heartbeats to their receivers, also without a leader |
+//! | `ca` | the service that hands out the root certificate and signs nodes' requests |
+//! | `roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
+//! | `dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |
+//! | `logbroker` | passes reads of task logs to the node that has them |
+
+// The client uses only a part of this crate.
+#![cfg_attr(not(node), allow(dead_code, unused_imports))]
+
+#[macro_use]
+extern crate skep_base;
+
+pub mod alerts;
+pub mod allocator;
+pub mod backup;
+pub mod ca;
+pub mod constraint;
+pub mod control;
+pub mod controller;
+pub mod dispatcher;
+pub mod encryption;
+pub mod https;
+pub mod images;
+pub mod logbroker;
+pub mod notify;
+pub mod orchestrator;
+pub mod outdated;
+pub mod previews;
+pub mod records;
+pub mod revisions;
+pub mod roles;
+pub mod scheduler;
+pub mod settings;
+pub mod term;
+#[cfg(test)]
+mod testing;
+pub mod users;
+pub mod volumes;
