@@ -84,7 +84,7 @@ fn the_socket_can_belong_to_a_group() {
     // Root may give a file to any group; others to those they belong to.
     let group = others.into_iter().find(|group| *group != own).map(|group| group.as_raw()).or(root.then_some(1));
     let Some(group) = group else {
-        crate::swarm::skipped("the user who runs the tests belongs to one group only");
+        crate::swarm::skipped("a second group");
         return;
     };
     let mut swarm = Swarm::empty();

@@ -39,7 +39,7 @@ impl SmallDisk {
 fn swarm() -> Option<(Swarm, SmallDisk)> {
     let mut swarm = Swarm::empty();
     let Some(disk) = SmallDisk::at(&swarm.path().join("m1")) else {
-        crate::swarm::skipped("this system does not let its users make namespaces");
+        crate::swarm::skipped("user namespaces");
         return None;
     };
     swarm.join(|manager| disk.0.carry(manager));

@@ -73,7 +73,7 @@ fn logs_stop_at_a_floor_of_free_space_and_say_so() {
     let mut swarm = Swarm::empty();
     let dir = swarm.path().join("m1");
     let Some(disk) = Mounted::at(&dir, false, "mount -t tmpfs -o mode=0700,size=96m small \"$0\"", &[&dir]) else {
-        return crate::swarm::skipped("only root can mount a small disk for a node that runs tasks");
+        return crate::swarm::skipped("root");
     };
     swarm.join(|manager| disk.carry(manager));
     let node = &swarm.managers[0];

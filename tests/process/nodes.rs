@@ -63,7 +63,7 @@ fn a_worker_on_a_full_disk_starts_and_renews_its_certificate() {
     let swarm = Swarm::of(1);
     let dir = swarm.path().join("w1");
     let Some(disk) = Mounted::at(&dir, true, "mount -t tmpfs -o mode=0700,size=1m small \"$0\"", &[&dir]) else {
-        return skipped("this system does not let its users make namespaces");
+        return skipped("user namespaces");
     };
     let mut worker = worker(&swarm);
     disk.carry(&mut worker);

@@ -20,7 +20,7 @@ const SERVER: &str = r#"perl -MIO::Socket::INET -e '
 fn start(workers: usize) -> Option<Cluster> {
     let has_perl = std::process::Command::new("perl").args(["-MIO::Socket::INET", "-e1"]).output();
     if !has_perl.is_ok_and(|output| output.status.success()) {
-        skipped("perl is not installed");
+        skipped("perl");
         return None;
     }
     Some(Cluster::start(1, workers))

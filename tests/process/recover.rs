@@ -201,7 +201,7 @@ fn a_log_on_a_disk_of_its_own_is_not_recovered_halfway() {
     std::fs::rename(&log, &kept).unwrap();
     let mount = "mount -t tmpfs tmpfs \"$0\" && cp -r \"$1\"/. \"$0\"";
     let Some(mounted) = Mounted::at(&log, true, mount, &[&log, &kept]) else {
-        crate::swarm::skipped("nothing can be mounted here");
+        crate::swarm::skipped("user namespaces");
         return;
     };
     let before = node_json(&dir);

@@ -171,7 +171,7 @@ fn a_task_over_its_memory_limit_says_so() {
     create(&cluster, "hog", "--limit-memory 16M", script);
     let message = await_state(&cluster, "hog", "running")["message"].to_string();
     if message.contains("limits are not enforced") {
-        return skipped(&message);
+        return skipped("a memory cgroup");
     }
     touch(&cluster, "go");
     assert_eq!(await_state(&cluster, "hog", "failed")["error"], "killed: out of memory (exit code 137)");

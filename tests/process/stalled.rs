@@ -43,9 +43,12 @@ impl Disk {
 
 #[test]
 fn a_disk_that_stalls_for_two_seconds_costs_nobody_the_leadership() {
+    if !crate::needs::condition(rustix::process::geteuid().is_root(), "root") || !crate::needs::tool("mkfs.ext4") {
+        return;
+    }
     let mut swarm = Swarm::empty();
     let Some(disk) = Disk::at(&swarm.path().join("m1")) else {
-        crate::swarm::skipped("this system lets nobody mount and freeze a file system of his own");
+        crate::swarm::skipped("a loop device");
         return;
     };
     swarm.join(|manager| disk.0.carry(manager));

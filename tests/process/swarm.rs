@@ -32,9 +32,9 @@ pub fn untouched(objects: Vec<Object>) -> Vec<Object> {
     objects
 }
 
-/// Says that a test cannot run here, as [`super::needs`] does.
-pub fn skipped(why: &str) {
-    super::needs::condition(false, &format!("another machine: {why}"));
+/// Reports that the test is skipped, because it needs `what`. See [`super::needs::condition`].
+pub fn skipped(what: &str) {
+    super::needs::condition(false, what);
 }
 
 /// Runs the binary to its end; it is killed when it takes too long.

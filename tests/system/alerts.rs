@@ -186,7 +186,7 @@ fn a_real_ntfy_server_and_a_real_mail_server_each_get_an_alert_and_its_end() {
 
 /// Returns false if the machine lacks ntfy.
 fn start_ntfy(host: &Host) -> bool {
-    if !needs::unpackaged(needs::is_in_path("ntfy"), "`ntfy` in PATH") {
+    if !needs::unpackaged(needs::is_in_path("ntfy"), "ntfy") {
         return false;
     }
     let path = quote(&std::env::var("PATH").unwrap());

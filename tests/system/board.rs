@@ -206,8 +206,8 @@ impl MixedSwarm<'_> {
 /// `None` if the test cannot have a binary for each of the two processors.
 fn arm_binary() -> Option<PathBuf> {
     let path = std::env::var_os("SKEP_ARM_BIN");
-    let can_run = needs::condition(cfg!(target_arch = "x86_64"), "an x86-64 machine")
-        && needs::condition(path.is_some(), "a binary for aarch64 in SKEP_ARM_BIN");
+    let can_run =
+        needs::condition(cfg!(target_arch = "x86_64"), "x86-64") && needs::condition(path.is_some(), "SKEP_ARM_BIN");
     if !can_run {
         return None;
     }

@@ -19,14 +19,14 @@ use generate::Case;
 
 #[test]
 fn generated_projects_are_read_as_compose_reads_them() {
-    if !needs::unpackaged(needs::is_in_path("docker-compose"), "`docker-compose` in PATH") {
+    if !needs::unpackaged(needs::is_in_path("docker-compose"), "docker-compose") {
         return;
     }
     let root = tempfile::tempdir().unwrap();
     // Compose 2 differs from Compose 5 in a few rules, and skep follows the later one.
     let reading = Case::of_newer_rules().write(&root.path().join("probe")).compose();
     let is_current = reading.code == Some(0) && reading.stdout.contains("from-environment-too");
-    if !needs::unpackaged(is_current, "a current Compose, such as 5.5") {
+    if !needs::unpackaged(is_current, "a current docker-compose") {
         return;
     }
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));

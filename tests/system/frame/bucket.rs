@@ -33,7 +33,7 @@ impl<'a> Bucket<'a> {
     #[track_caller]
     pub fn start(lan: &'a Lan) -> Option<Self> {
         let weed = in_path("weed").next();
-        if !(needs::tool("restic") && needs::tool("tc") && needs::unpackaged(weed.is_some(), "SeaweedFS's `weed`")) {
+        if !(needs::tool("restic") && needs::tool("tc") && needs::unpackaged(weed.is_some(), "weed")) {
             return None;
         }
         let outside = &lan.outside;
@@ -130,7 +130,7 @@ impl Restic {
             return needs::tool("restic").then(|| in_path("restic").min_by_key(version))?;
         }
         let newest = in_path("restic").max_by_key(version).filter(|path| version(path) >= vec![0, 18]);
-        needs::unpackaged(newest.is_some(), "restic 0.18 or later in PATH").then_some(newest)?
+        needs::unpackaged(newest.is_some(), "restic 0.18").then_some(newest)?
     }
 }
 

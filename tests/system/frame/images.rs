@@ -219,7 +219,7 @@ impl Image {
     fn add_postgres(&self, programs: &[&str], modules: &[&str]) -> Option<()> {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|entry| entry.unwrap().path());
         let home = versions.filter(|home| home.join("bin/postgres").exists()).max();
-        needs::condition(home.is_some(), "Debian's postgresql");
+        needs::condition(home.is_some(), "postgresql");
         let home = home?;
         for name in ["postgres", "initdb", "psql", "pg_isready"].iter().chain(programs) {
             self.add_program(&home.join("bin").join(name));
