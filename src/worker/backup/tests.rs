@@ -122,10 +122,8 @@ struct Node {
 impl Node {
     /// `None` without restic. With `SKEP_TEST_REQUIRE_TOOLS=1` the test then fails.
     fn new() -> Option<Self> {
-        if let Err(fault) = restic::installed() {
-            let is_required = std::env::var_os("SKEP_TEST_REQUIRE_TOOLS").is_some_and(|value| value == "1");
-            assert!(!is_required, "{}, and SKEP_TEST_REQUIRE_TOOLS is set", fault.message);
-            eprintln!("skipped: {}", fault.message);
+        if restic::installed().is_err() {
+            crate::linux::testing::skipped("restic");
             return None;
         }
         let dir = tempfile::tempdir().unwrap();

@@ -155,10 +155,8 @@ fn locks_are_cleared_only_if_no_process_is_signalled_and_no_living_lock_goes() {
 #[test]
 #[ignore = "slow: restic derives a key in each run"]
 fn a_cancelled_job_removes_its_lock_although_another_lock_vanishes_after_the_listing() {
-    if let Err(fault) = program::installed() {
-        let is_required = std::env::var_os("SKEP_TEST_REQUIRE_TOOLS").is_some_and(|value| value == "1");
-        assert!(!is_required, "{}, and SKEP_TEST_REQUIRE_TOOLS is set", fault.message);
-        eprintln!("skipped: {}", fault.message);
+    if program::installed().is_err() {
+        crate::linux::testing::skipped("restic");
         return;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -354,10 +354,9 @@ fn a_probe_tells_a_relay_that_closes_from_a_wrong_scheme() {
 }
 
 #[test]
-#[allow(clippy::print_stderr)]
 fn haproxy_keeps_hostile_values_as_values() {
     let Ok(program) = Program::probe(ProgramFile::find()) else {
-        return eprintln!("skipped: no fit haproxy is installed");
+        return crate::linux::testing::skipped("haproxy");
     };
     let task = [serve(echo).port()];
     let hostile = r#"a  "$HOME" ${PATH} %[src] %ci # \x41 \ ' ; if"#;
@@ -490,10 +489,9 @@ fn haproxy_keeps_hostile_values_as_values() {
 }
 
 #[test]
-#[allow(clippy::print_stderr)]
 fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
     let Ok(program) = Program::probe(ProgramFile::find()) else {
-        return eprintln!("skipped: no fit haproxy is installed");
+        return crate::linux::testing::skipped("haproxy");
     };
     // HAProxy shows the name that is in the certificate.
     let version = |number: u64| Certificate {
@@ -554,10 +552,9 @@ fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
 }
 
 #[test]
-#[allow(clippy::print_stderr)]
 fn haproxy_holds_a_post_until_its_route_has_a_server_or_the_hold_ends() {
     let Ok(program) = Program::probe(ProgramFile::find()) else {
-        return eprintln!("skipped: no fit haproxy is installed");
+        return crate::linux::testing::skipped("haproxy");
     };
     let sites = |ports: &[u16]| {
         let strips = Target::Port { port: 80, scheme: Scheme::Http, strips_path: true };

@@ -66,10 +66,9 @@ struct Haproxy {
 
 impl Haproxy {
     /// Returns `None` if no HAProxy with Lua is installed. Without `uses_lua`, HAProxy is treated as if it had none.
-    #[allow(clippy::print_stderr)]
     fn start(sites: &[Site], uses_lua: bool) -> Option<Self> {
         let Some(program) = Program::probe(ProgramFile::find()).ok().filter(|program| program.abilities.has_lua) else {
-            eprintln!("skipped: no fit haproxy is installed");
+            crate::linux::testing::skipped("haproxy");
             return None;
         };
         let config = EntryConfig { trusted_proxies: vec!["127.0.0.1".parse().unwrap()], ..EntryConfig::default() };

@@ -11,7 +11,6 @@ mod unpacking;
 mod volumes;
 
 use std::fs;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -130,14 +129,7 @@ fn is_privileged() -> bool {
     let file = tempfile::tempfile().unwrap();
     let is_met = rustix::fs::fsetxattr(&file, "trusted.skep", b"", rustix::fs::XattrFlags::empty()).is_ok();
     if !is_met {
-        let test = std::thread::current().name().unwrap_or("a test").to_owned();
-        let is_required = std::env::var_os("SKEP_TEST_REQUIRE_TOOLS").is_some_and(|value| value == "1");
-        assert!(!is_required, "{test} needs root, and SKEP_TEST_REQUIRE_TOOLS is set");
-        // `eprintln!` would be captured, and hidden because the test passes.
-        let _ = writeln!(std::io::stderr(), "SKIPPED {test}: it needs root");
-        if let Some(list) = std::env::var_os("SKEP_TEST_SKIPPED") {
-            writeln!(std::fs::File::options().append(true).open(list).unwrap(), "{test}").unwrap();
-        }
+        crate::linux::testing::skipped("root");
     }
     is_met
 }
