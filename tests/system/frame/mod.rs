@@ -18,8 +18,6 @@
 #![allow(dead_code)]
 
 mod bucket;
-mod docker;
-mod engine;
 mod guest;
 mod host;
 mod https;
@@ -27,7 +25,6 @@ mod hub;
 mod images;
 mod load;
 mod mirror;
-mod network;
 mod pebble;
 mod receiver;
 mod router;
@@ -38,14 +35,13 @@ use std::cell::Cell;
 use std::net::Ipv4Addr;
 
 pub use self::bucket::{Bucket, Restic};
-pub use self::docker::Container;
 pub use self::guest::Guest;
-pub use self::host::{Host, binary, quote};
+use self::host::OUTSIDE;
+pub use self::host::{Container, Host, Network, REGISTRY, Runtime, binary, quote};
 pub use self::https::Https;
 pub use self::images::Image;
 pub use self::load::Load;
 pub use self::mirror::Mirror;
-pub use self::network::Network;
 pub use self::pebble::Pebble;
 pub use self::receiver::Receiver;
 pub use self::router::Router;
@@ -56,15 +52,6 @@ use crate::needs;
 
 /// The machine's static busybox with all its programs. It has no `/etc/passwd`, and no command.
 pub const IMAGE: &str = "registry.test:5000/box";
-/// Every host finds it by `/etc/hosts`, and `/etc/docker/daemon.json` allows its plain HTTP.
-pub const REGISTRY: &str = "registry.test:5000";
-
-/// The one OCI runtime that a host has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Runtime {
-    Crun,
-    Runc,
-}
 
 /// The network 10.90.0.0/24.
 pub struct Lan {
@@ -197,5 +184,3 @@ impl Lan {
 fn gateway(host: &Host) -> Ipv4Addr {
     Ipv4Addr::new(10, 90, host.address.octets()[2], 254)
 }
-
-const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 254);

@@ -1,5 +1,9 @@
 //! One machine: namespaces for the network, mounts, processes and the host name.
 
+mod docker;
+mod engine;
+mod network;
+
 use std::cell::RefCell;
 use std::fmt::Debug;
 use std::fs::{self, File};
@@ -12,8 +16,21 @@ use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Network, OUTSIDE, Runtime, engine};
+pub use self::docker::Container;
+pub use self::network::Network;
 use crate::command::{Ended, PATIENCE, eventually, run_within};
+
+/// The address of every host's name server and registry.
+pub const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 254);
+/// Every host finds it by `/etc/hosts`, and `/etc/docker/daemon.json` allows its plain HTTP.
+pub const REGISTRY: &str = "registry.test:5000";
+
+/// The one OCI runtime that a host has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Runtime {
+    Crun,
+    Runc,
+}
 
 /// Its `/etc` is a copy that a test may change. `/run`, `/var/tmp` and `/dev/shm` are empty. Its `/srv` is its own, and
 /// outlasts a reboot.
