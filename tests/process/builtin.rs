@@ -9,16 +9,11 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::engine::{self, Host, IMAGE};
+use super::host::{HIDE_CGROUP2, Runtime};
 use super::needs;
 use super::reach::{check_exec, count, fetch_forwarded};
 use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually, run_to_end};
 use super::workloads::{is_alive, pids, run_on, shim_pid, signal};
-
-#[derive(Clone, Copy)]
-enum Runtime {
-    Crun,
-    Runc,
-}
 
 /// Makes two tests of each function: `crun::NAME` and `runc::NAME`.
 macro_rules! with_both_runtimes {
@@ -45,23 +40,22 @@ struct Site {
 
 impl Site {
     fn start(runtime: Runtime) -> Option<Self> {
-        if !engine::is_possible()
-            || !["crun", "runc", "nft", "docker-registry", "catatonit"].into_iter().all(needs::tool)
-        {
+        if !engine::is_possible() || !["crun", "runc", "nft", "docker-registry"].into_iter().all(needs::tool) {
             return None;
         }
         let mut site = Self { swarm: Swarm::empty(), host: Host::without_engine() };
-        site.host.sh(match runtime {
+        let choose_runtime = match runtime {
             Runtime::Crun => HIDE_CGROUP2,
             Runtime::Runc => "mount --bind /dev/null $(command -v crun)",
-        });
+        };
+        site.host.sh(choose_runtime).ok();
         site.host.start_engine();
-        site.host.sh(&format!("ip address add {ADDRESS}/32 dev lo"));
+        site.host.sh(&format!("ip address add {ADDRESS}/32 dev lo")).ok();
         let config = site.host.path().join("registry.yml");
         let storage = format!("{{filesystem: {{rootdirectory: {}/registry}}}}", site.host.path().display());
         std::fs::write(&config, format!("version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nstorage: {storage}\nhttp: {{addr: '127.0.0.1:5000'}}\n"))
             .unwrap();
-        site.host.spawn("docker-registry", &["serve", config.to_str().unwrap()]);
+        site.host.spawn("registry", "docker-registry serve registry.yml");
         eventually("the registry listens", || site.host.inside(|| TcpStream::connect("127.0.0.1:5000").ok()));
         site.push(&[]);
         site.swarm.join(|manager| {
@@ -83,7 +77,7 @@ impl Site {
     /// Replaces [`IMAGE`] in the registry.
     fn push(&self, changes: &[&str]) {
         self.host.import(IMAGE, changes);
-        self.host.docker(&format!("push -q {IMAGE}"));
+        self.host.docker(&format!("push -q {IMAGE}")).ok();
     }
 
     fn node(&mut self) -> &mut Manager {
@@ -93,7 +87,7 @@ impl Site {
     /// Runs skep in the host, where it reaches the registry and resolves tags.
     #[track_caller]
     fn run(&self, line: &str) -> Ended {
-        let mut command = self.host.command(env!("CARGO_BIN_EXE_skep"));
+        let mut command = self.host.program(env!("CARGO_BIN_EXE_skep"));
         command.env_remove("SKEP_RESOLVE_IMAGE").env("SKEP_SOCKET", self.swarm.managers[0].socket());
         run_line(command, line, b"")
     }
@@ -106,9 +100,14 @@ impl Site {
     /// Runs the docker command on the first node's socket.
     #[track_caller]
     fn docker(&self, line: &str, input: &[u8]) -> Ended {
-        let mut command = self.host.docker_command();
+        run_line(self.docker_command(), line, input)
+    }
+
+    fn docker_command(&self) -> Command {
+        let mut command = self.host.program("docker");
+        command.env_remove("DOCKER_CONTEXT").env("DOCKER_CONFIG", self.host.path());
         command.env("DOCKER_HOST", format!("unix://{}/docker.sock", self.swarm.managers[0].dir.display()));
-        run_line(command, line, input)
+        command
     }
 
     #[track_caller]
@@ -138,7 +137,7 @@ impl Site {
     fn await_clean(&self, tasks: &[Value]) {
         let script = "ip -o link | grep -o ' sk[gp][0-9a-f]*' || true; nft list tables | grep nat | grep skep || true
             grep -e /shim/ -e netns/skep- /proc/mounts || true; find /run -name 'skep-task-*'";
-        eventually("no link, table, mount or secret is left", || self.host.sh(script).is_empty().then_some(()));
+        eventually("no link, table, mount or secret is left", || self.host.sh(script).ok().is_empty().then_some(()));
         for task in tasks {
             let name = format!("skep-task-{}", task["id"].as_str().unwrap());
             let cgroups = ["", "pids", "memory"].map(|it| Path::new("/sys/fs/cgroup").join(it).join(&name));
@@ -154,8 +153,6 @@ fn run_line(mut command: Command, line: &str, input: &[u8]) -> Ended {
 }
 
 const ADDRESS: &str = "10.90.0.1";
-/// crun refuses a mix of both versions of cgroups. It still writes below that directory.
-pub const HIDE_CGROUP2: &str = "! mountpoint -q /sys/fs/cgroup/unified || mount -t tmpfs tmpfs /sys/fs/cgroup/unified";
 const IDLE: &str = "trap exit TERM; sleep 1000 & wait";
 const SERVER: &str = "hostname >/www/index.html; trap exit TERM; httpd -f -h /www & wait";
 
@@ -278,8 +275,8 @@ fn a_pushed_image_runs_and_is_reached_on_both_executors() {
     let node = &site.swarm.managers[0];
     let push = |version: &str| {
         site.host.import("app", &[&format!("ENV VERSION={version}")]);
-        site.host.docker(&format!("save -o {archive} app"));
-        site.host.docker("rmi app");
+        site.host.docker(&format!("save -o {archive} app")).ok();
+        site.host.docker("rmi app").ok();
         site.run(&format!("image push {archive}")).ok();
     };
     push("one");
@@ -306,9 +303,7 @@ fn a_pushed_image_runs_and_is_reached_on_both_executors() {
     let name = format!("{}.{}", task["name"].as_str().unwrap(), task["id"].as_str().unwrap());
     assert_eq!(site.docker(&format!("exec -i {name} sh -c 'cat; echo $VERSION'"), b"is ").ok(), "is two");
     let sleeper = super::reach::unique_sleep();
-    let mut docker = site.host.docker_command();
-    docker.env("DOCKER_HOST", format!("unix://{}/docker.sock", node.dir.display()));
-    let mut client = docker.args(["exec", &name]).args(sleeper.split(' ')).spawn().unwrap();
+    let mut client = site.docker_command().args(["exec", &name]).args(sleeper.split(' ')).spawn().unwrap();
     eventually("the program runs", || (count(&sleeper) == 1).then_some(()));
     client.kill().and_then(|()| client.wait()).unwrap();
     eventually("it has ended with its client", || (count(&sleeper) == 0).then_some(()));
@@ -328,7 +323,7 @@ fn encrypted_traffic_takes_the_tunnel_and_nothing_else() {
     site.swarm.join(|manager| {
         site.host.configure(manager);
         manager.addr = "10.90.0.2:4243".to_owned();
-        site.host.sh("ip address add 10.90.0.2/32 dev lo");
+        site.host.sh("ip address add 10.90.0.2/32 dev lo").ok();
         // Both nodes share the machine's ports.
         manager.arguments.extend(["--tunnel-port", "4244", "--publish-addr", "10.90.0.2"].map(str::to_owned));
     });
@@ -346,16 +341,17 @@ fn encrypted_traffic_takes_the_tunnel_and_nothing_else() {
     assert_eq!([await_traffic(), inside("cat /sys/class/net/eth0/mtu").ok()], ["web", "1370"]);
 
     site.host
-        .sh("nft 'table inet block { chain input { type filter hook input priority 0; udp dport 4243-4244 drop; }; }'");
+        .sh("nft 'table inet block { chain input { type filter hook input priority 0; udp dport 4243-4244 drop; }; }'")
+        .ok();
     assert!(!is_reached() && site.get(8080).is_none());
-    site.host.sh("nft delete table inet block");
-    site.host.sh("for name in $(ip netns list | grep -o 'skep-.*-tunnel'); do ip netns delete $name; done");
+    site.host.sh("nft delete table inet block").ok();
+    site.host.sh("for name in $(ip netns list | grep -o 'skep-.*-tunnel'); do ip netns delete $name; done").ok();
     await_traffic();
 
     for line in ["cluster update --encrypt-traffic=false --timeout 5m", "service rm web client", "network rm net"] {
         site.run(line).ok();
     }
-    let left = || site.host.sh("ip netns list | grep tunnel || true; find /run -name 'skw*' || true");
+    let left = || site.host.sh("ip netns list | grep tunnel || true; find /run -name 'skw*' || true").ok();
     let has_key = || site.swarm.managers.iter().any(|node| node.dir.join("shim/tunnel-key").exists());
     eventually("the tunnels and their keys are gone", || (left().is_empty() && !has_key()).then_some(()));
 }
@@ -419,7 +415,7 @@ fn a_compose_file_gives_devices_addresses_and_lasting_volumes_on_both_executors(
             (site.run(&format!("volume rm --yes {name}_data")).code == Some(0)).then_some(())
         });
     }
-    assert!(!node.dir.join("volumes/m1_data").exists() && !site.host.docker("volume ls -q").contains("m2_data"));
+    assert!(!node.dir.join("volumes/m1_data").exists() && !site.host.docker("volume ls -q").ok().contains("m2_data"));
     site.run(&format!("service create -d --name stick --device /dev/absent {IMAGE}")).ok();
     let why = || site.run("service why stick").ok();
     eventually("why names the device", || why().contains("2 lack the device /dev/absent").then_some(()));
@@ -529,8 +525,10 @@ fn a_deploy_replaces_tasks_only_if_the_tag_has_a_new_image() {
     // Without the registry, a deploy keeps the digest, and both nodes restart their tasks.
     let second = ids();
     let running = site.await_running("s_app", 2);
-    site.host.sh("nft add table ip cut; nft add chain ip cut in '{ type filter hook input priority 0; }'
-        nft add rule ip cut in tcp dport 5000 drop");
+    site.host
+        .sh("nft add table ip cut; nft add chain ip cut in '{ type filter hook input priority 0; }'
+        nft add rule ip cut in tcp dport 5000 drop")
+        .ok();
     assert!(deploy("").stderr.contains("cannot look up the digest"));
     assert_eq!(ids(), second);
     for pid in pids(&running) {

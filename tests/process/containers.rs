@@ -23,7 +23,7 @@ struct Node {
 
 impl Node {
     fn start(arguments: &[&str]) -> Self {
-        Self::start_on(Host::start, arguments)
+        Self::start_on(Host::with_docker, arguments)
     }
 
     fn start_on(host: fn() -> Host, arguments: &[&str]) -> Self {
@@ -31,7 +31,7 @@ impl Node {
         let host = host();
         let mut node = Self { swarm, host };
         // Unlike the loopback, this address reaches a container without the engine's own proxy, as on a real node.
-        node.host.sh(&format!("ip address add {ADDRESS}/32 dev lo"));
+        node.host.sh(&format!("ip address add {ADDRESS}/32 dev lo")).ok();
         node.swarm.join(|manager| {
             node.host.configure(manager);
             manager.addr = format!("{ADDRESS}:4242");
@@ -71,7 +71,7 @@ impl Node {
     /// The running container of a service.
     #[track_caller]
     fn container(&self, service: &str) -> String {
-        self.host.docker(&format!("ps -q -f label=com.docker.swarm.service.name={service}"))
+        self.host.docker(&format!("ps -q -f label=com.docker.swarm.service.name={service}")).ok()
     }
 
     #[track_caller]
@@ -122,7 +122,7 @@ fn a_container_gets_its_spec_and_its_secrets_and_leaves_nothing() {
     assert_eq!(logs("--tail 1").ok(), expected.lines().last().unwrap());
 
     let container: Value =
-        serde_json::from_str(&node.host.docker(&format!("inspect {}", node.container("app")))).unwrap();
+        serde_json::from_str(&node.host.docker(&format!("inspect {}", node.container("app"))).ok()).unwrap();
     let config = &container[0]["HostConfig"];
     let task = node.await_task("app", "running");
     let fields = ["Memory", "PidsLimit", "ReadonlyRootfs", "Init"].map(|name| &config[name]);
@@ -134,25 +134,27 @@ fn a_container_gets_its_spec_and_its_secrets_and_leaves_nothing() {
     node.await_task("app", "shutdown");
     assert!(logs("").stderr.contains("stopped"));
     node.run("service rm app").ok();
-    eventually("the containers are gone", || node.host.docker("ps -aq").is_empty().then_some(()));
-    eventually("the secrets are gone", || node.host.sh("find /run -name 'skep-task-*'").is_empty().then_some(()));
-    assert_eq!(node.host.docker("volume ls -q"), "data");
+    eventually("the containers are gone", || node.host.docker("ps -aq").ok().is_empty().then_some(()));
+    eventually("the secrets are gone", || node.host.sh("find /run -name 'skep-task-*'").ok().is_empty().then_some(()));
+    assert_eq!(node.host.docker("volume ls -q").ok(), "data");
 }
 
 /// Creates a service with the settings that engines treat differently, and compares them with what its container sees.
 /// Returns the task's status message.
 fn check_full_spec(node: &Node) -> String {
     let dir = node.host.path().join("mounts").display().to_string();
-    node.host.sh(&format!(
-        "mkdir {dir}; mount -t tmpfs tmpfs {dir}; mount --make-shared {dir}; cd {dir}; mkdir -p tree/below disk
+    node.host
+        .sh(&format!(
+            "mkdir {dir}; mount -t tmpfs tmpfs {dir}; mount --make-shared {dir}; cd {dir}; mkdir -p tree/below disk
          mount -t tmpfs tmpfs tree/below; touch tree/below/deep disk/stored"
-    ));
+        ))
+        .ok();
     let bind = |source: &str, target: &str, options: Value| json!({ "Type": "bind", "Source": format!("{dir}/{source}"), "Target": target, "BindOptions": options });
     let volume = |source: &str, target: &str, options: Value| json!({ "Type": "volume", "Source": source, "Target": target, "VolumeOptions": options });
     let driver = json!({ "Options": { "type": "none", "o": "bind", "device": format!("{dir}/disk") } });
     let profile =
         r#"{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{"names":["mkdir","mkdirat"],"action":"SCMP_ACT_ERRNO"}]}"#;
-    let profile = node.host.sh(&format!("printf %s '{profile}' | base64 -w 0"));
+    let profile = node.host.sh(&format!("printf %s '{profile}' | base64 -w 0")).ok();
     let seen = [
         ("ls /plain/below", "deep"),
         ("ls /slave/below", "deep"),
@@ -227,10 +229,10 @@ fn check_full_spec(node: &Node) -> String {
 /// Removes the services of [`check_full_spec`].
 fn check_volumes_stay(node: &Node) {
     node.run("service rm full changed").ok();
-    eventually("the containers are gone", || node.host.docker("ps -aq").is_empty().then_some(()));
-    let volumes = node.host.docker("volume ls -q");
+    eventually("the containers are gone", || node.host.docker("ps -aq").ok().is_empty().then_some(()));
+    let volumes = node.host.docker("volume ls -q").ok();
     assert_eq!(volumes.lines().collect::<BTreeSet<_>>(), ["disk", "empty", "filled"].into());
-    assert_eq!(node.host.sh(&format!("ls {}/mounts/disk", node.host.path().display())), "stored");
+    assert_eq!(node.host.sh(&format!("ls {}/mounts/disk", node.host.path().display())).ok(), "stored");
 }
 
 /// A directory to build [`FULL_IMAGE`] from, with these further lines.
@@ -248,11 +250,13 @@ fn docker_applies_a_full_spec_and_gets_a_limit_for_its_log() {
         return;
     }
     let node = Node::start(&[]);
-    node.host.docker(&format!("build -q -t {FULL_IMAGE} {}", build_context(&node, "")));
+    node.host.sh(&format!("DOCKER_BUILDKIT=0 docker build -q -t {FULL_IMAGE} {}", build_context(&node, ""))).ok();
     let message = check_full_spec(&node);
     assert!(!message.contains("is ignored") && !message.contains("limit-"), "{message}");
-    let log =
-        node.host.docker(&format!("inspect -f '{{{{json .HostConfig.LogConfig.Config}}}}' {}", node.container("full")));
+    let log = node
+        .host
+        .docker(&format!("inspect -f '{{{{json .HostConfig.LogConfig.Config}}}}' {}", node.container("full")))
+        .ok();
     assert_eq!(log, r#"{"max-file":"3","max-size":"10m"}"#);
     check_volumes_stay(&node);
 }
@@ -262,7 +266,7 @@ fn podman_applies_a_full_spec_and_the_images_health_check_and_a_reboot_completes
     if !engine::is_possible() || !needs::tool("podman") {
         return;
     }
-    let mut node = Node::start_on(Host::start_with_podman, &[]);
+    let mut node = Node::start_on(Host::with_podman, &[]);
     let context = build_context(&node, "HEALTHCHECK --interval=1h CMD test -e /disk || { echo no disk; false; }");
     node.host.podman(&format!("build -q --format docker --pull-never -t {FULL_IMAGE} {context}"));
     let message = check_full_spec(&node);
@@ -282,7 +286,7 @@ fn podman_applies_a_full_spec_and_the_images_health_check_and_a_reboot_completes
     signal(task["pid"].as_u64().unwrap(), Signal::TERM);
     eventually("it has exited", || node.container("job").is_empty().then_some(()));
     let boot_id = node.host.path().join("boot_id").display().to_string();
-    node.host.sh(&format!("echo other >{boot_id}; mount --bind {boot_id} /proc/sys/kernel/random/boot_id"));
+    node.host.sh(&format!("echo other >{boot_id}; mount --bind {boot_id} /proc/sys/kernel/random/boot_id")).ok();
     node.manager().start();
     assert_eq!(node.await_task("job", "failed")["error"], "ended when the node was restarted");
 }
@@ -325,10 +329,11 @@ fn a_rolling_update_fails_no_request_on_a_node_without_processes() {
     let flags = "--name web --replicas 2 -p 8080:80 -e V=1 --update-monitor 0s --health-cmd 'wget -qO- 127.0.0.1'";
     node.create(flags, &format!("echo $V >/www/index.html; httpd -h /www; {IDLE}")).ok();
     eventually("the port answers", || node.host.inside(|| get(8080)).ok());
+    let network = node.host.network();
     let is_done = AtomicBool::new(false);
     let load = || std::iter::from_fn(|| (!is_done.load(Ordering::Relaxed)).then(|| get(8080).unwrap())).collect();
     let (update, answers): (_, BTreeSet<String>) = std::thread::scope(|scope| {
-        let load = scope.spawn(|| node.host.inside(load));
+        let load = scope.spawn(|| network.run(load));
         let update = node.run("service update --env-add V=2 web");
         is_done.store(true, Ordering::Relaxed);
         (update, load.join().unwrap())
@@ -344,33 +349,33 @@ fn containers_outlive_the_daemon_and_the_engine_and_others_are_left_alone() {
     }
     let mut node = Node::start_on(Host::without_engine, &[]);
     node.await_engine_check("warn");
-    node.host.start_engine();
+    node.host.start_engine_with("--live-restore");
     node.host.import(IMAGE, &[]);
     node.await_engine_check("ok");
     node.create("--name app -p 8080:80", &format!("echo up >/www/index.html; httpd -h /www; {IDLE}")).ok();
     node.create("--name short --restart-condition none", "trap 'exit 4' TERM; sleep 1000 & wait").ok();
     let before = pids(&node.tasks("app"));
     // It has all the labels of a task.
-    node.host.docker(&format!("commit {} copy", node.container("app")));
-    let other = node.host.docker("run -d copy");
+    node.host.docker(&format!("commit {} copy", node.container("app"))).ok();
+    let other = node.host.docker("run -d copy").ok();
 
     node.manager().kill();
-    node.host.docker(&format!("stop {}", node.container("short")));
+    node.host.docker(&format!("stop {}", node.container("short"))).ok();
     eventually("the port answers without the daemon", || node.host.inside(|| get(8080)).ok().filter(|it| it == "up"));
     node.manager().start();
     assert_eq!(node.await_task("short", "failed")["exit_code"], 4);
 
-    node.host.stop_engine();
+    node.host.kill("engine", "TERM");
     node.await_engine_check("warn");
     node.run("service create --name process host sleep 1000").ok();
-    node.host.start_engine();
+    node.host.start_engine_with("--live-restore");
     node.create("--name later", IDLE).ok();
     assert_eq!(pids(&node.tasks("app")), before);
 
     node.manager().stop();
     node.manager().arguments = vec!["--executor".to_owned(), "process".to_owned()];
     node.manager().start();
-    assert_eq!(node.host.docker("ps -aq --no-trunc"), other);
+    assert_eq!(node.host.docker("ps -aq --no-trunc").ok(), other);
 }
 
 #[test]
@@ -388,29 +393,29 @@ fn an_image_is_pulled_with_the_stored_credentials_and_brings_its_health_check() 
         "auth": { "htpasswd": { "realm": "test", "path": format!("{dir}/users") } },
     });
     std::fs::write(format!("{dir}/registry.yml"), config.to_string()).unwrap();
-    node.host.spawn("docker-registry", &["serve", &format!("{dir}/registry.yml")]);
+    node.host.spawn("registry", "docker-registry serve registry.yml");
     eventually("the registry listens", || node.host.inside(|| TcpStream::connect("127.0.0.1:5000")).ok());
     let image = "127.0.0.1:5000/private:1";
     node.host.import(image, &["HEALTHCHECK --interval=1h CMD test -e /tmp/ready", "CMD [\"sleep\", \"1000\"]"]);
     for line in ["login -u me -p hunter2 127.0.0.1:5000", &format!("push {image}"), &format!("rmi {image}")] {
-        node.host.docker(line);
+        node.host.docker(line).ok();
     }
 
     node.run(&format!("service create -d --name anonymous --restart-condition none {image}")).ok();
     assert!(node.await_task("anonymous", "rejected")["error"].as_str().unwrap().contains("no basic auth credentials"));
     let socket = node.manager().socket();
     super::swarm::skep(|command| {
-        command.env("DOCKER_CONFIG", &dir).arg("--socket").arg(socket);
+        command.env("DOCKER_CONFIG", format!("{dir}/.docker")).arg("--socket").arg(socket);
         command.args(["service", "create", "-d", "--name", "app", "--with-registry-auth", image]);
     })
     .ok();
     eventually("it waits", || {
         (node.await_task("app", "starting")["message"] == "waiting for the health check").then_some(())
     });
-    node.host.docker(&format!("exec {} touch /tmp/ready", node.container("app")));
+    node.host.docker(&format!("exec {} touch /tmp/ready", node.container("app"))).ok();
     node.await_task("app", "running");
     let seen = node.run("service inspect app").ok() + &node.manager().log_since(0);
-    let kept = node.host.sh(&format!("cat {}/containers/*", node.swarm.managers[0].dir.display()));
+    let kept = node.host.sh(&format!("cat {}/containers/*", node.swarm.managers[0].dir.display())).ok();
     // Every encoded JSON object begins with the second.
     assert!(["hunter2", "eyJ"].iter().all(|part| !seen.contains(part) && !kept.contains(part)), "{seen}{kept}");
 }

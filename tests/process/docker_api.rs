@@ -345,7 +345,9 @@ fn the_rest_is_passed_to_the_engine_and_networks_and_events_are_merged() {
     if !engine::is_possible() || !needs::tool("nft") {
         return;
     }
-    let mut host = Host::start();
+    let host = Host::without_engine();
+    host.start_engine_with("--live-restore");
+    host.import(IMAGE, &[]);
     let mut swarm = Swarm::empty();
     swarm.join(|node| host.configure(node));
     let docker = Docker::of(&swarm.managers[0]);
@@ -387,7 +389,7 @@ fn the_rest_is_passed_to_the_engine_and_networks_and_events_are_merged() {
         "{past:?}"
     );
 
-    host.stop_engine();
+    host.kill("engine", "TERM");
     docker.fails("ps", "no container engine");
     assert_eq!(docker.ok("inspect -f '{{.Spec.Name}}' web"), "web");
 }

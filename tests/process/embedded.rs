@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use skep::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use skep::{Config, ContainerKind, Server, ServerOptions};
 
-use super::builtin::HIDE_CGROUP2;
 use super::engine::{self, Host};
+use super::host::HIDE_CGROUP2;
 use super::swarm::{PATIENCE, eventually, run_to_end, skep_with_input};
 use super::{images, needs};
 
@@ -24,12 +24,12 @@ fn an_embedded_server_runs_a_builtin_container_and_the_next_one_adopts_it() {
         return;
     }
     let host = Host::without_engine();
-    host.sh(HIDE_CGROUP2);
+    host.sh(HIDE_CGROUP2).ok();
     fs::write(host.path().join("box.tar"), images::archive("box", &[fs::read(host.archive()).unwrap()])).unwrap();
-    let mut program = host.command(std::env::current_exe().unwrap().to_str().unwrap());
+    let mut program = host.program(std::env::current_exe().unwrap().to_str().unwrap());
     program.args(["--exact", std::thread::current().name().unwrap()]).env(HOST_DIR, host.path());
     let report = String::from_utf8(program.output().unwrap().stdout).unwrap();
-    host.sh(&format!("{} shim --stop --data-dir {}/node", env!("CARGO_BIN_EXE_skep"), host.path().display()));
+    host.sh(&format!("{} shim --stop --data-dir {}/node", env!("CARGO_BIN_EXE_skep"), host.path().display())).ok();
     assert!(report.contains("ok. 1 passed"), "{report}");
 }
 

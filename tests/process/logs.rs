@@ -38,7 +38,7 @@ fn a_long_line_of_a_process_or_a_container_comes_back_unchanged() {
         return check_exact(&Swarm::of(1).managers[0], "process", "host", "\n");
     }
     let swarm = Swarm::empty();
-    let host = Host::start();
+    let host = Host::with_docker();
     // Declared again, so that it is dropped before the host.
     let mut swarm = swarm;
     swarm.join(|manager| host.configure(manager));

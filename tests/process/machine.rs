@@ -67,10 +67,11 @@ fn the_routes_choose_the_address_and_bridges_and_dead_links_do_not_count() {
     }
     let host = Host::without_engine();
     let swarm = Swarm::empty();
-    host.sh("ip link add eth0 up type veth peer name docker0; ip link set docker0 up; ip link add eth1 up type veth peer name far");
+    host.sh("ip link add eth0 up type veth peer name docker0; ip link set docker0 up; ip link add eth1 up type veth peer name far").ok();
     host.sh(
         "ip addr add 10.1.0.1/24 dev eth0; ip addr add 172.17.0.1/16 dev docker0; ip addr add 10.2.0.1/24 dev eth1",
-    );
+    )
+    .ok();
     let chosen = |name: &str, arguments: &[&str]| {
         let mut node = Manager::new(swarm.path(), name);
         host.configure(&mut node);
@@ -80,7 +81,7 @@ fn the_routes_choose_the_address_and_bridges_and_dead_links_do_not_count() {
         eventually("the node has chosen", || skep::node::first_advertised(&node.dir))
     };
     assert_eq!(chosen("alone", &[]), "10.1.0.1:4242");
-    host.sh("ip link set far up; ip route add default via 10.2.0.254");
+    host.sh("ip link set far up; ip route add default via 10.2.0.254").ok();
     assert_eq!(chosen("routed", &[]), "10.2.0.1:4242");
     assert_eq!(chosen("joining", &["--join", "10.1.0.2"]), "10.1.0.1:4242");
 }
@@ -98,7 +99,7 @@ fn a_process_binds_a_low_host_port_and_gets_no_other_capability() {
         run_on(&swarm.managers[0], &format!("{create} busybox httpd -f -p {port}")).ok();
         eventually("it listens", || host.inside(|| std::net::TcpStream::connect(("127.0.0.1", port)).ok()));
         let tasks = swarm.managers[0].json(&["service", "ps", &format!("p{port}")]);
-        host.sh(&format!("grep CapPrm /proc/{}/status | cut -f 2", tasks[0]["pid"]))
+        host.sh(&format!("grep CapPrm /proc/{}/status | cut -f 2", tasks[0]["pid"])).ok()
     };
     assert_eq!([capabilities(81), capabilities(8081)], ["0000000000000400", "0000000000000000"]);
 }

@@ -29,6 +29,9 @@ mod frozen;
 mod full;
 mod habits;
 mod health;
+#[path = "../system/frame/host/mod.rs"]
+#[allow(dead_code, unused_imports)]
+mod host;
 mod images;
 mod input;
 mod isolation;

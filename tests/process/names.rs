@@ -16,11 +16,10 @@ use super::swarm::{Swarm, eventually};
 const OUTSIDE: (&str, Ipv4Addr) = ("db.corp.test", Ipv4Addr::new(192, 0, 2, 99));
 
 fn start() -> Hosts {
-    let mut host = Host::without_engine();
-    host.engine_flags = "--dns 127.0.0.53 --dns-search corp.test --dns-opt attempts:3 --mtu 1400".to_owned();
-    host.start_engine();
+    let host = Host::without_engine();
+    host.start_engine_with("--dns 127.0.0.53 --dns-search corp.test --dns-opt attempts:3 --mtu 1400");
     host.import(IMAGE, &[]);
-    host.sh("ip link add eth0 up type veth peer name loose; ip address add 192.0.2.1/24 dev eth0");
+    host.sh("ip link add eth0 up type veth peer name loose; ip address add 192.0.2.1/24 dev eth0").ok();
     let socket = host.inside(|| UdpSocket::bind("127.0.0.53:53").unwrap());
     std::thread::spawn(move || serve_outside(&socket));
     let mut swarm = Swarm::empty();
@@ -74,7 +73,7 @@ fn a_container_has_the_names_ports_and_mtu_that_it_would_have_in_swarm() {
         all.run(&format!("service create --init --stop-grace-period 0s {flags} {IMAGE} sh -c '{script}'")).ok();
     };
     let sh = |all: &Hosts, service: &str, script: &str| {
-        all.hosts[0].docker(&format!("exec {} sh -c '{script}'", all.container(service)))
+        all.hosts[0].docker(&format!("exec {} sh -c '{script}'", all.container(service))).ok()
     };
     let ports = "-p 8080:80 -p mode=host,published=8081,target=80 --host node:host-gateway";
     let serve = "echo api >/www/index.html; exec httpd -f -h /www -p $(hostname -i):80";
@@ -100,19 +99,23 @@ fn a_container_has_the_names_ports_and_mtu_that_it_would_have_in_swarm() {
     assert_eq!(sh(&all, "proxy", "cat /sys/class/net/gw0/mtu"), "1400");
     for port in [8080, 8081] {
         let fetch = format!("timeout 2 busybox wget -qO- 192.0.2.1:{port} || true");
-        eventually("the port reaches the host name's address", || (all.hosts[0].sh(&fetch) == "api").then_some(()));
+        eventually("the port reaches the host name's address", || {
+            (all.hosts[0].sh(&fetch).ok() == "api").then_some(())
+        });
     }
 
     // A new daemon finds the containers and the engine's settings again, and a link that has become smaller.
-    all.hosts[0].sh("ip link set eth0 mtu 1300");
+    all.hosts[0].sh("ip link set eth0 mtu 1300").ok();
     all.swarm.managers[0].kill();
     all.swarm.managers[0].start();
-    eventually("TCP segments fit the link", || all.hosts[0].sh("nft list ruleset").contains("set 1260").then_some(()));
+    eventually("TCP segments fit the link", || {
+        all.hosts[0].sh("nft list ruleset").ok().contains("set 1260").then_some(())
+    });
     assert_eq!(sh(&all, "proxy", &look_up("stranger.", "127.0.0.11")), "");
     for server in ["", "127.0.0.11"] {
         assert_eq!(sh(&all, "proxy", &look_up(OUTSIDE.0, server)), OUTSIDE.1.to_string());
     }
-    assert_eq!(all.hosts[0].docker("ps -aq -f name=settings"), "");
+    assert_eq!(all.hosts[0].docker("ps -aq -f name=settings").ok(), "");
 }
 
 #[test]
@@ -123,12 +126,12 @@ fn prune_connect_and_volumes_from_cost_no_container_its_network_or_its_names() {
     let all = start();
     let host = &all.hosts[0];
     let socket = all.swarm.managers[0].dir.join("docker.sock");
-    let docker = |line: &str| host.sh(&format!("docker -H unix://{} {line}", socket.display()));
+    let docker = |line: &str| host.sh(&format!("docker -H unix://{} {line}", socket.display())).ok();
     all.run("network create --attachable --label kept front").ok();
     docker(&format!("run -d --name tool --stop-timeout 0 --network front {IMAGE} sleep 1000"));
     docker("stop tool");
     assert_eq!(docker("network prune -f --filter 'label!=kept'"), "");
-    host.docker("start tool");
+    host.docker("start tool").ok();
 
     all.create("db", "--network front --mount dst=/data");
     let db = all.container("db");

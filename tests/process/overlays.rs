@@ -19,11 +19,11 @@ pub struct Hosts {
 impl Hosts {
     /// `wrapper` runs the daemons.
     pub fn start(count: usize, wrapper: &[&str]) -> Self {
-        let mut all = Self { swarm: Swarm::empty(), hosts: (0..count).map(|_| Host::start()).collect() };
+        let mut all = Self { swarm: Swarm::empty(), hosts: (0..count).map(|_| Host::with_docker()).collect() };
         let peer = all.hosts.get(1).map_or("name loose".to_owned(), |host| format!("name eth0 netns {}", host.pid()));
-        all.hosts[0].sh(&format!("ip link add eth0 type veth peer {peer}"));
+        all.hosts[0].sh(&format!("ip link add eth0 type veth peer {peer}")).ok();
         for (host, number) in all.hosts.iter().zip(1..) {
-            host.sh(&format!("ip link set eth0 up; ip address add 192.0.2.{number}/24 dev eth0"));
+            host.sh(&format!("ip link set eth0 up; ip address add 192.0.2.{number}/24 dev eth0")).ok();
             all.swarm.join(|manager| {
                 host.configure(manager);
                 manager.wrapper.extend(wrapper.iter().map(|word| (*word).to_owned()));
@@ -50,7 +50,7 @@ impl Hosts {
     #[track_caller]
     fn answers(&self, container: &str, name: &str) -> String {
         let script = format!("for i in 1 2 3 4; do timeout 5 wget -qO- {name} || {{ echo failed; break; }}; done");
-        let answers = self.hosts[0].docker(&format!("exec {container} sh -c '{script}'"));
+        let answers = self.hosts[0].docker(&format!("exec {container} sh -c '{script}'")).ok();
         answers.lines().collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(" ")
     }
 
@@ -63,14 +63,14 @@ impl Hosts {
     /// The container of a service on the first host.
     #[track_caller]
     pub fn container(&self, service: &str) -> String {
-        self.hosts[0].docker(&format!("ps -q -f label=com.docker.swarm.service.name={service}"))
+        self.hosts[0].docker(&format!("ps -q -f label=com.docker.swarm.service.name={service}")).ok()
     }
 
     /// What overlays change on the hosts.
     fn state(&self) -> Vec<String> {
         let script = "ls /run/netns 2>/dev/null || true; ip -brief link | cut -d ' ' -f 1; ip route | cut -d ' ' -f 1; \
                       nft list tables; iptables -S; iptables -t nat -S";
-        self.hosts.iter().flat_map(|host| [host.sh(script), host.docker("network ls -q")]).collect()
+        self.hosts.iter().flat_map(|host| [host.sh(script).ok(), host.docker("network ls -q").ok()]).collect()
     }
 }
 
@@ -98,7 +98,7 @@ fn containers_on_two_hosts_reach_each_other_by_name_without_the_daemons_and_leav
     assert_eq!(all.answers(&client, "web2"), "web2");
     assert_eq!(all.answers(&client, "db"), "failed");
 
-    all.hosts[0].docker(&format!("run -d --name solo {IMAGE} sleep 1000"));
+    all.hosts[0].docker(&format!("run -d --name solo {IMAGE} sleep 1000")).ok();
     all.run("network connect front solo").ok();
     assert_eq!(all.answers("solo", "web"), "web1 web2");
 
@@ -115,7 +115,7 @@ fn containers_on_two_hosts_reach_each_other_by_name_without_the_daemons_and_leav
     assert_eq!(all.container("client"), client);
 
     all.run("network disconnect front solo").ok();
-    all.hosts[0].docker("rm -f solo");
+    all.hosts[0].docker("rm -f solo").ok();
     all.run("service rm client db web late").ok();
     eventually("the hosts are as they were", || (all.state() == before).then_some(()));
 }

@@ -36,7 +36,7 @@ use std::net::Ipv4Addr;
 
 pub use self::bucket::{Bucket, Restic};
 pub use self::guest::Guest;
-use self::host::OUTSIDE;
+use self::host::{BUSYBOX_FILES, Kind, OUTSIDE};
 pub use self::host::{Container, Host, Network, REGISTRY, Runtime, binary, quote};
 pub use self::https::Https;
 pub use self::images::Image;
@@ -78,7 +78,7 @@ impl Lan {
         if !needs::condition(rustix::process::geteuid().is_root(), "root") || !programs.into_iter().all(needs::tool) {
             return None;
         }
-        let outside = Host::start("outside", OUTSIDE, Runtime::Crun);
+        let outside = Host::start("outside", OUTSIDE, Kind::Isolated(Runtime::Crun));
         outside.sh(&format!("ip link add lan up type bridge; ip address add {OUTSIDE}/24 dev lan")).ok();
         let storage = format!("{{filesystem: {{rootdirectory: {}/registry}}}}", outside.path().display());
         let log = "{level: error, accesslog: {disabled: true}}";
@@ -100,7 +100,7 @@ impl Lan {
     #[track_caller]
     pub fn host_with(&self, name: &str, runtime: Runtime) -> Host {
         self.hosts.set(self.hosts.get() + 1);
-        let host = Host::start(name, Ipv4Addr::new(10, 90, 0, self.hosts.get()), runtime);
+        let host = Host::start(name, Ipv4Addr::new(10, 90, 0, self.hosts.get()), Kind::Isolated(runtime));
         self.plug_in(&host);
         host
     }
@@ -109,7 +109,7 @@ impl Lan {
     #[track_caller]
     pub fn routed_host(&self, name: &str, runtime: Runtime) -> Host {
         self.hosts.set(self.hosts.get() + 1);
-        let host = Host::start(name, Ipv4Addr::new(10, 90, self.hosts.get(), 1), runtime);
+        let host = Host::start(name, Ipv4Addr::new(10, 90, self.hosts.get(), 1), Kind::Isolated(runtime));
         // A bridge without a fixed link address takes that of a new port, and the hosts would lose their router.
         let route = format!(
             "ip link set lan address 02:00:00:90:00:fe; ip address add {}/24 dev lan
@@ -170,8 +170,7 @@ impl Lan {
     pub fn push(&self, name: &str, script: &str) -> String {
         let push = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/push-image");
         let build = format!(
-            "cd \"$(mktemp -d -p .)\"; chmod 755 .; mkdir bin etc www; mkdir -m 1777 tmp; cp \"$(command -v busybox)\" bin
-             for program in $(busybox --list); do [ -e bin/$program ] || busybox ln -s busybox bin/$program; done
+            "cd \"$(mktemp -d -p .)\"; {BUSYBOX_FILES}
              {script}
              {} http://{REGISTRY} {name}:latest .",
             quote(push)

@@ -1,12 +1,13 @@
 //! A host's own dockerd, and its containers as the `docker` command shows them.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
-use super::{Host, Network, quote};
+use super::{Host, Kind, Network, quote};
 use crate::command::Ended;
 
 impl Host {
-    /// Starts dockerd on `/run/docker.sock`, as the program `engine`. The host needs runc.
+    /// Starts dockerd on [`Self::engine_socket`], as the program `engine`. The host needs runc.
     #[track_caller]
     pub fn start_engine(&self) {
         self.start_engine_with("");
@@ -17,8 +18,17 @@ impl Host {
         // With forwarding off, dockerd enables it and sets the FORWARD policy to DROP, as on a real host.
         self.sh("echo 0 >/proc/sys/net/ipv4/ip_forward").ok();
         let cgroups = format!("--exec-opt native.cgroupdriver=cgroupfs --cgroup-parent /{}", self.engine_cgroup());
-        self.spawn("engine", &format!("dockerd --data-root $PWD/engine {cgroups} {flags}"));
+        let socket = self.engine_socket().display().to_string();
+        self.spawn("engine", &format!("dockerd --host unix://{socket} --data-root $PWD/engine {cgroups} {flags}"));
         self.until("docker version");
+    }
+
+    pub fn engine_socket(&self) -> PathBuf {
+        match self.kind {
+            Kind::Isolated(_) => "/var/run/docker.sock".into(),
+            // At the usual path, the host's nodes with built-in containers would find the engine too.
+            Kind::SharedPids => self.path().join("engine.sock"),
+        }
     }
 
     pub fn has_engine(&self) -> bool {

@@ -1,4 +1,6 @@
 //! One machine: namespaces for the network, mounts, processes and the host name.
+//!
+//! `tests/process` includes this folder too, so it imports nothing from the rest of the frame.
 
 mod docker;
 mod engine;
@@ -32,6 +34,15 @@ pub enum Runtime {
     Runc,
 }
 
+/// How much a host shares with the machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The host sees only its own processes, and has one runtime.
+    Isolated(Runtime),
+    /// The host has the same pids as the test, and both runtimes. It can hold nodes with and without an engine.
+    SharedPids,
+}
+
 /// Its `/etc` is a copy that a test may change. `/run`, `/var/tmp` and `/dev/shm` are empty. Its `/srv` is its own, and
 /// outlasts a reboot.
 ///
@@ -41,8 +52,10 @@ pub struct Host {
     pub address: Ipv4Addr,
     /// How long a script may run, and how long the host waits for a condition.
     pub patience: Duration,
-    runtime: Runtime,
-    /// `unshare`. Its child is process 1 of the host, which ends when its input is closed.
+    /// A script that runs before the host's processes are killed.
+    pub shutdown_script: Option<String>,
+    kind: Kind,
+    /// `unshare`. Its child is the first process of the host, which ends when its input is closed.
     holder: Child,
     init: u32,
     programs: RefCell<Vec<Child>>,
@@ -61,17 +74,18 @@ pub fn quote(text: &str) -> String {
 
 impl Host {
     #[track_caller]
-    pub(super) fn start(name: &str, address: Ipv4Addr, runtime: Runtime) -> Self {
+    pub(super) fn start(name: &str, address: Ipv4Addr, kind: Kind) -> Self {
         let dir = tempfile::Builder::new().prefix("skep-host").tempdir().unwrap();
         fs::create_dir(dir.path().join("bin")).unwrap();
         std::os::unix::fs::symlink(binary(), dir.path().join("bin/skep")).unwrap();
         engine::link_programs(dir.path());
-        let (holder, init) = boot(name, dir.path(), runtime);
+        let (holder, init) = boot(name, dir.path(), kind);
         Self {
             name: name.to_owned(),
             address,
             patience: PATIENCE,
-            runtime,
+            shutdown_script: None,
+            kind,
             holder,
             init,
             programs: RefCell::default(),
@@ -83,7 +97,7 @@ impl Host {
     #[track_caller]
     pub(super) fn restart(&mut self) {
         self.power_off();
-        (self.holder, self.init) = boot(&self.name, self.path(), self.runtime);
+        (self.holder, self.init) = boot(&self.name, self.path(), self.kind);
         self.sh("cd /proc/sys/kernel/random; cat uuid >/run/boot_id; mount --bind /run/boot_id boot_id").ok();
     }
 
@@ -92,7 +106,7 @@ impl Host {
         self.dir.path()
     }
 
-    /// Process 1 of the host, as the test sees it. The pids that a host prints hold only in its own scripts.
+    /// The first process of the host, as the test sees it. The pids that an isolated host prints hold only in its own scripts.
     pub const fn pid(&self) -> u32 {
         self.init
     }
@@ -233,7 +247,7 @@ impl Host {
     }
 
     pub fn network(&self) -> Network {
-        Network::of(self, 1)
+        Network::of(self, if self.kind == Kind::SharedPids { self.init } else { 1 })
     }
 
     /// A script in the host, with nothing of the test's environment.
@@ -245,6 +259,9 @@ impl Host {
         command.env("PATH", format!("{dir}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"));
         // The machine's own engine, if it has one, is not the host's.
         command.env("SKEP_DATA_DIR", format!("{dir}/data")).env("SKEP_ENGINE_SOCKET", "none").env("HOME", dir);
+        if self.kind == Kind::SharedPids {
+            command.env("DOCKER_HOST", format!("unix://{}", self.engine_socket().display()));
+        }
         command
     }
 
@@ -260,11 +277,17 @@ impl Host {
     }
 
     fn power_off(&mut self) {
+        if let Some(script) = &self.shutdown_script {
+            let _ = self.command(script).output();
+        }
         // A process that the freezer of cgroup v1 holds cannot even be killed.
         let note = fs::read(self.path().join("data/shim/paused")).unwrap_or_default();
         for state in String::from_utf8_lossy(&note).split(r#""v1":""#).skip(1).filter_map(|rest| rest.split('"').next())
         {
             let _ = fs::write(state, "THAWED");
+        }
+        if self.kind == Kind::SharedPids {
+            self.kill_members();
         }
         // When process 1 has ended, so have all others.
         self.holder.stdin = None;
@@ -279,6 +302,32 @@ impl Host {
             let _ = program.wait();
         }
         self.remove_cgroups();
+    }
+
+    /// Without a namespace for pids, the kernel does not end the other processes with the first.
+    fn kill_members(&self) {
+        eventually("the processes of the host have ended", || {
+            let members = self.members();
+            for pid in &members {
+                let _ = rustix::process::kill_process(*pid, Signal::KILL);
+            }
+            members.is_empty().then_some(())
+        });
+    }
+
+    /// Returns the processes in the host's mount namespace and in its engine's cgroup, except the holder and its child.
+    fn members(&self) -> Vec<Pid> {
+        let mounts = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+        let own_mounts = mounts(self.holder.id());
+        let is_member = |pid: &u32| {
+            let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+            // A zombie has no namespace.
+            let Some(found) = mounts(*pid) else { return false };
+            Some(found) == own_mounts || cgroups.contains(self.engine_cgroup())
+        };
+        let pids = entries(Path::new("/proc")).filter_map(|dir| dir.file_name()?.to_str()?.parse().ok());
+        let others = pids.filter(|pid| ![self.holder.id(), self.init].contains(pid));
+        others.filter(is_member).filter_map(|pid| Pid::from_raw(pid.cast_signed())).collect()
     }
 
     /// Cgroups belong to the machine, and outlive the namespaces.
@@ -305,10 +354,10 @@ impl Drop for Host {
 
 /// Returns `unshare`, and the pid of its child.
 #[track_caller]
-fn boot(name: &str, dir: &Path, runtime: Runtime) -> (Child, u32) {
-    let (other, cgroups) = match runtime {
-        Runtime::Crun => ("runc", HIDE_CGROUP2),
-        Runtime::Runc => ("crun", ""),
+fn boot(name: &str, dir: &Path, kind: Kind) -> (Child, u32) {
+    let choose_runtime = match kind {
+        Kind::Isolated(runtime) => keep_only(runtime),
+        Kind::SharedPids => String::new(),
     };
     let engine_settings = engine::settings();
     let script = format!(
@@ -320,14 +369,14 @@ fn boot(name: &str, dir: &Path, runtime: Runtime) -> (Child, u32) {
         echo 'nameserver {OUTSIDE}' >/etc/resolv.conf
         printf '127.0.0.1 localhost {name}\n{OUTSIDE} registry.test\n' >/etc/hosts
         echo '{engine_settings}' >/etc/docker/daemon.json
-        for path in /usr/local/sbin /usr/local/bin /usr/sbin /usr/bin; do
-            [ ! -f $path/{other} ] || mount --bind /dev/null $path/{other}
-        done
-        {cgroups}
+        {choose_runtime}
         hostname {name}; ip link set lo up; touch ready; exec catatonit -- cat"#
     );
     let mut command = Command::new("unshare");
-    command.args("--net --mount --uts --ipc --pid --fork --kill-child --mount-proc sh -ec".split(' ')).arg(script);
+    if kind != Kind::SharedPids {
+        command.args(["--pid", "--mount-proc"]);
+    }
+    command.args("--net --mount --uts --ipc --fork --kill-child sh -ec".split(' ')).arg(script);
     let mut holder = command.current_dir(dir).stdin(Stdio::piped()).spawn().unwrap();
     let init = eventually("the host has its namespaces", || {
         assert!(holder.try_wait().unwrap().is_none(), "cannot create the namespaces of {name}");
@@ -338,13 +387,30 @@ fn boot(name: &str, dir: &Path, runtime: Runtime) -> (Child, u32) {
     (holder, init)
 }
 
+/// Returns a script that leaves a host with only this runtime.
+fn keep_only(runtime: Runtime) -> String {
+    let (other, cgroups) = match runtime {
+        Runtime::Crun => ("runc", HIDE_CGROUP2),
+        Runtime::Runc => ("crun", ""),
+    };
+    format!(
+        "for path in /usr/local/sbin /usr/local/bin /usr/sbin /usr/bin; do
+            [ ! -f $path/{other} ] || mount --bind /dev/null $path/{other}
+        done
+        {cgroups}"
+    )
+}
+
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
+/// A script that fills its working directory with the files of an image of busybox.
+pub const BUSYBOX_FILES: &str = r#"chmod 755 .; mkdir bin etc www; mkdir -m 1777 tmp; cp "$(command -v busybox)" bin
+    for program in $(busybox --list); do [ -e bin/$program ] || busybox ln -s busybox bin/$program; done"#;
 const PAUSE: Duration = Duration::from_millis(100);
 /// Otherwise the author of each change would be the person who has started the tests with sudo.
 const FORGET_LOGIN: &str = "echo 4294967295 2>/dev/null >/proc/self/loginuid || :";
 const LOG_LINES: usize = 30;
 /// crun refuses a mix of both versions of cgroups. It still writes below that directory.
-const HIDE_CGROUP2: &str = "! mountpoint -q /sys/fs/cgroup/unified || mount -t tmpfs tmpfs /sys/fs/cgroup/unified";
+pub const HIDE_CGROUP2: &str = "! mountpoint -q /sys/fs/cgroup/unified || mount -t tmpfs tmpfs /sys/fs/cgroup/unified";
