@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::frame::{Guest, Host, IMAGE, Lan, REGISTRY, binary, quote};
+use crate::frame::{Guest, Host, IMAGE, Lan, REGISTRY, binary, quote, run_alone};
 use crate::install::{machine, serve_ssh, sh};
 use crate::needs;
 
 #[test]
 #[ignore = "slow"]
 fn an_arm_board_serves_a_site_beside_a_pc_through_a_restore_an_upgrade_and_a_power_cut() {
+    run_alone();
     let Some(arm_binary) = arm_binary() else { return };
     let programs = ["haproxy", "python3", "qemu-system-aarch64", "restic", "ssh", "sshd"];
     let Some(mut lan) = Lan::start_with(&programs) else { return };

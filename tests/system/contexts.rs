@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::frame::{Host, Lan};
+use crate::frame::{Host, Lan, run_alone};
 use crate::install::serve_ssh;
 
 #[test]
@@ -93,6 +93,7 @@ fn a_context_with_a_key_goes_on_to_the_next_manager() {
 #[test]
 #[ignore = "slow"]
 fn a_saved_context_outlives_all_its_managers_and_a_line_warns_in_time() {
+    run_alone();
     let Some(lan) = Lan::start() else { return };
     let managers = ["m1", "m2", "m3"].map(|name| lan.host(name));
     let laptop = lan.host("laptop");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::frame::{Host, IMAGE, Lan, Runtime, eventually, quote};
+use crate::frame::{Host, IMAGE, Lan, Runtime, eventually, quote, run_alone};
 
 const START_FIRST: &str = "--update-order start-first --update-monitor 0s";
 
@@ -95,6 +95,7 @@ const RUN_ORDERS: &str =
 #[test]
 #[ignore = "slow"]
 fn no_request_fails_on_kept_connections_that_nginx_retires_within_the_drain() {
+    run_alone();
     let Some(lan) = Lan::start_with(&["nginx", "wrk"]) else { return };
     let m = lan.host("m");
     let temporary =

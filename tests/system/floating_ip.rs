@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::frame::{Host, Https, Lan, Load, Pebble, WebApp, binary, eventually};
+use crate::frame::{Host, Https, Lan, Load, Pebble, WebApp, binary, eventually, run_alone};
 
 const ADDRESS: &str = "10.90.0.100";
 const HOOK: &str = "/etc/skep/take-address";
@@ -93,6 +93,7 @@ impl Entry {
 #[test]
 #[ignore = "slow"]
 fn a_site_answers_within_5_seconds_of_the_loss_of_its_node_also_without_daemons() {
+    run_alone();
     let Some(entry) = Entry::start(ADDRESS, |_| String::new()) else { return };
     let (lan, [h1, ..]) = (&entry.lan, &entry.hosts);
     let Some(pebble) = Pebble::start(lan, Duration::from_secs(86_400)) else { return };
@@ -131,6 +132,7 @@ fn a_site_answers_within_5_seconds_of_the_loss_of_its_node_also_without_daemons(
 #[test]
 #[ignore = "slow"]
 fn the_address_leaves_a_node_that_cannot_serve_and_is_never_left_behind() {
+    run_alone();
     let Some(entry) = Entry::start(ADDRESS, |_| String::new()) else { return };
     let h1 = &entry.hosts[0];
     let drained =
@@ -214,6 +216,7 @@ fn the_address_stays_through_an_upgrade_and_is_not_the_nodes_own() {
 #[test]
 #[ignore = "slow"]
 fn an_ipv6_address_floats_between_nodes_that_listen_on_one_ipv4_address() {
+    run_alone();
     let Some(entry) = Entry::start("fd00::100", |host| format!("--listen {}", host.address)) else { return };
     let node = entry.hosts[0].skep("--json node inspect h1").ok();
     assert!(node.contains("fd00::1/64") && !node.contains("fd00::100"), "{node}");

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::command::Ended;
-use crate::frame::{Host, Image, Lan, Runtime, quote};
+use crate::frame::{Host, Image, Lan, Runtime, quote, run_alone};
 use crate::needs;
 use crate::page::{Block, Step, parse};
 
 #[test]
 #[ignore = "slow"]
 fn postgres_outlives_its_machine_and_a_dropped_table_comes_back() {
+    run_alone();
     let Some(lan) = Lan::start() else { return };
     let Some(machines) = start_swarm(&lan) else { return };
     follow(&machines[0], "Deploy the example");

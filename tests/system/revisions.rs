@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::frame::{Host, Https, IMAGE, Image, Lan, Load};
+use crate::frame::{Host, Https, IMAGE, Image, Lan, Load, run_alone};
 use crate::needs;
 
 const DEPLOY: &str = "stack deploy -q -c compose.yaml shop";
@@ -91,6 +91,7 @@ fn a_migration_that_a_rollback_has_written_runs_with_the_next_change_of_its_depe
 #[test]
 #[ignore = "slow"]
 fn deploys_take_turns_and_one_that_is_ended_or_suspended_blocks_nobody() {
+    run_alone();
     let Some((_lan, m)) = manager("") else { return };
     // The deploy waits for the job, which waits for the file `go`.
     let begin = |version: u32| {

@@ -1,6 +1,6 @@
 //! A container is the same under crun and under runc, however its programs are started.
 
-use crate::frame::{Host, IMAGE, Lan, Runtime, quote};
+use crate::frame::{Host, IMAGE, Lan, Runtime, quote, run_alone};
 
 /// Runs `check` on a node of each runtime. Its shim has the score 300, as the unit's has one of its own.
 fn on_both(check: impl Fn(&Lan, &Host)) {
@@ -62,6 +62,7 @@ fn no_start_is_lost_with_crun_on_a_busy_processor() {
 #[test]
 #[ignore = "slow"]
 fn none_of_500_starts_is_lost() {
+    run_alone();
     check_starts(500);
 }
 

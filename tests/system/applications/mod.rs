@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 
 use self::site::Site;
 use self::writer::Writer;
-use crate::frame::{Image, quote};
+use crate::frame::{Image, quote, run_alone};
 
 #[test]
 #[ignore = "slow"]
 fn wordpress_keeps_its_posts_and_uploads_and_its_update_fails_no_request() {
+    run_alone();
     let Some(mut site) = Site::start("blog") else { return };
     site.push("mariadb", "1");
     site.push("wordpress", "1 2 broken");
@@ -46,6 +47,7 @@ fn wordpress_keeps_its_posts_and_uploads_and_its_update_fails_no_request() {
 #[test]
 #[ignore = "slow"]
 fn rabbitmq_keeps_its_queue_and_its_messages() {
+    run_alone();
     let Some(mut site) = Site::start("queue") else { return };
     site.push("rabbitmq", "1 2 broken");
     site.up("ann", "VERSION=1").ok();
@@ -70,6 +72,7 @@ fn rabbitmq_keeps_its_queue_and_its_messages() {
 #[test]
 #[ignore = "slow"]
 fn django_keeps_its_data_and_its_schedule_and_no_version_fails_a_request() {
+    run_alone();
     let Some(mut site) = Site::start("shop") else { return };
     let Some(postgres) = Image::postgres() else { return };
     let Some(redis) = Image::redis() else { return };

@@ -1,12 +1,13 @@
 //! PostgreSQL under pgbench. Frequent checkpoints make a copy of its running files corrupt, which a gentler test hides.
 
 use super::{copies, enable, row, three_managers};
-use crate::frame::{Bucket, Host, Image, Restic};
+use crate::frame::{Bucket, Host, Image, Restic, run_alone};
 use crate::needs;
 
 #[test]
 #[ignore = "slow"]
 fn five_frozen_copies_and_five_dumps_of_a_busy_database_restore_and_live_copies_do_not() {
+    run_alone();
     let Some(swarm) = needs::tool("pgbench").then(three_managers).flatten() else { return };
     let (Some(bucket), Some(image)) = (Bucket::start(&swarm.lan), Image::postgres()) else { return };
     let [h1, h2, h3] = &swarm.hosts;

@@ -1,12 +1,13 @@
 //! Prints what a backup costs. Run it with `--nocapture` on an idle machine.
 
 use super::{await_rest, enable, row};
-use crate::frame::{Bucket, Containers, Host, IMAGE, Lan, Restic, Runtime, Swarm};
+use crate::frame::{Bucket, Containers, Host, IMAGE, Lan, Restic, Runtime, Swarm, run_alone};
 
 /// Both sides run restic four times: a list, a live pass, a second pass, and the mark of a good copy.
 #[test]
 #[ignore = "a measurement"]
 fn of_a_backup() {
+    run_alone();
     let Some(swarm) = Swarm::prepare([Containers::Builtin(Runtime::Crun); 3]) else { return };
     swarm.form("manager");
     let Some(bucket) = Bucket::start(&swarm.lan) else { return };
@@ -52,6 +53,7 @@ fn of_a_backup() {
 #[test]
 #[ignore = "a measurement"]
 fn of_unchanged_data() {
+    run_alone();
     let Some(lan) = Lan::start() else { return };
     let Some(bucket) = Bucket::start(&lan) else { return };
     let m = lan.host("m");

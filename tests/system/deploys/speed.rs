@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use crate::frame::{Host, Image, Lan, REGISTRY, Runtime};
+use crate::frame::{Host, Image, Lan, REGISTRY, Runtime, run_alone};
 use crate::needs;
 
 /// The small image has PostgreSQL below one small layer. The large image also has a layer of random bytes.
 #[test]
 #[ignore = "a measurement"]
 fn of_an_unchanged_project_and_of_one_small_layer() {
+    run_alone();
     let Some(lan) = ["docker", "dockerd"].into_iter().all(needs::tool).then(Lan::start).flatten() else { return };
     let Some(base) = Image::postgres().map(|image| image.push(&lan, "postgres:latest")) else { return };
     let [mut laptop, swarm, engine] = ["laptop", "swarm", "engine"].map(|name| lan.host_with(name, Runtime::Runc));

@@ -1,11 +1,13 @@
 //! Prints what an overlay costs. Run it with `--nocapture` on an idle machine.
 
 use super::App;
+use crate::frame::run_alone;
 use crate::needs;
 
 #[test]
 #[ignore = "a measurement"]
 fn of_a_virtual_address_and_of_the_bare_link() {
+    run_alone();
     let Some(app) = ["iperf3", "wrk"].into_iter().all(needs::tool).then(App::start).flatten() else { return };
     let [h1, h2, _] = &app.swarm.hosts;
     let client = app.task("client");

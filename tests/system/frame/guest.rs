@@ -5,13 +5,13 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::router::lay_cable;
-use super::{Lan, Mirror, Router, quote};
+use super::{Lan, Mirror, Router, quote, run_alone};
 use crate::command::Ended;
 use crate::needs;
 
 /// It has a new disk, and is deleted when it is dropped. With `VM_KEEP=1` it is taken as it is, and left running.
 ///
-/// Two tests cannot have the same guest, so they run with `--test-threads=1`.
+/// Two tests cannot have the same guest, so they run alone.
 pub struct Guest {
     /// `vm1`, `vm2` or `board`.
     pub name: String,
@@ -24,8 +24,9 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Whether the machine has root and the programs that run a guest.
-    pub fn can_run() -> bool {
+    /// Makes the test run alone. Returns whether the machine has root and the programs that run a guest.
+    pub fn reserve_machine() -> bool {
+        run_alone();
         needs::condition(rustix::process::geteuid().is_root(), "root")
             && ["qemu-system-x86_64", "ssh"].into_iter().all(needs::tool)
     }

@@ -21,7 +21,7 @@ impl Mirror {
     #[track_caller]
     pub fn start() -> Option<Self> {
         let stream = Path::new("/usr/lib/nginx/modules/ngx_stream_module.so");
-        if !(Guest::can_run()
+        if !(Guest::reserve_machine()
             && needs::tool("docker-registry")
             && needs::condition(stream.exists(), "libnginx-mod-stream"))
         {

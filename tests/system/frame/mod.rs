@@ -12,6 +12,8 @@
 //! A test of routes takes [`Pebble`], a [`WebApp`] and an [`Https`] client. A test of backups takes a [`Bucket`],
 //! and one of alerts a [`Receiver`].
 //!
+//! Tests run side by side. One that needs the whole machine begins with [`run_alone`].
+//!
 //! Dropping a host kills all that runs in it, also when a test has failed. The end of its logs is printed then.
 
 // No test file uses all of it.
@@ -28,6 +30,7 @@ mod mirror;
 mod pebble;
 mod receiver;
 mod router;
+mod sharing;
 mod swarm;
 mod webapp;
 
@@ -45,6 +48,7 @@ pub use self::mirror::Mirror;
 pub use self::pebble::Pebble;
 pub use self::receiver::Receiver;
 pub use self::router::Router;
+pub use self::sharing::run_alone;
 pub use self::swarm::{Containers, Swarm};
 pub use self::webapp::WebApp;
 pub use crate::command::eventually;
@@ -78,6 +82,7 @@ impl Lan {
         if !needs::condition(rustix::process::geteuid().is_root(), "root") || !programs.into_iter().all(needs::tool) {
             return None;
         }
+        sharing::share_machine();
         let outside = Host::start("outside", OUTSIDE, Kind::Isolated(Runtime::Crun));
         outside.sh(&format!("ip link add lan up type bridge; ip address add {OUTSIDE}/24 dev lan")).ok();
         let storage = format!("{{filesystem: {{rootdirectory: {}/registry}}}}", outside.path().display());

@@ -152,11 +152,11 @@ fn check(guest: &Guest, call: &str) {
 }
 
 fn new_guest(number: u8) -> Option<Guest> {
-    Guest::can_run().then(|| prepared_guest(number))
+    Guest::reserve_machine().then(|| prepared_guest(number))
 }
 
 fn new_guests() -> Option<(Guest, Guest)> {
-    Guest::can_run().then(|| {
+    Guest::reserve_machine().then(|| {
         std::thread::scope(|scope| {
             let two = scope.spawn(|| prepared_guest(2));
             (prepared_guest(1), two.join().unwrap())

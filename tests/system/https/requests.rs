@@ -1,6 +1,6 @@
 //! What routes do to requests, on one host with the private root.
 
-use crate::frame::{Host, Https, IMAGE, Lan, WebApp, quote};
+use crate::frame::{Host, Https, IMAGE, Lan, WebApp, quote, run_alone};
 use crate::needs;
 
 #[test]
@@ -71,6 +71,7 @@ fn a_label_is_all_that_a_site_needs() {
 #[test]
 #[ignore = "slow"]
 fn grpc_streams_large_uploads_and_tasks_that_speak_tls_work() {
+    run_alone();
     let has_grpc = std::path::Path::new("/usr/lib/python3/dist-packages/grpc").exists();
     let has_tools = needs::tool("haproxy") && needs::condition(has_grpc, "python3-grpcio");
     let Some(lan) = Lan::start().filter(|_| has_tools) else { return };

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::frame::{Host, Https, Lan, quote};
+use crate::frame::{Host, Https, Lan, quote, run_alone};
 use crate::needs;
 
 #[test]
 #[ignore = "a measurement"]
 fn of_requests_and_new_routes() {
+    run_alone();
     let tools = ["haproxy", "nginx", "openssl", "traefik", "wrk"];
     let Some(mut lan) = Lan::start().filter(|_| tools.into_iter().all(needs::tool)) else { return };
     lan.outside.patience = Duration::from_secs(120);

@@ -1,7 +1,7 @@
 //! Guarantee 19: a move that is cut loses nothing, and can be run again.
 
 use super::{create, homes, in_task};
-use crate::frame::{Containers, Host, Runtime, Swarm};
+use crate::frame::{Containers, Host, Runtime, Swarm, run_alone};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Victim {
@@ -15,6 +15,7 @@ enum Victim {
 #[test]
 #[ignore = "slow"]
 fn a_move_of_a_gigabyte_survives_the_loss_of_the_client_the_source_the_target_and_the_leader() {
+    run_alone();
     let Some(mut swarm) = Swarm::prepare([Containers::Builtin(Runtime::Crun); 3]) else { return };
     swarm.form("manager");
     let h1 = &swarm.hosts[0];

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::frame::{Containers, Host, Runtime, Swarm};
+use crate::frame::{Containers, Host, Runtime, Swarm, run_alone};
 use crate::install::serve_ssh;
 use crate::needs;
 
@@ -10,6 +10,7 @@ use crate::needs;
 #[test]
 #[ignore = "a measurement"]
 fn of_a_move() {
+    run_alone();
     let Some(swarm) = Swarm::prepare([Containers::Builtin(Runtime::Crun); 3]).filter(|_| needs::tool("sshd")) else {
         return;
     };

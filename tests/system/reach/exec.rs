@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::{start, targets};
-use crate::frame::{Host, quote};
+use crate::frame::{Host, quote, run_alone};
 
 #[test]
 #[ignore = "slow"]
 fn exec_carries_terminals_and_large_streams_to_every_kind_of_task() {
+    run_alone();
     let Some(swarm) = start(&["tmux"]) else { return };
     let [h1, h2, _] = &swarm.hosts;
     let terms = || swarm.hosts.each_ref().map(|host| host.skep("--json raft status").json()["term"].as_u64().unwrap());

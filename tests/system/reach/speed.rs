@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::start;
-use crate::frame::{Host, IMAGE, REGISTRY, Swarm};
+use crate::frame::{Host, IMAGE, REGISTRY, Swarm, run_alone};
 
 #[test]
 #[ignore = "a measurement"]
 fn of_exec_and_of_pushed_images() {
+    run_alone();
     let Some(swarm) = start(&["openssl", "socat"]) else { return };
     println!("\n| | skep | compared with | ratio |\n|---|---|---|---|");
     short_commands(&swarm);

@@ -12,12 +12,13 @@ use super::faults::{assert_no_failure_after, shim_pid};
 use super::pair::{Markers, PORT, Pair};
 use super::{CRUN, Listen, RUNC, Shop, socket_inodes};
 use crate::command::{Ended, run_within};
-use crate::frame::{Containers, Host, Swarm};
+use crate::frame::{Containers, Host, Swarm, run_alone};
 use crate::needs;
 
 #[test]
 #[ignore = "slow"]
 fn one_network_stays_unreadable_through_faults_and_closed_to_the_host() {
+    run_alone();
     let Some(shop) = form() else { return };
     let pair = Pair::create(&shop);
     assert_eq!(pair.mtus(), ["1370 1450"; 2]);
@@ -45,6 +46,7 @@ fn what_hinders_a_tunnel_or_a_switch_is_named_and_overcome() {
 #[test]
 #[ignore = "slow"]
 fn all_traffic_of_a_running_shop_becomes_unreadable_and_plain_again() {
+    run_alone();
     let Some(shop) = form().and_then(Shop::deploy) else { return };
     let h1 = shop.manager();
     let pair = Pair::create(&shop);

@@ -1,11 +1,12 @@
 //! The shop without encryption: on engines, on built-in containers, and on both.
 
 use super::{ASK_POSTGRES, ASK_REDIS, CRUN, Listen, RUNC, Shop, await_every_api, socket_inodes};
-use crate::frame::{Containers, Swarm};
+use crate::frame::{Containers, Swarm, run_alone};
 
 #[test]
 #[ignore = "slow"]
 fn engines_serve_through_killed_daemons_and_a_cut_link() {
+    run_alone();
     let Some(shop) = start([Containers::Engine; 3]) else { return };
     the_site_answers_on_every_address(&shop);
     let [manager, _, worker] = &shop.swarm.hosts;
@@ -21,12 +22,14 @@ fn engines_serve_through_killed_daemons_and_a_cut_link() {
 #[test]
 #[ignore = "slow"]
 fn builtin_containers_serve_through_updates_an_upgrade_and_faults() {
+    run_alone();
     check([CRUN, RUNC, CRUN]);
 }
 
 #[test]
 #[ignore = "slow"]
 fn mixed_hosts_serve_through_updates_an_upgrade_and_faults() {
+    run_alone();
     check([RUNC, CRUN, Containers::Engine]);
 }
 

@@ -2,12 +2,13 @@
 
 use super::encrypted::form;
 use super::pair::{Pair, address};
-use crate::frame::Host;
+use crate::frame::{Host, run_alone};
 use crate::needs;
 
 #[test]
 #[ignore = "a measurement"]
 fn of_an_encrypted_overlay_and_of_a_bare_tunnel() {
+    run_alone();
     let Some(shop) = needs::tool("iperf3").then(form).flatten() else { return };
     let ([h1, h2, _], Pair { near, far, .. }) = (&shop.swarm.hosts, Pair::create(&shop));
     connect_bare_tunnel([h1, h2]);

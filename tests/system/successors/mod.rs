@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::frame::{Host, Https, IMAGE, Lan};
+use crate::frame::{Host, Https, IMAGE, Lan, run_alone};
 
 mod speed;
 
@@ -96,6 +96,7 @@ impl Site {
 #[test]
 #[ignore = "slow"]
 fn a_stateless_service_serves_again_before_its_lost_node_is_down_and_outlasts_a_stopped_daemon() {
+    run_alone();
     let Some(site) = Site::start(1) else { return };
     let [h1, _, h3, h4] = &site.hosts[..] else { unreachable!() };
     assert_eq!(h3.skep("--json cluster inspect").json()["spec"]["early_successors"], true);

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use super::Site;
+use crate::frame::run_alone;
 
 #[test]
 #[ignore = "a measurement"]
 fn of_a_power_loss() {
+    run_alone();
     for (number, role) in [(2, "a follower"), (1, "the leader")] {
         let mut seconds = Vec::new();
         for is_on in [true, false] {
@@ -25,6 +27,7 @@ fn of_a_power_loss() {
 #[test]
 #[ignore = "a measurement"]
 fn of_a_fifth_of_all_packets_lost() {
+    run_alone();
     let seconds = std::env::var("SKEP_LOSS_SECONDS").map_or(600, |text| text.parse().unwrap());
     let Some(site) = Site::start(4) else { return };
     let h1 = &site.hosts[0];

@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 
 use super::usage::{Usage, late_growth};
 use super::{PAGE, PATIENCE, Reader, SITE, start_lan};
-use crate::frame::{Https, Receiver};
+use crate::frame::{Https, Receiver, run_alone};
 use crate::page::{Step, parse};
 
 #[test]
 #[ignore = "a measurement"]
 fn memory_descriptors_processes_and_disk_level_off() {
+    run_alone();
     let minutes = std::env::var("SKEP_SOAK_MINUTES").map_or(30, |text| text.parse().expect("a number of minutes"));
     let rounds = (Duration::from_secs(60) * minutes).as_secs() / ROUND.as_secs();
     assert!(rounds >= 3, "SKEP_SOAK_MINUTES must be at least 2");
