@@ -1,0 +1,64 @@
+# The parts of `.ci/run --all`, each on its own machine. In turn they would take hours.
+name: slow
+
+on:
+  schedule:
+    - cron: "43 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency: slow-${{ github.ref }}
+
+jobs:
+  part:
+    name: ${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - gate
+          - units
+          - compat
+          - system:1/3
+          - system:2/3
+          - system:3/3
+          - engines:trixie
+          - engines:sid
+          - proxies
+          - guests:1/3
+          - guests:2/3
+          - guests:3/3
+          - board
+          - chaos
+          - life
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    # check.yml gives the reasons for these settings.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --cgroupns host --init
+      volumes: [/tmp]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrades build each release from its commit.
+          fetch-depth: 0
+          persist-credentials: false
+      # The checkout belongs to the runner's user, and the container runs as root.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run --all "$PART"
+        env:
+          PART: ${{ matrix.part }}
+      - if: failure() && (matrix.part == 'compat' || matrix.part == 'life')
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ matrix.part }}
+          path: |
+            target/compat/*/cluster/*/log
+            target/tmp/life
+          if-no-files-found: ignore
