@@ -117,7 +117,8 @@ fn a_task_gets_its_spec_and_nothing_of_the_daemon() {
         stat -c '%a %u %s' $SKEP_SECRETS_DIR/db
         printf unfinished >/dev/stderr
         exit 7"#;
-    let flags = "-e A=b --ulimit nofile=77:88 --oom-score-adj 5 --secret source=key,target=/run/secrets/db,mode=0400";
+    // Only root may lower the score, and a session on a desktop begins with 100 or more.
+    let flags = "-e A=b --ulimit nofile=77:88 --oom-score-adj 999 --secret source=key,target=/run/secrets/db,mode=0400";
     create(&cluster, "probe", flags, script);
     assert_eq!(await_state(&cluster, "probe", "failed")["exit_code"], 7);
     let logs = cluster.run("service logs probe");
@@ -125,7 +126,7 @@ fn a_task_gets_its_spec_and_nothing_of_the_daemon() {
     let output = format!("{}{}", logs.stdout, logs.stderr);
     for line in [
         &format!("[] b probe.1 {}", cluster.host("m1")),
-        &format!("{uid} 0022 8192 77 5"),
+        &format!("{uid} 0022 8192 77 999"),
         "0, 1, 2, 3",
         "0000000000000000",
         &format!("400 {uid} 7"),
