@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{machine, program, says, serve_ssh, sh, simulate_reboots};
 use crate::frame::{Host, Lan, binary, quote};
+use crate::upgrade::NEW_LEVEL;
 
 #[test]
 #[ignore = "slow"]
@@ -48,7 +49,7 @@ fn a_cluster_upgrade_checks_first_stops_at_a_failure_and_goes_on_from_there() {
     sh(m1, "./old backup restore --dry-run --data-dir restored /var/lib/skep-backups/*-1.skep").ok();
     assert_eq!(sh(m1, "skep config ls -q").ok(), "");
     says(&upgrade(all), 0, &[&format!("nothing to upgrade; the swarm has feature level {}", level(m1))]);
-    assert!(level(m1) >= 6);
+    assert_eq!(level(m1), NEW_LEVEL);
     says(&sh(m1, "skep uninstall --purge --yes"), 0, &["the backups in /var/lib/skep-backups stay"]);
 }
 

@@ -28,7 +28,7 @@ services:
     <<: *idle
     environment: [SETTING]
     volumes: [db:/data]
-  # The release stops this one first, although it only reads.
+  # 0.4.0 stops this one first, although it only reads.
   reader:
     <<: *web
     labels: {skep.route: "reader.internal:80"}

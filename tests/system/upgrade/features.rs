@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::{FLAGS, old_binary, running_tasks, upgrade};
+use super::{FLAGS, NEW_LEVEL, old_binary, running_tasks, upgrade};
 use crate::command::Ended;
 use crate::frame::{Host, Image, Lan, Runtime, binary, eventually, quote};
 
@@ -40,7 +40,7 @@ fn from_a_release_with_the_features(swarm: &mut Swarm) {
     for host in [w1, m1, m2, m3, w2] {
         upgrade(host);
         match &*host.name {
-            "m3" | "w2" => eventually("the level rises", || (swarm.level() > level).then_some(())),
+            "m3" | "w2" => eventually("the level is the new one", || (swarm.level() == NEW_LEVEL).then_some(())),
             _ => assert_eq!(swarm.level(), level),
         }
         // While managers differ, m1 is new and m3 old. Each write passes through the one that does not lead.

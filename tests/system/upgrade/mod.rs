@@ -1,5 +1,6 @@
 //! Upgrades hosts with built-in containers from the binary `SKEP_OLD_BIN`, under load. `scripts/compat` runs it.
 
+mod access;
 mod features;
 mod site;
 
@@ -8,6 +9,8 @@ use std::path::PathBuf;
 use crate::frame::{Host, IMAGE, Lan, Runtime, binary, eventually, quote};
 
 const FLAGS: &str = "--containers builtin";
+/// The feature level of a swarm whose managers are all upgraded. The last release may have the same.
+pub const NEW_LEVEL: u64 = skep::types::api::FEATURE_LEVEL as u64;
 
 #[test]
 #[ignore = "needs the binary of a release: run scripts/compat"]
@@ -53,6 +56,10 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
 
 fn old_binary() -> PathBuf {
     std::env::var_os("SKEP_OLD_BIN").expect("SKEP_OLD_BIN names the release's binary").into()
+}
+
+fn level(manager: &Host) -> u64 {
+    manager.skep("--json cluster inspect").json()["feature_level"].as_u64().unwrap()
 }
 
 fn upgrade(host: &Host) {

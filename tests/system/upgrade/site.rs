@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{FLAGS, old_binary, upgrade};
+use super::{FLAGS, NEW_LEVEL, level, old_binary, upgrade};
 use crate::command::Ended;
 use crate::frame::{Host, Https, Image, Lan, Load, binary, quote};
 use crate::needs;
@@ -20,8 +20,12 @@ fn a_site_keeps_its_tasks_paths_host_names_backups_revisions_and_users() {
     let new = binary();
     let site = Site::start(&lan);
     let [m1, m2, m3, w] = &site.hosts;
-    let level = site.level();
+    let old_level = level(m1);
     let data = site.data();
+    let uploads = if old_level < MANAGED_PATHS_LEVEL { "/srv/ann/uploads" } else { "/srv/skep/shop/uploads" };
+    for path in [uploads, "/srv/wiki/pages"] {
+        assert!(data.iter().any(|line| line.contains(path)), "{path} has no claim: {data:?}");
+    }
     m1.skep("backup now shop_db").ok();
     let first_copy = site.newest_copy();
     let clients = site.clients();
@@ -42,7 +46,7 @@ fn a_site_keeps_its_tasks_paths_host_names_backups_revisions_and_users() {
         let tasks = site.tasks();
         upgrade(host);
         leader.until(&format!("skep raft transfer {}", leader.name));
-        m1.until_eq(matches!(&*host.name, "m3" | "w"), || site.level() > level);
+        m1.until_eq(if matches!(&*host.name, "m3" | "w") { NEW_LEVEL } else { old_level }, || level(m1));
         for (client, user) in [(&new, "ci"), (&old, "op"), (&new, "op")] {
             site.run(client, user, "up").ok();
             assert_eq!(site.tasks(), tasks, "after {stage} and an unchanged deploy by {user} with {client:?}");
@@ -142,10 +146,6 @@ impl Site {
         ended
     }
 
-    fn level(&self) -> u64 {
-        self.hosts[0].skep("--json cluster inspect").json()["feature_level"].as_u64().unwrap()
-    }
-
     /// Returns the tasks that run or are meant to, and those of jobs that have completed.
     fn tasks(&self) -> BTreeSet<String> {
         let rows = ["shop", "wiki"].map(|stack| self.hosts[0].rows(&format!("stack ps {stack}"))).concat();
@@ -162,9 +162,6 @@ impl Site {
         }
         for volume in manager.rows("volume ls") {
             data.insert(format!("{} on {}", volume["name"], volume["node"]));
-        }
-        for path in ["/srv/ann/uploads", "/srv/wiki/pages"] {
-            assert!(data.iter().any(|line| line.contains(path)), "{path} has no claim: {data:?}");
         }
         data
     }
@@ -196,6 +193,8 @@ fn check_version(clients: &[Https], version: u32) {
     }
 }
 
+/// From this feature level on, a new relative path that a laptop deploys is below `/srv/skep`.
+const MANAGED_PATHS_LEVEL: u64 = 6;
 const WITH_DATA: [&str; 4] = ["shop_cache", "shop_db", "shop_files", "wiki_server"];
 const WIKI: &str = "services:
   server: {image: 'registry.test:5000/box', command: sleep 1d, stop_signal: KILL, volumes: ['./pages:/data']}

@@ -1,4 +1,4 @@
-//! A user's key at a manager of the last release, whose binary is `SKEP_OLD_BIN`. `scripts/compat` runs it.
+//! A user's key at a manager of 0.3.0, whose binary is `SKEP_OLD_BIN`. `scripts/compat` runs it.
 
 use std::path::PathBuf;
 
