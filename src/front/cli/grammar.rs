@@ -63,7 +63,12 @@ impl Cli {
         let matches = command().try_get_matches_from(arguments).or_else(|error| match error.kind() {
             // Only now, so that no other command pays for the layout.
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                help::with_help(command()).try_get_matches_from(arguments)
+                let mut grammar = help::with_help(command());
+                // clap has one template for `-h` and `--help`.
+                if arguments.len() == 1 || arguments.iter().any(|argument| argument == "-h") {
+                    grammar = help::overview::with_overview(grammar);
+                }
+                grammar.try_get_matches_from(arguments)
             }
             ErrorKind::InvalidSubcommand => Err(label_help::requested(command(), arguments).unwrap_or(error)),
             _ => Err(error),

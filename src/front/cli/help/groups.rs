@@ -85,8 +85,8 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_ask_for_help_shows_the_groups() {
-        for line in ["skep -h", "skep --help", "skep help"] {
+    fn the_long_help_shows_the_groups() {
+        for line in ["skep --help", "skep help"] {
             let help = Cli::read(&line.split(' ').map(Into::into).collect::<Vec<_>>()).expect_err(line).to_string();
             assert!(help.contains("Operate the swarm:\n  node") && !help.contains("Commands:"), "{help}");
         }

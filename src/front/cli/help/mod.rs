@@ -7,12 +7,13 @@
 //! A command's path is its words after `skep`, such as `service create`.
 //!
 //! `groups` has the headings of `skep --help`, and `examples.txt` the examples. `common` says which common flags a
-//! command takes, and `timeouts` has its default of `--timeout`. `wording` adapts the texts that commands share. The test
-//! in `tests` writes `docs/reference/commands.md` from the screens.
+//! command takes, and `timeouts` has its default of `--timeout`. `wording` adapts the texts that commands share.
+//! `overview` is the short screen of `skep -h`. `scripts/commands` makes a page of the book from the screens.
 
 mod common;
 mod examples;
 mod groups;
+pub mod overview;
 #[cfg(test)]
 pub mod tests;
 mod timeouts;
