@@ -108,7 +108,7 @@ pub enum Command {
     Run(RunArgs),
     /// Run the parent process of this node's tasks; `skep run` starts it when needed
     Shim(ShimArgs),
-    /// Show this node's state; exits 4 unless the node is ready
+    /// Show the sites, what is wrong, and this node's state; exits 4 unless the node is ready
     Status,
     /// List the managers
     Members(FormatArg),

@@ -43,7 +43,7 @@ pub fn status(context: &mut CommandContext) -> Ended {
         }
         context.out.document(&document)?;
     } else {
-        context.out.text(&(status_text(&report) + &judgement_text(&found.unwrap_or_default(), wall_ms())))?;
+        context.out.text(&(judgement_text(&found.unwrap_or_default(), wall_ms()) + &status_text(&report)))?;
     }
     Ok(status_exit(&report.state))
 }
@@ -122,7 +122,7 @@ fn status_text(report: &StatusReport) -> String {
     text
 }
 
-/// The sites and the findings come last, where a terminal still shows them.
+/// Returns the sites and the findings with an empty line after them, or nothing if there are none.
 fn judgement_text(found: &Judgement, now_ms: u64) -> String {
     let mut text = String::new();
     let mut counts = BTreeMap::<SiteState, usize>::new();
@@ -144,7 +144,7 @@ fn judgement_text(found: &Judgement, now_ms: u64) -> String {
     if unnamed > 0 {
         text.push_str(&format!("          {unnamed} more things are wrong; see `skep alert ls`\n"));
     }
-    if text.is_empty() { text } else { format!("\n{text}") }
+    if text.is_empty() { text } else { format!("{text}\n") }
 }
 
 /// How many more voters may fail before the majority is lost. The report's `tolerates` assumes that all are up.
@@ -210,7 +210,7 @@ mod tests {
         let sites = [SiteState::Up, SiteState::Down, SiteState::Up].map(|state| Site { state, ..Site::default() });
         let text =
             judgement_text(&Judgement { findings: vec![finding; 12], sites: sites.into(), ..Judgement::default() }, 0);
-        assert!(text.starts_with("\nsites     1 down, 2 up\n"), "{text}");
+        assert!(text.starts_with("sites     1 down, 2 up\n") && text.ends_with("\n\n"), "{text}");
         assert!(text.matches("hint: b").count() == 10 && text.contains("2 more") && !text.contains('\x1b'), "{text}");
         assert_eq!(judgement_text(&Judgement::default(), 0), "");
     }
