@@ -35,7 +35,7 @@
 //! | run tasks in another way | [`executor::Executor`] |
 //! | see skep's messages | any logger for the `log` crate; targets begin with `skep::`, or are `raft` |
 //!
-//! The page `docs/internals/embedding.md` has more examples. An embedder needs none of the other modules, nor the rest of this page.
+//! The page `docs/guides/embedding.md` has more examples. An embedder needs none of the other modules, nor the rest of this page.
 //!
 //! # Internals
 //!
@@ -105,5 +105,5 @@ pub use exports::*;
 
 /// Compiles the examples of the manual.
 #[cfg(all(doctest, node))]
-#[doc = include_str!("../docs/internals/embedding.md")]
+#[doc = include_str!("../docs/guides/embedding.md")]
 struct EmbeddingPage;
