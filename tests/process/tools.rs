@@ -180,14 +180,15 @@ fn the_readmes_first_ten_minutes() {
     eventually("the example prints", || {
         on("m1", &["service", "logs", "hello"]).ok().contains("| hello from m3").then_some(())
     });
-    // The README's first block builds skep and starts the swarm, which has happened above.
-    let blocks = include_str!("../../README.md").split("```sh\n").skip(2).map(|rest| rest.split("```").next().unwrap());
+    // The guide's first block builds skep and starts the swarm, which has happened above.
+    let (_, section) = include_str!("../../docs/guides/local-cluster.md").split_once("## Run a service\n").unwrap();
+    let block = section.split("```").nth(1).unwrap().strip_prefix("sh\n").unwrap();
     let binaries = Path::new(env!("CARGO_BIN_EXE_skep")).parent().unwrap().display();
     let mut shell = Command::new("sh");
-    shell.args(["-e", "-c", &blocks.collect::<String>()]).env("SKEP_SOCKET", dir.join("m1/data/skep.sock"));
+    shell.args(["-e", "-c", block]).env("SKEP_SOCKET", dir.join("m1/data/skep.sock"));
     let output = shell.env("PATH", format!("{binaries}:{}", std::env::var("PATH").unwrap())).output().unwrap();
     assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("clock.3"), "{output:?}");
-    eventually("the README's service is gone", || (!on("m1", &["task", "ls"]).ok().contains("clock")).then_some(()));
+    eventually("the guide's service is gone", || (!on("m1", &["task", "ls"]).ok().contains("clock")).then_some(()));
     let pids = |node: &str| -> Vec<u64> {
         let tasks = on("m1", &["node", "ps", node, "--json"]).json();
         tasks.as_array().unwrap().iter().filter_map(|task| task["pid"].as_u64()).collect()

@@ -1,4 +1,4 @@
-//! The commands of the README on two rented servers: each guest has its firewall on, and a public subnet of its own.
+//! A first site with backups on two rented servers: each guest has its firewall on, and a public subnet of its own.
 
 use crate::frame::{Bucket, Guest, Host, Lan, Mirror, Router, binary};
 use crate::needs;
@@ -51,7 +51,7 @@ fn the_readme_leads_to_a_site_across_two_firewalls_that_show_a_stranger_nothing_
     assert_eq!(open_ports(&stranger, &two), [22, 5432], "after the reboot of a worker");
 }
 
-/// Gives the first guest what the reader of the README has: the binary, a project, and the credentials of a bucket.
+/// Gives the first guest what a new user has: the binary, a project, and the credentials of a bucket.
 fn prepare(one: &Guest, two: &Guest, lan: &Lan) {
     for guest in [one, two] {
         guest.until("curl -fsm 10 mirror.local:5000/v2/");
