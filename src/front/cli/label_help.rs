@@ -74,16 +74,22 @@ mod tests {
     const PAGE_NOTE: &str = "\
 <!-- Generated from src/base/types/labels/table.rs: see contributing.md. -->
 
-`skep help labels` prints this list. [Upgrading](../reference/upgrading.md#the-feature-level) explains feature levels.
+`skep help labels` also gives an example of each label, and says whether a change replaces tasks.
+
+| Label | Meaning | Default |
+|---|---|---|
 ";
 
     #[test]
     fn the_page_of_labels_matches_the_table() {
         let mut text = format!("# Labels\n\n{INTRODUCTION}\n{PAGE_NOTE}");
         for label in labels::ALL {
-            text += &format!("\n## {}\n\n{}\n\n", label.key, label.help);
-            let page = label.page.map(|page| format!("More: [{page}](../{page})"));
-            text.extend(facts(label).chain(page).map(|fact| format!("- {fact}\n")));
+            let mut name = format!("`{}={}`", label.key, label.syntax.replace('|', "\\|"));
+            if let Some(page) = label.page {
+                name = format!("[{name}](../{page})");
+            }
+            let first_sentence = label.help.split(". ").next().unwrap().trim_end_matches('.');
+            text += &format!("| {name} | {first_sentence}. | {} |\n", label.default);
         }
         text += &format!("\n## Other labels\n\n{OTHER_LABELS}");
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/labels.md");

@@ -65,7 +65,7 @@ table! {
         default: "no certificate",
         help: "The tasks get the certificate for `HOST` as the secrets `tls.crt` and `tls.key`. Each renewal replaces the tasks.",
         set_by: None,
-        page: Some("reference/mounted-certificates.md"),
+        page: Some("reference/certificates.md#mounted-certificates"),
     };
 
     DISCONNECT_WAIT: u64 = Label {
@@ -93,7 +93,7 @@ table! {
         default: "10m",
         help: "During an update, a new task counts as failed if it is not running within this time.",
         set_by: None,
-        page: Some("reference/updates.md"),
+        page: Some("reference/services.md#updates"),
     };
 
     SCHEDULE: Option<Schedule> = Label {
@@ -107,7 +107,7 @@ table! {
         default: "no schedule",
         help: "Runs a job on a schedule, written as the five fields of a crontab entry.",
         set_by: None,
-        page: Some("reference/updates.md#schedules"),
+        page: Some("reference/services.md#schedules"),
     };
 
     TIME_ZONE: TimeZone = Label {
@@ -121,7 +121,7 @@ table! {
         default: "UTC",
         help: "The time zone for `skep.schedule`.",
         set_by: None,
-        page: Some("reference/updates.md#schedules"),
+        page: Some("reference/services.md#schedules"),
     };
 
     RUN_AT_CREATION: bool = Label {
@@ -135,7 +135,7 @@ table! {
         default: "true",
         help: "Whether a job with a schedule also runs when it is created.",
         set_by: None,
-        page: Some("reference/updates.md#schedules"),
+        page: Some("reference/services.md#schedules"),
     };
 
     VOLUMES: bool = Label {
@@ -177,7 +177,7 @@ table! {
         default: "freeze, or dump if the service has dump and load commands",
         help: "How skep keeps the service's writable volumes consistent during a backup.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     BACKUP_DUMP: Option<String> = Label {
@@ -191,7 +191,7 @@ table! {
         default: "no dump; skep backs up the volume's files",
         help: "The dump command, which runs in the task with `sh -c`. skep backs up the command's output instead of the volume's files.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     BACKUP_LOAD: Option<String> = Label {
@@ -205,7 +205,7 @@ table! {
         default: "none; required with `skep.backup.dump`",
         help: "The command that loads a dump from standard input. A restore empties the volume, and then runs this command in the task with `sh -c`.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     BACKUP_DUMP_VOLUME: Option<String> = Label {
@@ -219,7 +219,7 @@ table! {
         default: "the only volume that the service writes to",
         help: "Names the volume that the dump backs up, if the service has several. The service's other volumes are backed up with the method `freeze`.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     BACKUP_SCHEDULE: Option<String> = Label {
@@ -233,7 +233,7 @@ table! {
         default: "the swarm's backup schedule",
         help: "When to back up the service's volumes. The times are in the time zone of the swarm's backup schedule.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     BACKUP_KEEP: Option<Retention> = Label {
@@ -247,7 +247,7 @@ table! {
         default: "as many backups as the swarm's backup settings keep",
         help: "How many successful backups of the service's volumes to keep.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     BACKUP_MAX_PAUSE: Option<u64> = Label {
@@ -261,7 +261,7 @@ table! {
         default: "15s, or 5m if the backup method is `stop`",
         help: "The longest time that a backup may freeze or stop the service. A backup that needs more time fails.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     BACKUP_PATHS: BTreeSet<String> = Label {
@@ -275,7 +275,7 @@ table! {
         default: "a bind mount is backed up only if it is below the project's directory",
         help: "Lists further pinned bind mounts to back up. Name each by its path on the node or in the container.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     BACKUP_EXCLUDE: BTreeSet<String> = Label {
@@ -289,7 +289,7 @@ table! {
         default: "nothing is left out",
         help: "Lists volumes and bind mounts to leave out of backups. Give the volume's name, the path on the node, or the path in the container.",
         set_by: None,
-        page: Some("reference/backups.md"),
+        page: Some("reference/volumes.md#backups"),
     };
 
     SECRET_ARCHIVES: bool = Label {
@@ -331,7 +331,7 @@ table! {
         default: "an old and a new task never write to pinned data at the same time",
         help: "Lists pinned volumes and paths that two tasks may write to at the same time. An update can then start the new task before it stops the old task.",
         set_by: None,
-        page: Some("reference/gaps.md#starting-first-with-a-volume"),
+        page: Some("reference/deploying.md#starting-first-with-a-volume"),
     };
 
     DISPOSABLE_VOLUMES: BTreeSet<String> = Label {
@@ -457,7 +457,7 @@ table! {
         default: "the node's own limit, which is 2s",
         help: "How long skep waits for a task's open TCP connections to close before it stops the task. The maximum is 1h.",
         set_by: None,
-        page: Some("reference/updates.md#open-connections"),
+        page: Some("reference/services.md#open-connections"),
     };
 
     PROXY_PROTOCOL: Option<u8> = Label {
@@ -471,7 +471,7 @@ table! {
         default: "no header",
         help: "Ingress ports pass the client's address to the task in a PROXY protocol header.",
         set_by: None,
-        page: Some("reference/updates.md#published-ports"),
+        page: Some("reference/services.md#published-ports"),
     };
 
     DNS_UNREADY: bool = Label {
@@ -541,7 +541,7 @@ table! {
         default: "ask, unless `skep up` has built the image",
         help: "Whether a stack rollback asks for confirmation before it runs an older image on the service's current data, which that image may be unable to read.",
         set_by: None,
-        page: Some("reference/revisions.md#what-a-rollback-asks"),
+        page: Some("reference/deploying.md#what-a-rollback-asks"),
     };
 
     STOPPED: bool = Label {
@@ -555,7 +555,7 @@ table! {
         default: "false",
         help: "Stops the service without removing it. A stopped service runs no tasks, not even scheduled jobs.",
         set_by: Some("`stack stop`"),
-        page: Some("reference/stacks.md#stopping-and-starting"),
+        page: Some("reference/compose.md#stopping-and-starting"),
     };
 
     DEPENDS_ON: BTreeMap<String, bool> = Label {
@@ -569,7 +569,7 @@ table! {
         default: "the service starts and stops together with the others",
         help: "Lists the services that this service needs. After `stack start` or a reboot, it starts after them. `stack stop` stops it before them.",
         set_by: Some("`depends_on` with `--compose`"),
-        page: Some("reference/stacks.md#stopping-and-starting"),
+        page: Some("reference/compose.md#stopping-and-starting"),
     };
 
     UP: bool = Label {
