@@ -1,4 +1,4 @@
-# A tag such as v0.4.0 makes a draft of a release. See "Releasing" in docs/internals/contributing.md.
+# A tag such as v0.4.0 makes a draft of a release, and publishes the book. See "Releasing" in docs/internals/contributing.md.
 name: release
 
 on:
@@ -158,3 +158,37 @@ jobs:
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file notes.md files/*
         env:
           GH_TOKEN: ${{ github.token }}
+
+  book:
+    needs: linux
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: packed-x86_64-linux
+          path: files
+      - run: tar -xzf files/skep-*-x86_64-linux.tar.gz -C files skep
+      - run: cargo install --locked --version 0.5.2 mdbook
+      - run: SKEP_BIN=files/skep SKEP_REPOSITORY_URL=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY scripts/book
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: target/book
+
+  # This job comes last, so that a repository without GitHub Pages still gets its draft.
+  pages:
+    needs: [book, draft]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - id: deploy
+        uses: actions/deploy-pages@v4
