@@ -1,4 +1,4 @@
-//! The stack with Traefik in `docs/reference/docker.md`, on three managers with both kinds of container.
+//! The stack with Traefik in `docs/reference/command-line.md`, on three managers with both kinds of container.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn the_manuals_stack_fails_no_request_in_an_update_or_a_rollback() {
     nginx.push(&swarm.lan, "library/nginx:alpine");
     swarm.mirror_docker_hub();
     swarm.form("manager");
-    let (_, section) = include_str!("../../docs/reference/docker.md").split_once("\n## Traefik\n").unwrap();
+    let (_, section) = include_str!("../../docs/reference/command-line.md").split_once("\n## Traefik\n").unwrap();
     let [Step::Save { name, text }] = &parse(section.split("\n## ").next().unwrap())[..] else {
         panic!("the section has one block, the stack file")
     };

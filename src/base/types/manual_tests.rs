@@ -18,14 +18,14 @@ fn the_manual_lists_every_state_of_a_route() {
 
 #[test]
 fn the_manual_lists_every_cause_kind_and_impact_of_a_finding() {
-    check::<Cause>("findings.md", "## Causes", &["other"]);
-    check::<AlertKind>("findings.md", "## Kinds of alerts", &["other"]);
-    check::<Impact>("findings.md", "## Impacts", &[]);
+    check::<Cause>("monitoring.md", "## Causes", &["other"]);
+    check::<AlertKind>("monitoring.md", "## Kinds of alerts", &["other"]);
+    check::<Impact>("monitoring.md", "## Impacts", &[]);
 }
 
 #[test]
 fn the_manual_lists_every_state_of_a_site() {
-    check::<SiteState>("findings.md", "## Sites", &[]);
+    check::<SiteState>("monitoring.md", "## Sites", &[]);
 }
 
 /// Asserts that the first column of the table below `heading` has the serialized names of `T`, apart from `unlisted`.

@@ -1,6 +1,6 @@
 //! What a deployer may put into a spec. Each row is a part of a Compose file, and is refused, limited to the stack, or free.
 //!
-//! `docs/reference/users.md` lists the same.
+//! `docs/reference/security.md` summarises them.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -45,7 +45,7 @@ fn a_volume_is_saved_and_restored_and_restic_alone_reads_it_as_the_manual_says()
     m.kill("node", "TERM");
     m.until("! pgrep -x restic");
     let (_, section) =
-        include_str!("../../../docs/reference/backups.md").split_once("## Restore with restic alone\n").unwrap();
+        include_str!("../../../docs/reference/volumes.md").split_once("## Restore with restic alone\n").unwrap();
     let section = section.split("\n## ").next().unwrap().replace("volume-NAME", "volume-shop_data");
     let blocks = page::parse(&section).into_iter().filter_map(|step| match step {
         Step::Run(block) => Some(block.script),

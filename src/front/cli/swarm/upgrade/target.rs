@@ -221,7 +221,7 @@ impl Found {
 pub fn not_installed() -> Failure {
     refusal(
         "it has no node that `skep install` has set up",
-        "leave it out; a node under another service manager is upgraded or rebooted by hand (docs/reference/upgrading.md)",
+        "leave it out; a node under another service manager is upgraded or rebooted by hand (docs/reference/machines.md)",
     )
 }
 

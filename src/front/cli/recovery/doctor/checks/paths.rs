@@ -40,7 +40,7 @@ fn node(path: &NodePath) -> Vec<Found> {
     let is_alive = ports.iter().chain([&path.vxlan_port, &path.spare_port]).flatten().any(|it| it.has_arrived())
         || echoes.iter().flatten().any(|echo| *echo > Echo::None);
     if !is_alive {
-        let hint = "unless it or this node's own link is down, or an address has changed, open the ports of docs/reference/installing.md in the firewalls between the nodes";
+        let hint = "unless it or this node's own link is down, or an address has changed, open the ports of docs/reference/machines.md in the firewalls between the nodes";
         return if is_needed { warn(format!("node {host} answers no packet"), hint) } else { Vec::new() };
     }
     [manager_port(path), overlay(path), task_port(path)].concat()
