@@ -29,3 +29,6 @@ mod release_117a0db;
 
 #[rustfmt::skip]
 mod release_490d203e;
+
+#[rustfmt::skip]
+mod release_8d9152fc;
