@@ -176,7 +176,6 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const LOOK_PAUSE: Duration = Duration::from_millis(900);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -1,7 +1,5 @@
 //! Records through real nodes and their sockets.
 
-#![allow(clippy::unwrap_used)]
-
 use std::time::Duration;
 
 use rustix::event::PollFlags;

@@ -11,7 +11,6 @@
 
 #![cfg(test)]
 #![cfg(node)]
-#![allow(clippy::unwrap_used)]
 
 mod check;
 mod explore;

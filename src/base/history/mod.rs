@@ -28,7 +28,6 @@ mod read;
 mod recorder;
 mod ring;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 use std::collections::BTreeMap;

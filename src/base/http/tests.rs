@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 
 use super::*;

@@ -47,7 +47,6 @@ const EMULATORS: [(&str, &str); 9] = [
 ];
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

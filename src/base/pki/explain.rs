@@ -171,7 +171,6 @@ const JOIN: &str = "join the swarm first: `skep run --join HOST:PORT --token TOK
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use std::sync::Arc;
 

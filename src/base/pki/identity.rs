@@ -251,7 +251,6 @@ pub(super) fn only<'a>(certificate: &'a X509Certificate<'_>, oid: &Oid<'static>)
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use proptest::prelude::*;
     use rcgen::{CertificateParams, DistinguishedName, DnType};

@@ -330,7 +330,6 @@ const MAX_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use proptest::prelude::*;
 

@@ -295,7 +295,6 @@ const MAX_KEY_BYTES: usize = 16 << 10;
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use proptest::prelude::*;
 

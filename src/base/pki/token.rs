@@ -206,7 +206,6 @@ const DIGEST_LENGTH: usize = 50;
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use proptest::prelude::*;
 

@@ -93,7 +93,6 @@ impl FromStr for UnlockKey {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use proptest::prelude::*;
 

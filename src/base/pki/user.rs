@@ -202,7 +202,6 @@ impl ServerCertVerifier for ManagerVerifier {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use rustls::{ClientConnection, Connection, ServerConnection};
 

@@ -81,7 +81,6 @@ pub fn inherited_path(file: &File) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::os::unix::process::ExitStatusExt as _;
 

@@ -160,7 +160,6 @@ const IFA_FLAGS: u16 = 8;
 const FLOATING_FLAGS: u32 = 0x2 | 0x20 | 0x200;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -160,7 +160,6 @@ const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCOUNT_LIFETIME: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

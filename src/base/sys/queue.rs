@@ -382,7 +382,6 @@ impl Waiter {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::sys::metrics::Metrics;

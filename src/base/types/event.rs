@@ -395,7 +395,6 @@ const fn is_once(count: &u64) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

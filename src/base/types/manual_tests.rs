@@ -1,7 +1,5 @@
 //! Keeps the manual's tables of states, kinds and causes equal to the enums whose serialized names they list.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 
 use serde::de::value::Error;

@@ -240,7 +240,6 @@ fn departed_node(event: &Event) -> Option<NodeId> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 pub(super) mod tests {
     use protobuf::Message as _;
     use raft::eraftpb::{ConfChange, ConfChangeType, EntryType};

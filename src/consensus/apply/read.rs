@@ -170,7 +170,6 @@ fn agree(outer: &ConfChange, change: &MemberChange) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::machine::tests::{applier, create};
     use super::*;

@@ -34,5 +34,4 @@ pub use reader::{Reader, load};
 pub use writer::{Summary, Writer};
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

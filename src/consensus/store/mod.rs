@@ -66,7 +66,6 @@ mod snapshot;
 mod state;
 mod table;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod typed;
 pub mod watch;

@@ -106,7 +106,6 @@ impl Direct {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 

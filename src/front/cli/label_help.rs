@@ -66,7 +66,6 @@ Do not set them.
 ";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::cli::grammar::Cli;

@@ -36,7 +36,6 @@ const INSTALL_OVER_SSH: &str = "install the first node over ssh with `skep clust
 const LOG_IN: &str = "log in to the node with ssh, and run the command there";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use clap::Parser as _;
 

@@ -1,7 +1,5 @@
 //! The grammar as a whole.
 
-#![allow(clippy::unwrap_used)]
-
 use std::any::TypeId;
 
 use clap::Parser as _;

@@ -268,7 +268,6 @@ pub fn read_data_with_hint(path: &Path, limit: usize, too_large_hint: &str) -> R
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
     use std::io::Write as _;
 

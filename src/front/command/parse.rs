@@ -124,7 +124,6 @@ pub fn filters(terms: &[FilterTerm]) -> Result<Filter, Failure> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::command::exit::show_write_id;
 

@@ -158,7 +158,6 @@ pub fn key_to_unlock_with(args: &UnlockArgs) -> Result<UnlockKey, Failure> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::command::exit::Exit;
 

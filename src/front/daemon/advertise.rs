@@ -236,7 +236,6 @@ fn ipv6_addresses(table: &str) -> Vec<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
 
     const TRIE: &str = "\

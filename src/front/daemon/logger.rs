@@ -132,7 +132,6 @@ impl<W: Write + AsFd> Write for Lines<W> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
     use std::io::{BufRead as _, BufReader};
 

@@ -89,7 +89,6 @@ fn is_owner(socket: &UnixStream) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::routes;
     use super::*;

@@ -283,7 +283,6 @@ fn download(engine: &UnixStream, mut client: &UnixStream, entry: &mut audit::Ent
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::os::unix::net::UnixListener;
 

@@ -24,7 +24,6 @@ mod exchange;
 mod filters;
 pub mod fuzz;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod read_only;
 mod routes;
 mod server;

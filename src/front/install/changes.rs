@@ -125,7 +125,6 @@ fn failed(path: &Path, error: &io::Error) -> Failure {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -105,7 +105,6 @@ const HIDDEN: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
 const OF_UNIT: [&str; 2] = ["data-dir", "external-shim"];
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -55,7 +55,6 @@ impl Record {
 const RECORD_FILE: &str = "/etc/skep/installed.json";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

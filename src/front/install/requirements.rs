@@ -140,7 +140,6 @@ const USER_NAMESPACE: &str = "this machine is a user namespace, such as an unpri
     may not start: use a virtual machine, install Docker here, or give `--containers none`";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -203,7 +203,6 @@ const VARIABLE: &str = "SKEP_OPTIONS";
 const HEADER: &str = "# The flags of `skep run`. After a change, run `skep install`.\n";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -157,7 +157,6 @@ fn is_login(name: &Path) -> bool {
 const FILES: [&str; 3] = ["registries.json", "daemon.json", "config.json"];
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -71,7 +71,6 @@ fn ineffective_keys(spec: &ServiceSpec) -> BTreeSet<&str> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::stack::tests::load;

@@ -255,7 +255,6 @@ impl Inventory for VisibleSwarm<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::stack::tests::load;

@@ -41,7 +41,6 @@ fn spelling_on_disk(directory: &Path, relative: &Path) -> PathBuf {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::stack::tests::compose_stack;

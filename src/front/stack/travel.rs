@@ -395,7 +395,6 @@ fn secret_name(stack: &str, relative: &Path, owner: Option<Owner>, part: usize) 
 pub(super) const SOURCE_LABEL: &str = "skep.stack.mounted-from";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::fs;
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};

@@ -30,7 +30,6 @@ mod ring;
 mod routes;
 mod server;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod visitors;
 

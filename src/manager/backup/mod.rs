@@ -40,7 +40,6 @@ mod run;
 mod schedule;
 pub mod standby;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod validate;
 mod writers;

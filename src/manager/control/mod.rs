@@ -66,7 +66,6 @@ pub mod workload;
 mod write;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 pub use backup::Backup;

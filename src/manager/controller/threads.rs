@@ -84,7 +84,6 @@ impl<K, E> Clone for JobThreads<K, E> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Duration;
 

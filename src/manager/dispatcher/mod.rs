@@ -66,7 +66,6 @@ use presence::{Place, SessionTable};
 use takeover::Tenure;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 /// A session looks at the store so often: a change of role reaches its node within it.

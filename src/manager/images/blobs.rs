@@ -216,7 +216,6 @@ const PARTIAL: &str = ".partial";
 const SYNC_BYTES: u64 = 8 << 20;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -50,7 +50,6 @@ mod send;
 mod shown;
 mod smtp;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod text;
 

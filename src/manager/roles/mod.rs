@@ -36,7 +36,6 @@ use skep_consensus::store::State;
 pub mod level;
 mod phase;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 pub use phase::phase;

@@ -72,7 +72,6 @@ fn check_standby(state: &State) -> Result<(), Status> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::records::Rules;

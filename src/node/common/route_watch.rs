@@ -70,7 +70,6 @@ const WIDEST_PREFIX: u8 = 8;
 const PAUSE_FACTOR: u32 = 100;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -91,7 +91,6 @@ impl From<io::Error> for RenewalError {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use std::sync::Arc;
 
     use super::*;

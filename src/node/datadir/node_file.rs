@@ -230,7 +230,6 @@ pub(super) const NODE_FILE_HINT: &str = "restore node.json as it was at the last
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
     use skep_base::pki::testing::NODE;
 

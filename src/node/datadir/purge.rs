@@ -44,7 +44,6 @@ fn is_ours(name: &str, has_node: bool) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

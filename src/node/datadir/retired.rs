@@ -120,7 +120,6 @@ impl DataDir {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::datadir::{NodeFile, Phase};
     use skep_base::types::object::Profile;

@@ -181,7 +181,6 @@ fn decode<T: serde::de::DeserializeOwned>(request: &Incoming) -> Result<T, Statu
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Instant;
 

@@ -339,7 +339,6 @@ impl RoleLoop {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::{Config, Node};

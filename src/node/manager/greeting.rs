@@ -371,7 +371,6 @@ fn refused(code: Code, message: String, hint: &str) -> Verdict {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::api::FEATURE_LEVEL;

@@ -322,7 +322,6 @@ pub enum UpdateError {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::pki::UnlockKey;

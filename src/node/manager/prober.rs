@@ -147,7 +147,6 @@ const MAX_ATTEMPTS: usize = 256;
 const MAX_PACKETS: usize = 20_000;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::net::TcpListener;
 

@@ -207,7 +207,6 @@ fn newcomer(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::{Config, Node};

@@ -57,7 +57,6 @@ fn connect_short(socket: Socket, path: &Path, timeout: Duration) -> io::Result<U
 
 #[cfg(all(test, node))]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
     use std::os::fd::AsRawFd as _;
     use std::os::unix::net::UnixListener;

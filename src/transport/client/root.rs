@@ -39,7 +39,6 @@ fn with_tokens(certificate: &str, key: Vec<u8>, entropy: &mut dyn Entropy) -> Ne
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use super::*;
     use skep_base::sys::entropy::SeededEntropy;

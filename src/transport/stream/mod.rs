@@ -13,7 +13,6 @@
 pub mod backup;
 mod keeper;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod transfer;
 

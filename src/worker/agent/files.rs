@@ -63,7 +63,6 @@ pub fn recover<E: From<io::Error>>(
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use super::*;
     use skep_base::sys::testing::TestDisk;

@@ -593,7 +593,6 @@ fn with_peer_hint(status: Status) -> Status {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use std::io::Write as _;
     use std::os::unix::net::{UnixListener, UnixStream};

@@ -229,7 +229,6 @@ const STDERR_BYTES: usize = 600;
 const MAX_UNREAD_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -26,7 +26,6 @@ mod retention;
 mod save;
 mod swarm;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod upkeep;
 

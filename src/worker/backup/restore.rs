@@ -174,7 +174,6 @@ fn failed(error: io::Error) -> Fault {
 const DOWNLOAD: &str = ".skep-download";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

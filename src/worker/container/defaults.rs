@@ -113,7 +113,6 @@ const MAX_VOLUMES: usize = 32;
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::HealthConfig;

@@ -231,7 +231,6 @@ fn with_spec(mut file: ResolvConf, Description { dns, .. }: &Description) -> Res
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::Protocol;

@@ -59,7 +59,6 @@ fn rewrite(dir: &Path, first: &str, text: &str) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -61,7 +61,6 @@ pub fn measure(directories: &[(Content, PathBuf)]) -> Vec<Disk> {
 const ZFS_MAGIC: u32 = 0x2fc1_2fc1;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

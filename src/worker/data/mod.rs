@@ -40,7 +40,6 @@ mod paths;
 pub mod stores;
 mod survey;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod transfer;
 mod unlisted;

@@ -61,7 +61,6 @@ fn take_owner_and_mode(dir: &Path, model: &Path) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::paths::MountTable;
     use super::*;

@@ -317,7 +317,6 @@ const MAX_NAME_CHARS: usize = 200;
 const BLOCK_BYTES: u64 = 512;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

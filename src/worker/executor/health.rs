@@ -134,7 +134,6 @@ const FIRST_REPORT: Duration = Duration::from_secs(1);
 const LONGEST_REPORT_PAUSE: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

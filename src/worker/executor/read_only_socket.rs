@@ -126,7 +126,6 @@ const FILE_SYSTEMS: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs"]
 const OTHER_SOCKETS: [&str; 2] = ["skep.sock", "containerd.sock"];
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::os::unix::fs::symlink;
 

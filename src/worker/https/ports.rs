@@ -104,7 +104,6 @@ fn listener_links(port: u16) -> BTreeSet<String> {
 const LISTENING: &str = "0A";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::workload::https::FloatingIp;

@@ -115,7 +115,6 @@ fn covers(wide: &HttpRoute, narrow: &HttpRoute) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::protocol::Site;
     use super::*;

@@ -35,7 +35,6 @@ mod pack;
 mod pull;
 mod store;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 pub use job::{LayerJob, Layers, run_job};

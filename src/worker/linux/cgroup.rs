@@ -425,7 +425,6 @@ pub const ROOT: &str = "/sys/fs/cgroup";
 const MOVE_PASSES: usize = 100;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

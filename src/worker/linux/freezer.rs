@@ -233,7 +233,6 @@ const WAIT_POLL: Duration = Duration::from_millis(50);
 pub const PROBE_RETRY: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

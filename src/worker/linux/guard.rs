@@ -115,7 +115,6 @@ const COPY_DEPTH: usize = 2;
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 

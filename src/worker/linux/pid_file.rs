@@ -58,7 +58,6 @@ const FILE: &str = "pids";
 const SLOT_BYTES: usize = 512;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -173,7 +173,6 @@ pub fn is_own_program(path: &Path) -> Option<bool> {
 pub const TASK_ID_VARIABLE: &str = "SKEP_TASK_ID";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -113,7 +113,6 @@ const LISTEN_STATE: u32 = 1 << 10;
 const OPEN_STATES: u32 = (1 << 1) | (1 << 3) | (1 << 8) | (1 << 4) | (1 << 9) | (1 << 11);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::net::{TcpListener, TcpStream};
 

@@ -101,7 +101,6 @@ fn can_bind(port: u16) -> bool {
 const REUSE_DELAY: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;

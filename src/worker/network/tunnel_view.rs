@@ -91,7 +91,6 @@ impl TunnelView {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::ObjectId;

@@ -210,7 +210,6 @@ fn set_metadata(created: &OwnedFd, source: &Path, wanted: &Metadata) -> io::Resu
 const MAX_XATTR_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::os::unix::fs::symlink;
 

@@ -103,7 +103,6 @@ const MAX_FILTERS: usize = 64;
 const INSTRUCTION_BYTES: usize = 8;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -86,7 +86,6 @@ const SYSFS_MAGIC: FsWord = 0x6265_6572;
 const MAX_TEXT_BYTES: u64 = 16 << 20;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

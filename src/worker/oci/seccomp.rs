@@ -155,7 +155,6 @@ const LAST_FAMILY: u64 = 45;
 const NAMESPACE_FLAGS: u64 = 0x7e02_0000;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -109,7 +109,6 @@ const MAX_LINKS: usize = 40;
 const MAX_PATH_BYTES: usize = 2048;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -254,7 +254,6 @@ const FLAGS: [(&str, MountFlags); 12] = [
 ];
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::Driver;

@@ -31,7 +31,6 @@ mod repository;
 mod run;
 mod scratch;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 pub use contents::{Contents, Marker, Snapshot};

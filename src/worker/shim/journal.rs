@@ -319,7 +319,6 @@ const MAX_FIELD_CHARACTERS: usize = 400;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::Driver;

@@ -87,7 +87,6 @@ fn has_open(pid: i32, path: &Path) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

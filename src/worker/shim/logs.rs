@@ -263,7 +263,6 @@ const FLOOR_BYTES: u64 = 128 << 20;
 const SMALL_LOG_BYTES: u64 = 256 << 10;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::io::Write as _;
     use std::ops::Range;

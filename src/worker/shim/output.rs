@@ -235,7 +235,6 @@ const BYTES_PER_SECOND: u64 = 8 << 20;
 const BURST: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::io::Write as _;
 

@@ -236,7 +236,6 @@ const THREAD_LINGER: Duration = Duration::from_millis(100);
 const ASK_PAUSE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

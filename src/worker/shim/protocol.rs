@@ -194,7 +194,6 @@ const LENGTH_BYTES: usize = 4;
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

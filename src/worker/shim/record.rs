@@ -331,7 +331,6 @@ const FILE: &str = "record";
 const ENVIRONMENT_FILE: &str = "environment";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -131,7 +131,6 @@ fn backends(routes: &ServiceRoutes) -> impl Iterator<Item = &Backend> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -158,7 +158,6 @@ fn of_tar(tar: impl BufRead) -> io::Result<(String, u64)> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 pub(super) mod tests {
     use super::*;
 

@@ -177,7 +177,6 @@ fn known_size(known: &KnownLayers, digest: &Digest) -> Option<u64> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::Value;
 

@@ -106,7 +106,6 @@ impl RootCa {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
 
     use rcgen::{BasicConstraints, CertificateParams, GeneralSubtree, NameConstraints};
 

@@ -7,7 +7,6 @@ mod assemble;
 mod read;
 mod root;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 use std::time::Duration;

@@ -469,5 +469,4 @@ const MAX_DEPTH: usize = 200;
 const SCAN_OPEN_PARENTS: usize = 32;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -87,7 +87,6 @@ impl<'de> Visitor<'de> for Readable {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     #[test]
     fn bytes_are_text_where_they_can_be() {

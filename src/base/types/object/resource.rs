@@ -303,7 +303,6 @@ impl<'de> Deserialize<'de> for PackedResource {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

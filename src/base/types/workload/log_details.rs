@@ -35,7 +35,6 @@ pub fn detach(mut pages: LogPages) -> LogPages {
 const NO_TASK: ObjectId = ObjectId(0);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -214,7 +214,6 @@ fn only_removes(operations: &[Operation]) -> bool {
 const ALLOWANCE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::Config;

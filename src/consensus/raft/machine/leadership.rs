@@ -139,7 +139,6 @@ impl Machine {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::raft::machine::tests::machine;

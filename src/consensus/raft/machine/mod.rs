@@ -758,7 +758,6 @@ fn snapshot_position(message: &Message) -> Position {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::RaftSettings;

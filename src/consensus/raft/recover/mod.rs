@@ -278,7 +278,6 @@ fn runs(recovered: &Recovered) -> Vec<Position> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::path::Path;
 

@@ -136,7 +136,6 @@ impl Committed {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::ops::RangeInclusive;
 

@@ -188,7 +188,6 @@ fn sum(state: &State) -> Result<(), Corruption> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Arc;
 

@@ -237,7 +237,6 @@ fn resource_kind(object: &Object) -> Option<(&[u8], &Object)> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::load::PARALLEL_LOAD_OBJECTS;
     use super::*;
     use crate::store::names::tests::colliding;

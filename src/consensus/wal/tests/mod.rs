@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 mod crash;
 mod damage;
 mod every_byte;

@@ -100,7 +100,6 @@ fn process(pid: u32) -> Option<BTreeMap<&'static str, u64>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -1,7 +1,5 @@
 //! Tests of the driver against a mock manager.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -291,7 +291,6 @@ fn system(facts: &facts::Facts) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
 
     #[test]

@@ -331,7 +331,6 @@ fn new_machines_addr(advertised: Option<String>) -> String {
 const DEFAULT_LISTEN: &str = "0.0.0.0:4242";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -191,7 +191,6 @@ const LOOP_RESTARTS: u64 = 3;
 const LOOP_AGE_MS: u64 = 30_000;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 pub mod tests {
     use super::*;
     use crate::command::exit::Exit;

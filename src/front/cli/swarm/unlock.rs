@@ -125,7 +125,6 @@ pub fn current(context: &mut CommandContext, stale: bool) -> Result<(Option<Unlo
 }
 
 #[cfg(all(test, node))]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use clap::Parser as _;
 

@@ -155,7 +155,6 @@ fn open(directory: &Path, path: &str) -> io::Result<File> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -186,7 +186,6 @@ const NARROWEST_COLUMN: usize = 10;
 const COLUMN_GAP: usize = 3;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

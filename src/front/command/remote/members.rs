@@ -183,7 +183,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::super::line::tests::context;
     use super::*;
 

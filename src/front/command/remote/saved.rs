@@ -188,7 +188,6 @@ pub(super) const MAX_NAME_LENGTH: usize = 40;
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::super::line::tests::context;

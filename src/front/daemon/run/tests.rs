@@ -1,7 +1,5 @@
 //! The daemon's surroundings around a daemon made of flags.
 
-#![allow(clippy::unwrap_used)]
-
 use std::net::SocketAddr;
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;

@@ -620,7 +620,6 @@ const KEPT_LINES: usize = 40;
 const MAX_LINE_BYTES: u64 = 16 << 10;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -65,7 +65,6 @@ const COMPRESSION_COST: u64 = 6;
 const SAVES_BEFORE_PUSH: u8 = 3;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -267,7 +267,6 @@ const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 2_000_000 };
 
 #[cfg(test)]
 #[cfg(node)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -105,7 +105,6 @@ fn is_temporary(line: &str) -> bool {
 const MARK: &str = ":up-";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -83,7 +83,6 @@ fn addresses(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::net::IpAddr;
 

@@ -146,7 +146,6 @@ pub fn describe(rules: &BTreeSet<Rule>) -> impl Iterator<Item = String> + use<> 
 const VXLAN_PORT: u16 = 4789;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

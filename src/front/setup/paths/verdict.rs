@@ -187,7 +187,6 @@ fn join<T: ToString>(items: &BTreeSet<T>, separator: &str) -> String {
 const NAMED_NODES: usize = 5;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::command::exit::Exit;

@@ -94,5 +94,4 @@ pub fn image_of(spec: &ServiceSpec) -> &str {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

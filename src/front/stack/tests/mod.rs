@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 mod compose;
 mod existing;
 mod files;

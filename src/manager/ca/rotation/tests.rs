@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 

@@ -33,7 +33,6 @@ use skep_consensus::store::State;
 
 mod probes;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 pub use probes::{ProbeSchedule, Silence, TICK, Targets};

@@ -36,7 +36,6 @@ mod rules;
 #[cfg(node)]
 mod run;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 #[cfg(node)]

@@ -63,7 +63,6 @@ fn install_package(node: &str) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::Facts;
     use super::super::tests::node;

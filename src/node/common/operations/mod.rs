@@ -7,7 +7,6 @@
 
 mod subjects;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 use serde::de::DeserializeOwned;

@@ -59,7 +59,6 @@ mod samples;
 mod snapshots;
 mod takeovers;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod workloads;
 

@@ -265,5 +265,4 @@ fn decode<T: serde::de::DeserializeOwned>(request: &Incoming) -> Result<T, Statu
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

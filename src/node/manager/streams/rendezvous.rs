@@ -91,7 +91,6 @@ impl<T> Drop for Ticket<T> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -1,7 +1,5 @@
 //! Recovery of the last manager, on real directories.
 
-#![allow(clippy::unwrap_used)]
-
 use std::time::Duration;
 
 use ::raft::eraftpb::Entry;

@@ -1,7 +1,5 @@
 //! Tests of the client against a scripted manager.
 
-#![allow(clippy::unwrap_used)]
-
 use std::io::{Read, Write as _};
 use std::net::TcpListener;
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -1,7 +1,5 @@
 //! Tests of socket loops against each other and against misbehaving clients, over loopback.
 
-#![allow(clippy::unwrap_used)]
-
 mod harness;
 mod links;
 mod matrix;

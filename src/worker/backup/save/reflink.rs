@@ -164,7 +164,6 @@ const BTRFS_MAGIC: u32 = 0x9123_683e;
 const XATTR_BYTES: usize = 1 << 16;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 

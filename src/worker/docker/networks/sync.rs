@@ -474,7 +474,6 @@ const MTU_INTERVAL: Duration = Duration::from_secs(60);
 const LEAVE_PATIENCE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::NetworkAttachment;

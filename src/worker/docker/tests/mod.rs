@@ -1,7 +1,5 @@
 //! The executor against a mock engine.
 
-#![allow(clippy::unwrap_used)]
-
 mod accidents;
 mod create;
 mod images;

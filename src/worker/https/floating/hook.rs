@@ -176,7 +176,6 @@ const REPEAT_PAUSE: Duration = Duration::from_secs(2);
 const MAX_LINKS: u32 = 8;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -215,7 +215,6 @@ pub fn placeholder(address: IpAddr) -> Option<IpAddr> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -1,7 +1,5 @@
 //! The table, the choice of certificates, the log and the health of servers, and runs of the real HAProxy.
 
-#![allow(clippy::unwrap_used)]
-
 mod options;
 
 use std::collections::BTreeSet;

@@ -1,7 +1,5 @@
 //! Runs the real HAProxy with `forward-auth=`, `sticky=` and `request-header=`, and checks what a table does for them.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};

@@ -69,7 +69,6 @@ fn explain(program: &str, script: &str, stderr: &str) -> String {
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

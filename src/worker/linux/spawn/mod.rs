@@ -424,7 +424,6 @@ const LIMITS: [(&str, Resource, Option<u64>); 16] = [
 ];
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use rustix::event::{PollFd, PollFlags, poll};
 

@@ -132,7 +132,6 @@ const MEMORY: Duration = Duration::from_secs(60);
 const MAX_SENDS: u8 = 3;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

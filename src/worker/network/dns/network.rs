@@ -175,7 +175,6 @@ fn add(names: &mut Addresses, name: &str, found: &[Ipv4Addr]) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 

@@ -82,7 +82,6 @@ fn without_overlays(state: &NetworkState) -> impl PartialEq {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::cell::Cell;
     use std::os::unix::net::UnixListener;

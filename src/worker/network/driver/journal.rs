@@ -72,7 +72,6 @@ pub fn load(files: &StateFiles) -> NetworkState {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

@@ -104,7 +104,6 @@ fn matcher(family: Family, binding: &Binding) -> Option<String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::Protocol;

@@ -74,7 +74,6 @@ const TASK_LINKS: [&str; 4] = [GATEWAY_PREFIX, BRIDGE_PREFIX, "docker0", "podman
 const LOCAL_NETWORK_PREFIX: &str = "br-";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -90,7 +90,6 @@ pub fn set(elements: impl Iterator<Item: Display>) -> Option<String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

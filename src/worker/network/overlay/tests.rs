@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use super::plan::guard;
 use super::*;
 use skep_base::types::workload::difference::testing::endpoints;

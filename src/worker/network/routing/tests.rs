@@ -1,7 +1,5 @@
 //! What a shim takes from the managers' lists, and what it keeps.
 
-#![allow(clippy::unwrap_used)]
-
 use super::*;
 use EndpointState::{Ready, Stopping};
 use skep_base::types::object::Protocol;

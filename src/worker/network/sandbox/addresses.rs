@@ -43,7 +43,6 @@ const SUBNETS: [Ipv4Addr; 5] = [
 ];
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -120,7 +120,6 @@ pub fn clash(state: &TunnelState) -> Option<String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::workload::tunnel::{End, Peer};

@@ -1,5 +1,4 @@
 //! The tests of differences.
-#![allow(clippy::unwrap_used)]
 
 use proptest::prelude::*;
 

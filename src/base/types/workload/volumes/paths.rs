@@ -182,7 +182,6 @@ const PLACEHOLDERS: [&str; 3] = [".keep", ".gitkeep", ".gitignore"];
 const MAX_PLACEHOLDERS: usize = 200;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -450,7 +450,6 @@ fn token(pid: Option<u32>) -> Option<(PathBuf, u32)> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use std::time::Duration;
 
     use super::*;

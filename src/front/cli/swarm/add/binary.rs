@@ -143,7 +143,6 @@ pub const MAX_BYTES: usize = 1 << 30;
 
 #[cfg(test)]
 pub(super) mod tests {
-    #![allow(clippy::unwrap_used)]
     use flate2::Compression;
     use flate2::write::GzEncoder;
 

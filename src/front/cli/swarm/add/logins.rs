@@ -98,7 +98,6 @@ const JOIN_GROUP: &str = "case \" $(id -nG \"$SUDO_USER\") \" in *\" $group \"*)
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
 
     #[test]

@@ -161,7 +161,6 @@ const TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 #[cfg(test)]
 pub(super) mod tests {
-    #![allow(clippy::unwrap_used)]
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::net::TcpListener;
 

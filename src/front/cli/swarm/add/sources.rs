@@ -178,7 +178,6 @@ const DESCRIBE: &str = "path=$(command -v skep) && sum=$(sha256sum <\"$path\") &
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::super::binary::tests::{AARCH64, ARM, X86_64, program};
     use super::super::release::tests::release;
     use super::*;

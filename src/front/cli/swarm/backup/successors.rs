@@ -243,7 +243,6 @@ fn not_found(none: &str, reference: &str) -> Failure {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use skep_base::types::object::Placement;

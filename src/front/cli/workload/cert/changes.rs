@@ -89,7 +89,6 @@ fn is_trusted(certificate: &Certificate, roots: &RootCertStore, now: Timestamp) 
 const NAMED_HOSTS: usize = 20;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -369,7 +369,6 @@ const POLL: Duration = Duration::from_millis(100);
 const MAX_CA_BYTES: usize = 48 << 10;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use clap::Parser;
     use serde_json::{Value, json};

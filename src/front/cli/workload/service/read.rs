@@ -325,7 +325,6 @@ const SHORT_ERROR: usize = 80;
 const MAX_NAMED_NODES: usize = 32;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::command::parse::FilterTerm;

@@ -1,7 +1,5 @@
 //! Plans against nodes that are only values. The project is in `/srv/app`, and the deploy goes through `n1`.
 
-#![allow(clippy::unwrap_used)]
-
 mod checkouts;
 
 use super::*;

@@ -102,7 +102,6 @@ fn certificate_id(chain: &str) -> Option<String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use rcgen::{CertificateParams, Issuer, KeyIdMethod, KeyPair};
     use serde_json::json;

@@ -2,7 +2,6 @@
 //!
 //! This manager is node 1. Requests end 10 s after the start of the script. In effects, `s` is a stream and `t` a
 //! token; both count from 1.
-#![allow(clippy::unwrap_used)]
 
 mod object_queue;
 mod read_throttle;

@@ -66,7 +66,6 @@ impl HttpRoute {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::types::workload::https::route::syntax;

@@ -130,5 +130,4 @@ fn recent_events<'a>(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use clap::Parser as _;
 use serde_json::{Value, json};
 

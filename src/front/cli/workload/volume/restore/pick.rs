@@ -151,7 +151,6 @@ fn distance(copy: &GoodCopy, copies: &[GoodCopy], lineages: &[String]) -> usize 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -98,7 +98,6 @@ const ESSENTIAL_HEADERS: [&str; 8] = [
 ];
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::types::workload::https::route::{self, syntax};

@@ -486,5 +486,4 @@ const MAX_URL_BYTES: usize = 500;
 const TIMEOUTS_MS: RangeInclusive<u64> = 1000..=86_400_000;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
