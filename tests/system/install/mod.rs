@@ -234,7 +234,7 @@ fn check_firewall(lan: &Lan, m: &Host, flags: &str, rules: &str, allow: &str) {
 
 #[test]
 fn the_swarms_ports_are_opened_in_ufw_and_closed_again() {
-    let Some(lan) = Lan::start_with(&["ufw"]) else { return };
+    let Some(lan) = Lan::start_with(&["ufw", "keepalived"]) else { return };
     let m = machine(&lan, "m");
     m.sh("sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw; ufw logging off; ufw allow 22/tcp; ufw --force enable").ok();
     says(
