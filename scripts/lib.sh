@@ -30,6 +30,14 @@ usage() {
     esac
 }
 
+# run_step COMMAND...: runs a step of the checks, and prints its name and its time.
+run_step() {
+    printf '\n== %s\n' "$*"
+    local began=$SECONDS
+    "$@" || return
+    printf -- '-- done in %d s\n' $((SECONDS - began))
+}
+
 # matches GREP-ARGUMENT...: `grep -q` for a pipeline. It reads all its input, because the writer's SIGPIPE would fail the pipeline.
 matches() { grep "$@" >/dev/null; }
 

@@ -71,7 +71,9 @@ jobs:
         run: |
           . scripts/lib.sh
           export_protoc
-          cargo test --locked --lib -- front:: transport::client transport::stream base::sys base::image
+          cargo test --locked --lib -p skep-front
+          cargo test --locked --lib -p skep-transport -- client:: stream::
+          cargo test --locked --lib -p skep-base -- sys:: image::
       - run: SKEP_RELEASES_URL=$RELEASES_URL scripts/dist
       - name: The binary has the version of the tag
         run: test "$(target/dist/client/skep --version)" = "skep ${GITHUB_REF_NAME#v}"
