@@ -4,7 +4,7 @@
 //! variants, or the traits that it implements. Each public trait is implemented. `scripts/record-api` writes a release's file, with
 //! only the lines that no earlier release has.
 //!
-//! Up to 8d9152fc, hidden items are included. A later hidden item is only for skep's own crates.
+//! Up to 8d9152fc, all hidden items are included. A later hidden field or function is only for skep's own crates.
 //!
 //! The files never change. If a line does not compile, neither does an embedder's program: add a new item beside the old one.
 //! `unreleased.txt` shows the lines that the next release will add.
