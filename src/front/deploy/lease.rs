@@ -23,6 +23,7 @@ use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{monotonic, wall_ms};
 use skep_base::types::Code;
+use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
 };
@@ -37,12 +38,19 @@ pub struct Lease {
     _stop_renewals: Option<Sender<()>>,
 }
 
+/// Where the specs of a deploy come from. The deploy's revision records this.
+#[derive(Default)]
+pub struct Origin {
+    pub commit: Option<GitCommit>,
+    pub inputs: Option<DeployInputs>,
+}
+
 /// The part of a lease that the command shares with the thread that renews it.
 struct HeldLease {
     stack: String,
     /// A random number that identifies this command to the leader.
     id: u64,
-    commit: Option<GitCommit>,
+    origin: Origin,
     /// The command holds this lock during each write. After a signal, the renewing thread takes the lock before it
     /// gives the lease back. A write in progress thus finishes first, and is included in the stack's revision.
     writing: Mutex<()>,
@@ -72,19 +80,19 @@ impl Lease {
     /// Takes the lease of `stack`. If another command holds it, this waits until that command ends or the time of
     /// `waiter` is up.
     pub fn take(context: &mut CommandContext, stack: &str, purpose: Purpose, waiter: &Waiter) -> Result<Self, Failure> {
-        Self::take_for_commit(context, stack, purpose, None, waiter)
+        Self::take_for_deploy(context, stack, purpose, Origin::default(), waiter)
     }
 
-    /// Takes the lease as [`Self::take`] does, for a deploy whose revision records `commit`.
-    pub fn take_for_commit(
+    /// Takes the lease as [`Self::take`] does, for a deploy whose revision records `origin`.
+    pub fn take_for_deploy(
         context: &mut CommandContext,
         stack: &str,
         purpose: Purpose,
-        commit: Option<GitCommit>,
+        origin: Origin,
         waiter: &Waiter,
     ) -> Result<Self, Failure> {
         let held =
-            Arc::new(HeldLease { stack: stack.to_owned(), commit, id: OsEntropy.next_u64(), writing: Mutex::new(()) });
+            Arc::new(HeldLease { stack: stack.to_owned(), origin, id: OsEntropy.next_u64(), writing: Mutex::new(()) });
         heartbeat::set_activity(&format!("waiting until the stack {stack} is free"));
         let is_granted = held.acquire(context, purpose, waiter)?;
         if !is_granted {
@@ -194,7 +202,12 @@ impl Lease {
 
 impl HeldLease {
     fn send(&self, client: &mut Client, action: LeaseAction, timeout: Duration) -> Result<(), ClientError> {
-        client.deploy_step(&self.stack, &DeployStep { lease: self.id, action, commit: self.commit.clone() }, timeout)
+        let mut step = DeployStep::new(self.id, action);
+        step.commit.clone_from(&self.origin.commit);
+        if matches!(action, LeaseAction::Begin(_)) {
+            step.inputs.clone_from(&self.origin.inputs);
+        }
+        client.deploy_step(&self.stack, &step, timeout)
     }
 
     /// Tells the leader that the command has ended with `outcome`. `is_refused` says that the command was refused.

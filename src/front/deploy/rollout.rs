@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::apply::{self, PlanRun, RunError};
 use super::backups::{self, KnownGaps};
 use super::images::{credentials, resolve};
-use super::lease::Lease;
+use super::lease::{Lease, Origin};
 use super::observer::{Observer, with_warnings};
 use super::project::LoadedProject;
 use super::project::files::Disk;
@@ -94,7 +94,8 @@ pub fn deploy(
         return Ok(None);
     }
 
-    let (lease, waiter) = take_lease(context, &stack.name, options.wait, commit)?;
+    let origin = Origin { commit, inputs: None };
+    let (lease, waiter) = take_lease(context, &stack.name, options.wait, origin)?;
     // A swarm that is too old for leases keeps no revisions either.
     let swarm_keeps_revisions = lease.is_held();
     let former_backup_gaps = deploy_under_lease(context, lease, &waiter, stack, options, observer)?;
@@ -110,10 +111,10 @@ fn take_lease(
     context: &mut CommandContext,
     stack: &str,
     wait: WaitOptions,
-    commit: Option<GitCommit>,
+    origin: Origin,
 ) -> Result<(Lease, Waiter), Failure> {
     let waiter = Waiter::new(context, wait);
-    let lease = Lease::take_for_commit(context, stack, Purpose::Deploy, commit, &waiter)
+    let lease = Lease::take_for_deploy(context, stack, Purpose::Deploy, origin, &waiter)
         .map_err(|failure| cannot_deploy(stack, failure))?;
 
     // An explicit `--timeout` includes the time spent waiting for the lease.

@@ -192,6 +192,7 @@ fn the_last_events_have_no_author_access_receiver_or_path() {
 #[test]
 fn a_stack_shows_its_last_deploy_without_the_author_and_no_backup_that_it_lacks() {
     let revision = |number, outcome| StackRevision {
+        inputs: None,
         number,
         began: Timestamp(10),
         author: "ci".to_owned(),

@@ -128,6 +128,7 @@ fn next_revision(
         is_still_failing: false,
         changes,
         commit: None,
+        inputs: stored.revisions.last().and_then(|last| last.inputs.clone()),
     };
     if outcome == DeployOutcome::Found {
         // These changes were made before the lease was taken, for example by `service update`. The revision therefore
@@ -142,6 +143,10 @@ fn next_revision(
     revision.commit = match revision.restores {
         Some(to) => stored.revision(to).and_then(|restored| restored.commit.clone()),
         None => lease.commit.clone(),
+    };
+    revision.inputs = match revision.restores {
+        Some(to) => stored.revision(to).and_then(|restored| restored.inputs.clone()),
+        None => lease.inputs.clone(),
     };
     revision
 }
@@ -237,6 +242,11 @@ fn update_outcome(state: &State, lease: &StackLease, newest: &mut StackRevision,
     }
     if outcome != DeployOutcome::Succeeded {
         return;
+    }
+
+    // These inputs give the same services, and the next deploy is compared with them.
+    if lease.inputs.is_some() {
+        newest.inputs.clone_from(&lease.inputs);
     }
 
     // The command has seen the services of the revision run.

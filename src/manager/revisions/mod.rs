@@ -31,7 +31,7 @@ use skep_consensus::store::State;
 /// Returns the operations that carry out one request about a stack's lease. `step` is a [`DeployStep`] as JSON.
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
     record::check_protocol(state.feature_level())?;
-    let DeployStep { lease: id, action, commit } = parse_step(step)?;
+    let DeployStep { lease: id, action, commit, inputs } = parse_step(step)?;
     let new_lease = |purpose| StackLease {
         stack: stack.to_owned(),
         id,
@@ -41,6 +41,8 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         author: author(state, by),
         began: Timestamp(now_ms),
         commit: None,
+        inputs: None,
+        visit_round: 0,
     };
 
     let mut lease = match (records::get::<StackLease>(state, stack), action) {
@@ -48,7 +50,8 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         (Some(stored), _) if stored.id == id => stored,
         // This command asks for the lease, which is free.
         (None, LeaseAction::Begin(purpose)) => {
-            return begin(state, &StackLease { commit: commit.filter(GitCommit::is_valid), ..new_lease(purpose) });
+            let commit = commit.filter(GitCommit::is_valid);
+            return begin(state, &StackLease { commit, inputs, ..new_lease(purpose) });
         }
         // This command asks for the lease, which another command holds.
         (Some(stored), LeaseAction::Begin(_)) => return Err(held_by(&stored)),
@@ -61,6 +64,10 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         LeaseAction::Begin(_) | LeaseAction::Renew => Ok(renew(state, lease)),
         LeaseAction::Restart => {
             lease.is_restart = true;
+            Ok(renew(state, lease))
+        }
+        LeaseAction::Visit => {
+            lease.visit_round = state.revision().0;
             Ok(renew(state, lease))
         }
         LeaseAction::RollBack(to) => {

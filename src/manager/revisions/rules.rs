@@ -8,14 +8,14 @@ use skep_base::types::workload::revision::{KeptSpec, LEVEL, RevisionSpec, StackH
 impl Rules for StackLease {
     const NOUN: &'static str = "running deploy";
     const LEVEL: u32 = LEVEL;
-    const LIMIT: Limit = Limit { count: 1000, bytes: 4 << 10, hint: "deploy fewer stacks at a time" };
+    const LIMIT: Limit = Limit { count: 1000, bytes: 128 << 10, hint: "deploy fewer stacks at a time" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
         // The id is hidden, because whoever knows it can end the lease.
-        let Self { stack, id: _, renewals, purpose, is_restart, author, began, commit } = self;
-        Self { stack, id: 0, renewals, purpose, is_restart, author, began, commit }
+        let Self { stack, id: _, renewals, purpose, is_restart, author, began, commit, inputs, visit_round } = self;
+        Self { stack, id: 0, renewals, purpose, is_restart, author, began, commit, inputs, visit_round }
     }
 }
 

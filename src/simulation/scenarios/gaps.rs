@@ -51,7 +51,7 @@ fn outlooks(world: &mut World, span_ms: u64) -> Vec<Outlook> {
 }
 
 fn lease(world: &mut World, action: LeaseAction) {
-    let step = serde_json::json!(DeployStep { lease: 1, action, commit: None }).to_string();
+    let step = serde_json::json!(DeployStep::new(1, action)).to_string();
     world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step }).unwrap();
 }
 

@@ -17,7 +17,7 @@ fn service(name: &str, version: u32) -> Spec {
 }
 
 fn step(world: &mut World, lease: u64, action: LeaseAction) -> Result<(), Status> {
-    let step = serde_json::json!(DeployStep { lease, action, commit: None }).to_string();
+    let step = serde_json::json!(DeployStep::new(lease, action)).to_string();
     world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step })
 }
 
@@ -62,7 +62,7 @@ fn shown<R: Record>(world: &World) -> String {
 fn a_revision_has_the_commit_of_its_deploy_and_a_rollback_that_of_its_target() {
     let begin = |world: &mut World, id: String| {
         let commit = Some(GitCommit { id, is_dirty: false });
-        let step = serde_json::json!(DeployStep { lease: 1, action: Begin(Purpose::Deploy), commit }).to_string();
+        let step = serde_json::json!(DeployStep { commit, ..DeployStep::new(1, Begin(Purpose::Deploy)) }).to_string();
         world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step }).unwrap();
     };
     let mut world = shop();

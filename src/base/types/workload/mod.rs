@@ -29,6 +29,7 @@ pub mod failover;
 pub mod host_ports;
 pub mod https;
 pub mod image;
+pub mod inputs;
 pub mod instance;
 pub mod legacy;
 pub mod log_details;

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::https::route;
+use super::inputs::DeployInputs;
 use crate::types::labels::STOPPED;
 use crate::types::object::{Runtime, Sensitive, ServiceSpec};
 use crate::types::record::Record;
@@ -28,6 +29,9 @@ pub struct DeployStep {
     /// ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<GitCommit>,
+    /// What the deploy was read from. The leader reads it only when the lease begins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<DeployInputs>,
 }
 
 /// A client's report that it has refused a change which the user's role does not allow. It is sent in place of a
@@ -65,6 +69,9 @@ pub enum LeaseAction {
     /// Ends the lease of a command that was refused before it changed a service. A leader of version 0.4.0 refuses this
     /// action.
     FinishRefused,
+    /// Begins a new round of visits: the entry nodes visit the stack's sites at once, and then often until the lease
+    /// ends. A leader before version 0.6.0 refuses this action.
+    Visit,
 }
 
 /// Why a command holds the lease of a stack.
@@ -111,6 +118,11 @@ pub struct StackLease {
     pub began: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<GitCommit>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<DeployInputs>,
+    /// Identifies the newest [`LeaseAction::Visit`], and is 0 before the first. No two rounds of a swarm are equal.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub visit_round: u64,
 }
 
 /// The revisions of one stack. Of the specs it holds only names, digests and images. [`RevisionSpec`] records hold the
@@ -148,6 +160,10 @@ pub struct StackRevision {
     /// The commit that was deployed. A rollback has the commit of the revision that it has restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<GitCommit>,
+    /// What the revision was read from. A rollback has the inputs of the revision that it has restored, and a change by
+    /// other means keeps those of the revision before it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<DeployInputs>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,6 +208,12 @@ pub struct RevisionSpec {
     pub networks: Vec<String>,
     /// Whether the spec had a registry login. The login itself is not stored.
     pub had_login: bool,
+}
+
+impl DeployStep {
+    pub const fn new(lease: u64, action: LeaseAction) -> Self {
+        Self { lease, action, commit: None, inputs: None }
+    }
 }
 
 impl GitCommit {
@@ -334,4 +356,8 @@ pub fn comparable(spec: &ServiceSpec) -> ServiceSpec {
 /// Returns the names of the secrets that protect the routes of a service.
 pub fn route_secrets(spec: &ServiceSpec) -> impl Iterator<Item = String> + use<> {
     route::of(&spec.annotations.labels).into_iter().filter_map(|route| route.auth_secret)
+}
+
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }

@@ -253,7 +253,7 @@ fn describe_step(state: &State, step: LeaseAction, event: &mut Event) {
             event.level = level;
             event.outcome = word.to_owned();
         }
-        LeaseAction::Begin(_) | LeaseAction::Renew | LeaseAction::Restart => {}
+        LeaseAction::Begin(_) | LeaseAction::Renew | LeaseAction::Restart | LeaseAction::Visit => {}
     }
 }
 

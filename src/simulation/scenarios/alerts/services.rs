@@ -128,7 +128,7 @@ fn a_failed_job_is_one_alert_until_a_run_succeeds() {
 }
 
 fn deploy(world: &mut World, action: LeaseAction) {
-    let step = serde_json::json!(DeployStep { lease: 1, action, commit: None }).to_string();
+    let step = serde_json::json!(DeployStep::new(1, action)).to_string();
     world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step }).unwrap();
 }
 

@@ -129,6 +129,22 @@ pub struct RouteStatus {
     pub certificate: Option<ServedCertificate>,
     /// The route's problems, the gravest first.
     pub problems: Vec<Problem>,
+    /// What the entry nodes find when they visit the site. It is `None` if nothing visits it: the route is a redirect,
+    /// its service is meant to have no task or has `skep.probe=off`, no entry node serves, or the swarm is too old.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub visit: Option<SiteVisit>,
+}
+
+/// The result of the newest visits to one route.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteVisit {
+    /// Whether the visits have begun after the stack's lease last asked for a round of them.
+    pub is_fresh: bool,
+    /// The status of the last answer, after the redirects that were followed.
+    pub status: Option<u16>,
+    /// Why visitors get no page, such as `it answers 502`. It is `None` if the visit was good.
+    pub failure: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -42,7 +42,7 @@ fn push(stack: &str) -> WorkloadWrite {
 }
 
 fn lease(action: LeaseAction) -> WorkloadWrite {
-    let step = serde_json::json!(DeployStep { lease: 1, action, commit: None }).to_string();
+    let step = serde_json::json!(DeployStep::new(1, action)).to_string();
     WorkloadWrite::Deploy { stack: STACK.to_owned(), step }
 }
 

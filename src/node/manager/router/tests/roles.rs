@@ -344,9 +344,7 @@ fn a_deployer_changes_only_its_stacks_objects() {
             WorkloadWrite::RemoveImages { images: vec![format!("skep.alt/{stack}/web")] },
         ];
         check(World::write, writes.map(|write| (write, verdicts)));
-        let step =
-            serde_json::json!(DeployStep { lease: 1, action: LeaseAction::Begin(Purpose::Deploy), commit: None })
-                .to_string();
+        let step = serde_json::json!(DeployStep::new(1, LeaseAction::Begin(Purpose::Deploy))).to_string();
         check(World::write, [(WorkloadWrite::Deploy { stack: stack.to_owned(), step }, verdicts)]);
         let after_update = |world: &mut World, by, write| {
             world.write(Principal::DAEMON, update.clone()).unwrap();
@@ -361,8 +359,7 @@ fn a_deployer_changes_only_its_stacks_objects() {
         ];
         check(World::write_v1, writes.map(|write| (write, verdicts)));
     }
-    let step = serde_json::json!(DeployStep { lease: 1, action: LeaseAction::Begin(Purpose::Remove), commit: None })
-        .to_string();
+    let step = serde_json::json!(DeployStep::new(1, LeaseAction::Begin(Purpose::Remove))).to_string();
     let removal = WorkloadWrite::Deploy { stack: "shop".to_owned(), step };
     check(World::write, [(removal, [ROLE, "may not remove service shop_", OK])]);
     let object = "shop_key".to_owned();
