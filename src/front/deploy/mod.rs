@@ -46,6 +46,8 @@
 //! | `images` | builds and pushes images, and pins tags to digests |
 //! | `mounts` | shows what each mount will find, and asks before data is left behind |
 //! | `backups` | warns of what a deploy means for the backups |
+//! | `options` | the options of one deploy |
+//! | `planning` | plans a deploy, and asks before it takes something away |
 //! | `untouched` | finds the unchanged services, whose trouble does not fail a deploy |
 //! | `logins` | fails a command that leaves a route whose login admits nobody |
 //! | `apply` | writes the steps of a plan in order, and waits for their services |
@@ -63,6 +65,8 @@ pub mod lease;
 pub mod logins;
 pub mod mounts;
 pub mod observer;
+pub mod options;
+mod planning;
 pub mod prepare;
 pub mod project;
 pub mod queries;

@@ -1,56 +1,27 @@
 //! Deploys a stack: pins its images, takes the lease, plans, writes and waits, and rolls back after a failure.
 
-use std::collections::BTreeSet;
-
 use super::apply::{self, PlanRun, RunError};
-use super::backups::{self, KnownGaps};
+use super::backups::KnownGaps;
 use super::images::{credentials, resolve};
 use super::lease::{Lease, Origin};
 use super::observer::{Observer, with_warnings};
+use super::options::RolloutOptions;
+use super::planning::make_plan;
 use super::project::LoadedProject;
 use super::project::files::Disk;
 use super::queries::{read_history, swarm};
+use super::rollback;
 use super::untouched::Untouched;
 use super::wait::{WaitOptions, Waiter};
-use super::{mounts, rollback};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, repeatable};
 use crate::command::exit::Failure;
+use crate::command::heartbeat;
 use crate::command::output::warn;
-use crate::command::port_warnings::{PortChange, warn_of_ports};
-use crate::command::protections::{self, Consent};
-use crate::command::{heartbeat, pinned};
-use crate::stack::images::PullPolicy;
-use crate::stack::{Action, Condition, DeployOptions, DeployPlan, Stack, Step, Swarm, Warnings};
+use crate::stack::{DeployPlan, Stack, Swarm, Warnings};
 use skep_base::types::object::{Runtime, Service};
 use skep_base::types::workload::revision::{GitCommit, Purpose};
-use skep_base::types::{Code, Kind};
 use skep_transport::client::ClientError;
-
-/// How a stack is deployed.
-pub struct RolloutOptions {
-    /// The services that the files no longer have are removed.
-    pub prunes: bool,
-    /// The tasks of all services are replaced, also if nothing has changed.
-    pub recreates: bool,
-    /// The plan is shown, and nothing is written.
-    pub is_dry_run: bool,
-    /// Whether new volumes are pinned even if some node does not answer. That node may have a volume of the same name.
-    pub skips_silent_nodes: bool,
-    /// The user is not asked before a service leaves its data behind, or a route loses a protection.
-    pub assumes_yes: bool,
-    /// The deploy returns after its writes, and waits for no task.
-    pub is_detached: bool,
-    pub wait: WaitOptions,
-    /// The services get the logins that `docker login` has stored.
-    pub sends_registry_auth: bool,
-    /// Says which tags are resolved to digests. With `None`, the `pull_policy` of each service decides.
-    pub pull_policy: Option<PullPolicy>,
-    /// A deploy that fails returns the stack to its last good revision.
-    pub rolls_back: bool,
-    /// Whether new tasks must keep running for their monitor period. If so, the first failed task ends the deploy.
-    pub stays_up: bool,
-}
 
 /// Converts the project into a stack, and makes all checks that need no manager.
 pub fn read(options: &RolloutOptions, loaded: &LoadedProject, warnings: &mut Warnings) -> Result<Stack, Failure> {
@@ -229,99 +200,6 @@ fn newest_revision(context: &mut CommandContext, stack: &str) -> Option<u64> {
 
 fn cannot_deploy(stack: &str, failure: Failure) -> Failure {
     failure.while_attempting(|| format!("cannot deploy stack {stack}"))
-}
-
-/// Compares the stack with the swarm, and returns the steps that deploy it. Prints the warnings about the plan, and
-/// asks the user before a service leaves its data behind, or a route loses a protection.
-fn make_plan(
-    context: &mut CommandContext,
-    stack: &mut Stack,
-    options: &RolloutOptions,
-    observer: &mut dyn Observer,
-) -> Result<DeployPlan, ClientError> {
-    heartbeat::set_activity("comparing the files with the swarm, and asking the nodes for their data");
-    let json = context.out.json;
-    let plan_options = DeployOptions {
-        prunes: options.prunes,
-        recreates: options.recreates,
-        skips_silent_nodes: options.skips_silent_nodes,
-        is_local: !context.is_remote(),
-    };
-    let mut plan = with_warnings(json, |warnings| {
-        let planned = swarm(context).plan_deploy(stack, plan_options, warnings);
-        observer.take_remarks(warnings);
-        planned
-    })?;
-    spare_data_of_revisions(context, &stack.name, &mut plan)?;
-
-    // Check what happens to the data. A dry run changes nothing, so it needs no confirmation.
-    mounts::review(json, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
-    backups::warn_of_empty_volumes(context, &stack.name, &plan);
-    mounts::confirm(json, &plan.storage.losses, options.assumes_yes || options.is_dry_run)
-        .map_err(ClientError::Refused)?;
-    let consent = Consent::of_flag(options.assumes_yes || options.is_dry_run);
-    protections::confirm(json, &plan.lost_protections, "Deploy all the same?", consent)
-        .map_err(ClientError::Refused)?;
-    warn_of_unpinned_volumes(json, &plan);
-    warn_of_firewall(context, stack, &plan);
-
-    if options.is_detached && !options.is_dry_run && needs_waits_for_dependencies(&plan) {
-        warn(json, "with --detach, depends_on only orders the writes, and a failed service stops nothing");
-    }
-    Ok(plan)
-}
-
-/// Returns whether some `depends_on` of the plan requires more than that the dependency has started.
-fn needs_waits_for_dependencies(plan: &DeployPlan) -> bool {
-    let mut conditions = plan.steps.iter().flat_map(|step| step.after.values());
-    conditions.any(|condition| *condition > Condition::Started)
-}
-
-/// Removes from the plan each step that would delete a secret or config of an earlier revision. A rollback to that
-/// revision would need the object.
-fn spare_data_of_revisions(
-    context: &mut CommandContext,
-    stack: &str,
-    plan: &mut DeployPlan,
-) -> Result<(), ClientError> {
-    let removes_data = |step: &Step| step.kind != Kind::Service && step.action() == Action::Remove;
-    if !plan.steps.iter().any(removes_data) {
-        return Ok(());
-    }
-    let ids_in_revisions = match read_history(context, stack) {
-        Ok(history) => history.kept_data(),
-        // The swarm is too old for revisions.
-        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => BTreeSet::new(),
-        Err(error) => return Err(error),
-    };
-    let removes_needed_data =
-        |step: &Step| removes_data(step) && step.id.is_some_and(|id| ids_in_revisions.contains(&id));
-    plan.steps.retain(|step| !removes_needed_data(step));
-    Ok(())
-}
-
-/// Warns of the new services whose tasks could move away from their local volumes.
-fn warn_of_unpinned_volumes(json: bool, plan: &DeployPlan) {
-    let unpinned = plan.steps.iter().filter(|step| step.created().is_some_and(pinned::is_loose));
-    let names: Vec<&str> = unpinned.map(|step| step.name.as_str()).collect();
-    if !names.is_empty() {
-        warn(json, &pinned::advice(&names, "add `skep.volumes: pin` to deploy.labels, or deploy with --compose"));
-    }
-}
-
-/// Warns if a firewall would block the stack's published ports, or if those ports bypass the firewall.
-fn warn_of_firewall(context: &CommandContext, stack: &mut Stack, plan: &DeployPlan) {
-    let mut services = Vec::new();
-    for spec in stack.specs_mut() {
-        let step = plan.steps.iter().find(|step| step.kind == Kind::Service && step.name == spec.annotations.name);
-        let change = match step.map(Step::action) {
-            Some(Action::Create) => PortChange::Publishes,
-            Some(Action::Update) => PortChange::Updates,
-            _ => PortChange::Keeps,
-        };
-        services.push((&*spec, change));
-    }
-    warn_of_ports(context, &services);
 }
 
 /// Prepares the stack's data before any service changes, for example by writing the claims of volumes.

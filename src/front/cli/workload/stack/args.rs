@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use crate::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
 use crate::command::args::LsArgs;
 use crate::command::format::FormatArg;
+use crate::deploy::options::RolloutOptions;
 use crate::deploy::project::files::FileOptions;
 use crate::deploy::rollback::RollbackOptions;
-use crate::deploy::rollout::RolloutOptions;
 use crate::stack::images::PullPolicy;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -15,9 +15,10 @@ use crate::command::error::CommandError;
 use crate::command::exit::Exit;
 use crate::command::output::Output;
 use crate::deploy::images::build::BuildOptions;
+use crate::deploy::options::RolloutOptions;
 use crate::deploy::prepare::{self, Prepared, UpOptions};
 use crate::deploy::project::files::FileOptions;
-use crate::deploy::rollout::{self, RolloutOptions};
+use crate::deploy::rollout;
 use crate::deploy::wait::WaitOptions;
 
 #[derive(Clone, Debug, Args)]
