@@ -15,7 +15,7 @@
 //! Not here: which nodes are silent (`dispatcher::silence`). Only that module reads the swarm's setting.
 
 use super::plan::Plan;
-use super::record::Record;
+use super::record::{Origin, Record};
 use super::view::{Entry, Slot, View};
 use super::{probes, restart, slot};
 use crate::{settings, volumes};
@@ -45,10 +45,10 @@ pub(super) fn start(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, old: &Entry<'_>) -
     let view = plan.view;
     let newest = slot.newest().unwrap_or(old);
     // A successor that has failed has used up an attempt, and the next one waits for the restart delay.
-    let last = if newest.record.is_early { newest } else { old };
+    let last = if newest.record.origin == Origin::EarlySuccessor { newest } else { old };
     let Ok(record) = restart::successor(view, last) else { return false };
     let record = Record {
-        is_early: true,
+        origin: Origin::EarlySuccessor,
         // The slot's failure in an update must not be forgotten.
         failed_update: newest.record.failed_update,
         reached_by: view.probes().reaching(old.task),
@@ -61,7 +61,7 @@ pub(super) fn start(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, old: &Entry<'_>) -
 /// Returns whether [`hand_over`] decides between the two wanted tasks of a slot.
 pub(super) fn decides(view: &View<'_>, older: &Entry<'_>, newer: &Entry<'_>) -> bool {
     // An update may have put both tasks on the node that is now silent.
-    newer.record.is_early || is_due(view, older.task) && view.is_silent(newer.task)
+    newer.record.origin == Origin::EarlySuccessor || is_due(view, older.task) && view.is_silent(newer.task)
 }
 
 /// Retires one of the two tasks when it is time. Returns whether it did.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::record::Record;
+use super::record::{Origin, Record};
 use crate::controller::leases::{LeaseTable, StoredLease};
 use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::https::mounted::{Candidates, TaskCertificate};
@@ -33,8 +33,8 @@ pub fn create(
 ) -> Result<Task, Status> {
     let first = volumes::sample(service, *volumes::slots(service).start());
     let certificates = certificates(state, service, now_ms)?;
-    let mut labels =
-        Record { is_global_job: service.spec.mode.is_global(), certificates, ..Record::default() }.labels();
+    let origin = if service.spec.mode.is_global() { Origin::GlobalJob } else { Origin::Ordinary };
+    let mut labels = Record { origin, certificates, ..Record::default() }.labels();
     labels.insert(LABEL.to_owned(), service.id.to_string());
     let mut service_annotations = Annotations { indices: BTreeMap::new(), ..service.spec.annotations.clone() };
     service_annotations.labels.retain(|key, _| route::name_in(key).is_none());

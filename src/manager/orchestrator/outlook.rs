@@ -1,6 +1,6 @@
 //! Tells a planned gap of a service from a failure. Entry nodes hold the requests of its routes only in a planned one.
 
-use super::record::Cause;
+use super::record::{Cause, Succession};
 use super::renewal;
 use super::view::{Entry, Slot, View};
 use crate::{records, volumes};
@@ -59,5 +59,5 @@ fn is_vacated(view: &View<'_>, slot: &Slot<'_>) -> bool {
 /// Whether the newest task of a slot, or its successor after a stop, is on its way without having crashed.
 fn is_first_attempt(newest: &Entry<'_>) -> bool {
     let is_live = newest.task.is_wanted() && !newest.task.status.state.is_terminal();
-    newest.record.was_stopped || is_live && newest.record.restarts.count == 0
+    newest.record.succession == Succession::Stopped || is_live && newest.record.restarts.count == 0
 }

@@ -3,7 +3,7 @@
 use super::boot_order;
 use super::first_start;
 use super::isolation;
-use super::record::Record;
+use super::record::{Ending, Networking, Origin, Rebalance, Record, Succession};
 use super::renewal;
 use super::restart;
 use super::returns;
@@ -74,7 +74,9 @@ impl<'p, 'a> Plan<'p, 'a> {
             SlotKey::Node(node) => (0, Some(node)),
         };
         record.sequence = slot.next_sequence();
-        record.is_global_job = node_id.is_some() && service.spec.mode.is_job();
+        if node_id.is_some() && service.spec.mode.is_job() {
+            record.origin = Origin::GlobalJob;
+        }
         let must_wait = must_wait || record.delay_ms > 0 || record.boot_wait.is_some() || self.has_stopping_task(slot);
         let endpoint = routes::task_endpoint(&service.spec);
         let spec = model.map_or(&service.spec.task, |model| &model.spec);
@@ -114,8 +116,9 @@ impl<'p, 'a> Plan<'p, 'a> {
             job_iteration: service.job_status.map(|job| job.iteration),
             ..Task::default()
         };
-        record.is_isolated = isolation::is_needed(self.view.state, &task);
-        if record.is_isolated {
+        let is_isolated = isolation::is_needed(self.view.state, &task);
+        record.networking = if is_isolated { Networking::Isolated } else { Networking::Attached };
+        if is_isolated {
             task.networks.clear();
         }
         record.certificates = renewal::for_new_task(self.view, &task);
@@ -155,10 +158,19 @@ impl<'p, 'a> Plan<'p, 'a> {
         let task = entry.task;
         let ended_ms = task.status.state.is_terminal().then(|| restart::ended_ms(view, entry));
         let ended_ms = ended_ms.filter(|at_ms| Some(Timestamp(*at_ms)) != task.status.applied_at);
-        let has_exited_early = first_start::has_exited_early(view, entry);
-        let is_lost = self.has_waited_for(task);
-        let is_awaited = returns::may_await(view, task);
-        let record = Record { ended_ms, has_exited_early, is_lost, is_awaited, ..entry.record.clone() };
+        let ending = if first_start::has_exited_early(view, entry) {
+            Ending::ExitedEarly
+        } else if self.has_waited_for(task) {
+            Ending::Lost
+        } else {
+            Ending::AsReported
+        };
+        let succession = match entry.record.succession {
+            Succession::Stopped => Succession::Stopped,
+            _ if returns::may_await(view, task) => Succession::Awaited,
+            _ => Succession::ByPolicy,
+        };
+        let record = Record { ended_ms, ending, succession, ..entry.record.clone() };
         self.retire(task);
         if record != entry.record {
             self.set_record(task, &record);
@@ -173,7 +185,7 @@ impl<'p, 'a> Plan<'p, 'a> {
             let version = Some(successor.meta.version);
             self.batch.push(Operation::Remove { kind: Kind::Task, id: successor.id, version });
         }
-        let record = Record { sequence: slot.next_sequence(), is_lost: false, ..record };
+        let record = Record { sequence: slot.next_sequence(), ending: Ending::AsReported, ..record };
         // An edit cannot lower the desired state.
         let task = Task { desired_state: TaskState::Running, ..task.with_labels(record.labels()) };
         self.batch.push(Operation::Update(task.into()));
@@ -232,9 +244,10 @@ impl<'p, 'a> Plan<'p, 'a> {
 
     /// Marks the unwanted tasks that the slot has stopped waiting for. A new leader would otherwise wait for them again.
     fn mark_lost(&mut self, slot: &Slot<'_>) {
-        for entry in slot.entries.iter().filter(|entry| !entry.task.is_wanted() && !entry.record.is_lost) {
+        for entry in slot.entries.iter().filter(|entry| !entry.task.is_wanted() && entry.record.ending != Ending::Lost)
+        {
             if self.has_waited_for(entry.task) {
-                self.set_record(entry.task, &Record { is_lost: true, ..entry.record.clone() });
+                self.set_record(entry.task, &Record { ending: Ending::Lost, ..entry.record.clone() });
             }
         }
     }
@@ -281,7 +294,8 @@ fn data_node(slot: &Slot<'_>) -> Option<NodeId> {
 /// and again will not run it.
 fn stays(slot: &Slot<'_>, next: &Record) -> bool {
     let is_rejected = slot.entries.last().is_some_and(|last| last.task.status.state == TaskState::Rejected);
-    !(slot.wanted().any(|entry| entry.record.must_move) || is_rejected && next.restarts.quick_failures >= REJECTIONS)
+    !(slot.wanted().any(|entry| entry.record.rebalance == Rebalance::MustMove)
+        || is_rejected && next.restarts.quick_failures >= REJECTIONS)
 }
 
 const REJECTIONS: u64 = 5;

@@ -3,7 +3,7 @@
 use super::boot_order::{self, Hold};
 use super::jobs::{self, Phase};
 use super::pull::{self, Pull};
-use super::record::{BootWait, Record};
+use super::record::{BootWait, Rebalance, Record};
 use super::restart::{self, Exhausted};
 use super::view::{Entry, Slot, SlotKey, View};
 use super::{first_start, probes, stopped, update};
@@ -211,7 +211,7 @@ pub(super) fn holdup<'a>(view: &View<'_>, slot: &Slot<'a>) -> Option<(&'a Task, 
             Holdup::Waiting(ReasonKind::Obstacle, format!("runs until {host} has a certificate")),
         ));
     }
-    let must_move = entry.record.must_move || view.is_drained(entry.task);
+    let must_move = entry.record.rebalance == Rebalance::MustMove || view.is_drained(entry.task);
     must_move.then(|| (entry.task, Holdup::Leaving("waits for its turn to move to another node".to_owned())))
 }
 

@@ -33,18 +33,11 @@ pub struct Record {
     pub had_no_node: Option<Revision>,
     /// When the task ended, if the clock was stepped after its creation.
     pub ended_ms: Option<u64>,
-    /// The wait for the task's node has ended, and does not begin again under a new leader.
-    pub is_lost: bool,
-    /// The task was retired because its node was lost, and may be taken back.
-    pub is_awaited: bool,
-    /// The task was created beside a task whose node was silent.
-    pub is_early: bool,
-    /// A rebalance wants the task replaced.
-    pub must_move: bool,
-    /// It was its slot's newest task when the service was stopped, a hold of its volume or a change of its isolation has
-    /// stopped it, or it ran when the restored swarm was saved.
-    pub was_stopped: bool,
-    pub is_global_job: bool,
+    pub origin: Origin,
+    pub ending: Ending,
+    pub succession: Succession,
+    pub rebalance: Rebalance,
+    pub networking: Networking,
     /// The task's node was asked to pull the image of the spec with this version.
     pub pull_for: Option<Revision>,
     /// The scheduler takes this node if it can.
@@ -53,18 +46,67 @@ pub struct Record {
     pub data_node: Option<NodeId>,
     /// The entry nodes that reached the task which this one replaces.
     pub reached_by: Vec<NodeId>,
-    /// The task has exited while another service of its deploy was starting, which fails neither its update nor the deploy.
-    pub has_exited_early: bool,
     /// The host name that the slot keeps from task to task.
     pub hostname: Option<String>,
-    /// The task runs without networks and ports, because its volume awaited a dump when it was created.
-    pub is_isolated: bool,
     /// The task replaces one that ended with its node, and starts after the services that it depends on.
     pub boot_wait: Option<BootWait>,
     /// The certificates that the task mounts. The list is empty while the task waits for one of them.
     pub certificates: Vec<TaskCertificate>,
     /// A task with the certificates that this number identifies has failed beside this task, which goes on serving.
     pub failed_renewal: Option<u64>,
+}
+
+/// What a task was created as.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Origin {
+    #[default]
+    Ordinary,
+    /// The task was created beside a task whose node was silent. Only a replicated service has such tasks.
+    EarlySuccessor,
+    GlobalJob,
+}
+
+/// What the leader has found about the end of a task, and its status does not say.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Ending {
+    #[default]
+    AsReported,
+    /// The wait for the task's node has ended, and does not begin again under a new leader.
+    Lost,
+    /// The task has exited while another service of its deploy was starting, which fails neither its update nor the deploy.
+    ExitedEarly,
+}
+
+/// How a slot goes on once its task is retired.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Succession {
+    #[default]
+    ByPolicy,
+    /// The task was retired because its node was lost, and may be taken back.
+    Awaited,
+    /// The slot gets another task whatever the restart policy says. This one is never taken back, because a restore may have
+    /// replaced its data.
+    ///
+    /// It was its slot's newest task when the service was stopped, a hold of its volume or a change of its isolation has
+    /// stopped it, or it ran when the restored swarm was saved.
+    Stopped,
+}
+
+/// What a rebalance wants of a task.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rebalance {
+    #[default]
+    Stays,
+    MustMove,
+}
+
+/// Whether a task has the networks and ports of its spec.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Networking {
+    #[default]
+    Attached,
+    /// The task has none, because its volume awaited a dump when it was created.
+    Isolated,
 }
 
 /// What a task waits for after a boot. The last wait stays in its record once it has started. The numbers are stored.
@@ -116,25 +158,26 @@ impl Record {
             failed_update: number(FAILED_UPDATE).map(Revision),
             had_no_node: number(HAD_NO_NODE).map(Revision),
             ended_ms: number(ENDED),
-            is_lost: labels.contains_key(LOST),
-            is_awaited: labels.contains_key(awaited::LABEL),
-            is_early: labels.contains_key(EARLY),
-            must_move: labels.contains_key(MUST_MOVE),
-            was_stopped: labels.contains_key(WAS_STOPPED),
-            is_global_job: labels.contains_key(GLOBAL_JOB_LABEL),
+            origin: marked(labels, ORIGINS),
+            ending: marked(labels, ENDINGS),
+            succession: marked(labels, SUCCESSIONS),
+            rebalance: marked(labels, REBALANCES),
+            networking: marked(labels, NETWORKINGS),
             pull_for: number(pull::LABEL).map(Revision),
             preferred_node: preferred_node(task),
             data_node: data_node(task),
             reached_by: reached_by.filter_map(|node| node.parse().ok()).collect(),
-            has_exited_early: labels.contains_key(EXITED_EARLY),
             hostname: hostnames::of(task).map(str::to_owned),
-            is_isolated: isolation::is_isolated(task),
             boot_wait: [BootWait::ForNode, BootWait::ForDependencies]
                 .into_iter()
                 .find(|wait| number(BOOT_WAIT) == Some(*wait as u64)),
             certificates: mounted::of_task(task),
             failed_renewal: number(FAILED_RENEWAL),
         }
+    }
+
+    pub fn has_exited_early(&self) -> bool {
+        self.ending == Ending::ExitedEarly
     }
 
     pub fn labels(&self) -> BTreeMap<String, String> {
@@ -153,20 +196,19 @@ impl Record {
             (FAILED_UPDATE, self.failed_update.map(|version| version.0)),
             (HAD_NO_NODE, self.had_no_node.map(|version| version.0)),
             (ENDED, self.ended_ms),
-            (LOST, positive(self.is_lost.into())),
-            // A restore has replaced the data of such a task.
-            (awaited::LABEL, positive((self.is_awaited && !self.was_stopped).into())),
-            (EXITED_EARLY, positive(self.has_exited_early.into())),
-            (isolation::LABEL, positive(self.is_isolated.into())),
             (BOOT_WAIT, self.boot_wait.map(|wait| wait as u64)),
-            (EARLY, positive(self.is_early.into())),
-            (MUST_MOVE, positive(self.must_move.into())),
-            (WAS_STOPPED, positive(self.was_stopped.into())),
-            (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),
             (pull::LABEL, self.pull_for.map(|version| version.0)),
         ];
         let mut labels: BTreeMap<String, String> =
             numbers.into_iter().filter_map(|(key, number)| Some((key.to_owned(), number?.to_string()))).collect();
+        let marks = [
+            mark_of(self.origin, ORIGINS),
+            mark_of(self.ending, ENDINGS),
+            mark_of(self.succession, SUCCESSIONS),
+            mark_of(self.rebalance, REBALANCES),
+            mark_of(self.networking, NETWORKINGS),
+        ];
+        labels.extend(marks.into_iter().flatten().map(|key| (key.to_owned(), "1".to_owned())));
         let nodes = [(PREFERRED_NODE_LABEL, self.preferred_node), (DATA_NODE_LABEL, self.data_node)];
         labels.extend(nodes.into_iter().filter_map(|(key, node)| Some((key.to_owned(), node?.to_string()))));
         if !self.reached_by.is_empty() {
@@ -195,8 +237,25 @@ pub fn to_be_replaced(task: &Task) -> Task {
     task
 }
 
+/// The label whose presence stores each variant of an enum. The default variant has none.
+type Marks<T> = [(T, &'static str)];
+
+fn marked<T: Copy + Default>(labels: &BTreeMap<String, String>, marks: &Marks<T>) -> T {
+    marks.iter().find(|(_, key)| labels.contains_key(*key)).map(|(variant, _)| *variant).unwrap_or_default()
+}
+
+fn mark_of<T: PartialEq>(value: T, marks: &Marks<T>) -> Option<&'static str> {
+    marks.iter().find(|(variant, _)| *variant == value).map(|(_, key)| *key)
+}
+
 /// The most attempts that a restart policy with a window may allow: their times must fit into a task's labels.
 pub const MAX_ATTEMPTS_IN_WINDOW: u64 = 1000;
+
+const ORIGINS: &Marks<Origin> = &[(Origin::EarlySuccessor, "skep.early"), (Origin::GlobalJob, GLOBAL_JOB_LABEL)];
+const ENDINGS: &Marks<Ending> = &[(Ending::Lost, "skep.lost"), (Ending::ExitedEarly, "skep.exited-early")];
+const SUCCESSIONS: &Marks<Succession> = &[(Succession::Stopped, WAS_STOPPED), (Succession::Awaited, awaited::LABEL)];
+const REBALANCES: &Marks<Rebalance> = &[(Rebalance::MustMove, "skep.must-move")];
+const NETWORKINGS: &Marks<Networking> = &[(Networking::Isolated, isolation::LABEL)];
 
 const SEQUENCE: &str = "skep.sequence";
 const RESTARTS: &str = skep_base::types::workload::image::RESTARTS_LABEL;
@@ -211,10 +270,58 @@ const MONITORED: &str = "skep.monitored";
 const FAILED_UPDATE: &str = "skep.failed-update";
 const HAD_NO_NODE: &str = "skep.had-no-node";
 const ENDED: &str = "skep.ended";
-const LOST: &str = "skep.lost";
 const WAS_STOPPED: &str = "skep.was-stopped";
-const EARLY: &str = "skep.early";
-const MUST_MOVE: &str = "skep.must-move";
 const REACHED_BY: &str = "skep.reached-by";
-const EXITED_EARLY: &str = "skep.exited-early";
 const BOOT_WAIT: &str = "skep.boot-wait";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `stored` has the labels that 0.5.0 writes for the record.
+    fn check(record: Record, stored: &[(&str, &str)]) {
+        let labels: BTreeMap<String, String> =
+            stored.iter().map(|(key, value)| (format!("skep.{key}"), (*value).to_owned())).collect();
+        assert_eq!(record.labels(), labels);
+        assert_eq!(Record::of(&Task::default().with_labels(labels)), record);
+    }
+
+    #[test]
+    fn each_variant_is_stored_as_its_released_label() {
+        check(Record::default(), &[]);
+        check(Record { origin: Origin::EarlySuccessor, ..Record::default() }, &[("early", "1")]);
+        check(Record { origin: Origin::GlobalJob, ..Record::default() }, &[("global", "1")]);
+        check(Record { ending: Ending::Lost, ..Record::default() }, &[("lost", "1")]);
+        check(Record { ending: Ending::ExitedEarly, ..Record::default() }, &[("exited-early", "1")]);
+        check(Record { succession: Succession::Awaited, ..Record::default() }, &[("awaited", "1")]);
+        check(Record { succession: Succession::Stopped, ..Record::default() }, &[("was-stopped", "1")]);
+        check(Record { rebalance: Rebalance::MustMove, ..Record::default() }, &[("must-move", "1")]);
+        check(Record { networking: Networking::Isolated, ..Record::default() }, &[("isolated", "1")]);
+    }
+
+    #[test]
+    fn the_facts_of_one_task_are_stored_side_by_side() {
+        let record = Record {
+            sequence: 2,
+            restarts: Restarts { count: 3, times_ms: vec![4, 5], quick_failures: 6 },
+            replacement: Some((Cause::Move, 7)),
+            ending: Ending::Lost,
+            succession: Succession::Awaited,
+            rebalance: Rebalance::MustMove,
+            boot_wait: Some(BootWait::ForDependencies),
+            ..Record::default()
+        };
+        let stored = [
+            ("sequence", "2"),
+            ("restarts", "3"),
+            ("restart-times", "4,5"),
+            ("quick-failures", "6"),
+            ("move-began", "7"),
+            ("lost", "1"),
+            ("awaited", "1"),
+            ("must-move", "1"),
+            ("boot-wait", "2"),
+        ];
+        check(record, &stored);
+    }
+}

@@ -8,7 +8,7 @@
 //! certificate is gone.
 
 use super::plan::Plan;
-use super::record::{Cause, Record};
+use super::record::{Cause, Networking, Record};
 use super::view::{Entry, Slot, View};
 use super::{first_start, probes, slot};
 use crate::controller::Changed;
@@ -190,7 +190,7 @@ fn obstacle(view: &View<'_>, entry: &Entry<'_>) -> Option<&'static str> {
         Some("its successor would have the spec of a failed update")
     } else if !view.node_of(task).is_some_and(|node| view.is_eligible(node)) {
         Some("its node takes no new task")
-    } else if entry.record.is_isolated || volumes::claims(view.state, task).iter().any(is_busy) {
+    } else if entry.record.networking == Networking::Isolated || volumes::claims(view.state, task).iter().any(is_busy) {
         Some("its volume is being saved, moved or restored")
     } else if is_starting || first_start::may_be_migrating(view, task) {
         Some("it is still starting")

@@ -1,7 +1,7 @@
 //! The restart policy: whether and when a slot gets another task.
 
 use super::boot_order;
-use super::record::{Cause, Record, Restarts};
+use super::record::{Cause, Record, Restarts, Succession};
 use super::view::{Entry, View};
 use crate::settings;
 use skep_base::sys::backoff::Backoff;
@@ -17,7 +17,7 @@ pub(super) enum Exhausted {
 
 /// The record of the successor of a task that has ended or was given up.
 pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exhausted> {
-    if last.record.was_stopped {
+    if last.record.succession == Succession::Stopped {
         return Ok(if is_one_off(view, last) { Record::default() } else { view.first_record() });
     }
     let policy = settings::restart_policy(&view.service.spec);

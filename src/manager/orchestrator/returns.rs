@@ -8,7 +8,7 @@
 
 use super::global;
 use super::plan::Plan;
-use super::record::Record;
+use super::record::{Record, Succession};
 use super::view::{Entry, Slot, View};
 use crate::scheduler::awaited::is_awaited;
 use crate::volumes::{self, Ties};
@@ -26,14 +26,14 @@ pub(super) fn may_await(view: &View<'_>, task: &Task) -> bool {
 pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
     let view = plan.view;
     for entry in &slot.entries {
-        if !entry.record.is_awaited || !is_awaited(entry.task) {
+        if entry.record.succession != Succession::Awaited || !is_awaited(entry.task) {
             continue;
         }
         let is_replaced = has_successor(slot, entry) || is_held(view, entry.task);
         if !is_replaced && view.is_unreachable(entry.task) {
             continue;
         }
-        let record = Record { is_awaited: false, ..entry.record.clone() };
+        let record = Record { succession: Succession::ByPolicy, ..entry.record.clone() };
         if !is_replaced && may_stay(view, slot, entry.task) {
             plan.take_back(slot, entry.task, record);
         } else {

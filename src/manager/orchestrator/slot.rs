@@ -1,7 +1,7 @@
 //! The next step in one slot of a replicated or global service, apart from beginning a paced replacement.
 
 use super::plan::Plan;
-use super::record::{Cause, Record};
+use super::record::{Cause, Rebalance, Record, Succession};
 use super::view::{Entry, Slot, View};
 use super::{early, first_start, global, isolation, probes, renewal, restart, returns, update};
 use crate::allocator::networks;
@@ -70,7 +70,7 @@ fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -
     let task = entry.task;
     if holds::must_stop(view.state, task) || isolation::is_outdated(view.state, task) {
         plan.retire(task);
-        plan.set_record(task, &Record { was_stopped: true, ..entry.record.clone() });
+        plan.set_record(task, &Record { succession: Succession::Stopped, ..entry.record.clone() });
         return Step::Taken;
     }
     let must_leave = view.is_lost(task) || view.is_misplaced(task) || global::is_evicted(view, slot, task);
@@ -78,7 +78,7 @@ fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -
         return Step::Nothing;
     }
     let record = plan.give_up(entry);
-    let has_failed = restart::ended_by_itself(entry) && !record.has_exited_early;
+    let has_failed = restart::ended_by_itself(entry) && !record.has_exited_early();
     if view.is_monitored(entry) && has_failed { fail(plan, task, record) } else { Step::Taken }
 }
 
@@ -94,7 +94,8 @@ fn refill(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
     };
     let Ok(mut record) = restart::successor(view, last) else { return false };
     // Nothing of a stopped service serves, so the update that starts it need not bring the old spec back first.
-    let model = if last.record.was_stopped && view.is_updating() { None } else { model(view, last.task) };
+    let model =
+        if last.record.succession == Succession::Stopped && view.is_updating() { None } else { model(view, last.task) };
     if model.is_none() && !view.has_template(last.task) {
         record.restarts = Default::default();
     }
@@ -138,7 +139,7 @@ fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> b
         newer
     } else if is_hung && is_move {
         // A rebalance is not worth a task that serves.
-        plan.set_record(older.task, &Record { must_move: false, ..older.record.clone() });
+        plan.set_record(older.task, &Record { rebalance: Rebalance::Stays, ..older.record.clone() });
         newer
     } else if newer.task.needs_stop_first() && !view.is_paused() {
         if view.is_updating() {

@@ -4,7 +4,7 @@
 //! A job's task that had ended before gets no mark: a start continues a run, and does not repeat it.
 
 use super::plan::Plan;
-use super::record::Record;
+use super::record::{Record, Succession};
 use super::view::{Entry, Slot, View};
 use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{Service, ServiceSpec, UpdateState};
@@ -17,18 +17,18 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
         for entry in slot.wanted() {
             plan.retire(entry.task);
         }
-        for entry in slot.entries.iter().filter(|entry| entry.record.is_awaited) {
-            plan.set_record(entry.task, &Record { is_awaited: false, ..entry.record.clone() });
+        for entry in slot.entries.iter().filter(|entry| entry.record.succession == Succession::Awaited) {
+            plan.set_record(entry.task, &Record { succession: Succession::ByPolicy, ..entry.record.clone() });
         }
         if let Some(newest) = unmarked(plan.view, slot) {
-            plan.set_record(newest.task, &Record { was_stopped: true, ..newest.record.clone() });
+            plan.set_record(newest.task, &Record { succession: Succession::Stopped, ..newest.record.clone() });
         }
     }
 }
 
 /// The task of a slot that should have the mark, unless it has it.
 fn unmarked<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Option<&'s Entry<'a>> {
-    let newest = slot.newest().filter(|entry| !entry.record.was_stopped)?;
+    let newest = slot.newest().filter(|entry| entry.record.succession != Succession::Stopped)?;
     let is_live = newest.task.is_wanted() && !newest.task.status.state.is_terminal();
     (is_live || !view.service.spec.mode.is_job()).then_some(newest)
 }

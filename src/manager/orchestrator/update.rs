@@ -9,7 +9,7 @@ use super::index::{SlotIndex, Tag};
 use super::plan::Plan;
 use super::probes;
 use super::pull::{self, Pull};
-use super::record::{Cause, Record};
+use super::record::{Cause, Rebalance, Record};
 use super::renewal;
 use super::restart;
 use super::schedule;
@@ -250,7 +250,7 @@ pub(super) fn replacement_due(view: &View<'_>, slot: &Slot<'_>) -> Option<Cause>
         }
         // A task on a node that is waited for cannot be stopped.
         (Some(only), None) if !view.is_unreachable(only.task) && !view.awaits_node(only.task) => {
-            let must_move = only.record.must_move || view.is_drained(only.task);
+            let must_move = only.record.rebalance == Rebalance::MustMove || view.is_drained(only.task);
             if may_update && !view.is_current(only.task) {
                 Some(Cause::Update)
             } else if must_move {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::boot_order::{self, Dependency};
 use super::early;
 use super::probes::RouteProbes;
-use super::record::Record;
+use super::record::{Ending, Record};
 use crate::constraint::{Constraint, has_platform};
 use crate::controller::Clock;
 use crate::https::mounted::Candidates;
@@ -273,7 +273,9 @@ impl<'a> View<'a> {
         self.is_unreachable(task)
             && self.node_of(task).is_none_or(|node| {
                 let wait_ms = self.settings.disconnect_wait_ms;
-                let waits = wait_ms > 0 && node.spec.availability != Availability::Drain && !Record::of(task).is_lost;
+                let waits = wait_ms > 0
+                    && node.spec.availability != Availability::Drain
+                    && Record::of(task).ending != Ending::Lost;
                 !waits || self.has_passed(self.clock.restarted_ms(self.clock.node_updated_ms(node)), wait_ms)
             })
     }

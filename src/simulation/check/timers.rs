@@ -8,7 +8,7 @@ use skep_base::types::object::{Availability, NodeState, Service, Task, TaskState
 use skep_base::types::workload::https::route;
 use skep_base::types::{NodeId, ObjectId, Revision, Term, Timestamp};
 use skep_consensus::store::State;
-use skep_manager::orchestrator::record::Record;
+use skep_manager::orchestrator::record::{Ending, Record};
 use skep_manager::settings::{self, Settings};
 use skep_manager::volumes;
 
@@ -117,8 +117,8 @@ impl Timers {
         // The commit of a restore or an import takes the task's volume elsewhere, which ends the wait.
         let is_restored = || volumes::claims(before, old).iter().any(|claim| claim.hold.is_some());
         if let Some(since_ms) = self.down_since_ms.get(&node)
-            && Record::of(task).is_lost
-            && !Record::of(old).is_lost
+            && Record::of(task).ending == Ending::Lost
+            && Record::of(old).ending != Ending::Lost
             && !is_drained
             && !is_restored()
         {

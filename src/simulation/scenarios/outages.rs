@@ -6,7 +6,7 @@ use skep_base::types::ObjectId;
 use skep_base::types::workload::volumes::transfer::{Intent, Plan, Step};
 use skep_base::types::workload::volumes::{LABEL, PIN};
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use skep_manager::orchestrator::record::Record;
+use skep_manager::orchestrator::record::{Record, Succession};
 
 const OUTAGE_MS: u64 = 45_000;
 
@@ -166,7 +166,12 @@ fn is_taken_back(spec: &Spec, meanwhile: impl FnOnce(&mut World)) -> bool {
     world.run(1000);
     world.reconnect(1);
     world.settle();
-    assert!(world.tasks("a").iter().all(|task| task.status.state.is_terminal() || !Record::of(task).is_awaited));
+    assert!(
+        world
+            .tasks("a")
+            .iter()
+            .all(|task| task.status.state.is_terminal() || Record::of(task).succession != Succession::Awaited)
+    );
     world.serving("a").contains(&task)
 }
 

@@ -174,13 +174,13 @@ impl FailureWatch {
         }
         // The leader decides whether the exit was early when it shuts the task down. Until then, assume that it was.
         let is_undecided = task.is_wanted();
-        is_undecided || Record::of(task).has_exited_early
+        is_undecided || Record::of(task).has_exited_early()
     }
 
     /// Notes that a failed task does not count against the command.
     fn excuse(&mut self, failed: &TaskSummary) {
         // Keep the first task that exited while another service was starting, so that the user is told of it.
-        if self.early_exit.is_none() && Record::of(&failed.task).has_exited_early {
+        if self.early_exit.is_none() && Record::of(&failed.task).has_exited_early() {
             self.early_exit = Some(failed.clone());
         }
         // The swarm replaces each failed task, so a task that was not seen before means one more retry.

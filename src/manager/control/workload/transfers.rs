@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::backup;
 use crate::orchestrator::isolation;
-use crate::orchestrator::record::Record;
+use crate::orchestrator::record::{Ending, Record, Succession};
 use crate::records::{self, Writer};
 use crate::scheduler::{Needs, NodeLoad, holds_resources};
 use crate::settings::routes;
@@ -124,7 +124,8 @@ fn reopen_slots(state: &State, names: Vec<String>) -> Vec<Operation> {
             let is_lost = !has_ended && task.node_id.is_some_and(is_down);
             // A program that has done its one run is not run again.
             let has_failed = has_ended && task.status.state != TaskState::Complete && Some(before.sequence) == newest;
-            let record = Record { was_stopped: true, is_lost: is_lost || before.is_lost, ..before.clone() };
+            let ending = if is_lost { Ending::Lost } else { before.ending };
+            let record = Record { succession: Succession::Stopped, ending, ..before.clone() };
             if (is_lost || has_failed) && (record != before || task.is_wanted()) {
                 let mut task = Task { desired_state: TaskState::Shutdown, ..task.clone() };
                 task.annotations.labels = record.labels();

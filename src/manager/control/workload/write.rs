@@ -8,7 +8,7 @@ use crate::control::scope::Scope;
 use crate::encryption;
 use crate::https::claims;
 use crate::images::names;
-use crate::orchestrator::record::Record;
+use crate::orchestrator::record::{Rebalance, Record};
 use crate::orchestrator::update;
 use crate::{records, revisions, settings, volumes};
 use skep_base::codec::envelope;
@@ -329,7 +329,9 @@ fn mark_to_move(state: &State, service: &Service, tasks: &[ObjectId]) -> Vec<Ope
     let tasks = tasks.iter().filter_map(|id| state.task(*id));
     let marked =
         tasks.filter(|task| is_movable && task.service_id == Some(service.id) && task.is_wanted()).map(|task| {
-            Operation::Update(task.with_labels(Record { must_move: true, ..Record::of(task) }.labels()).into())
+            Operation::Update(
+                task.with_labels(Record { rebalance: Rebalance::MustMove, ..Record::of(task) }.labels()).into(),
+            )
         });
     let exists = Operation::Require { kind: Kind::Service, id: service.id, expect: skep_base::types::Expect::Present };
     std::iter::once(exists).chain(marked).collect()

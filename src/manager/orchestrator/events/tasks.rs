@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::folds::{Folds, Topic};
 use super::report::{Report, describe, of_task};
 use crate::controller::Batch;
-use crate::orchestrator::record::Record;
+use crate::orchestrator::record::{Origin, Record};
 use crate::volumes;
 use skep_base::types::ObjectId;
 use skep_base::types::event::{Event, Kind, Level};
@@ -47,7 +47,7 @@ impl Tasks {
             report.record(Level::Warning, of_task(Kind::Task, state, new, line.clone()));
             report.log(log::Level::Warn, line);
         }
-        if is_assignment && !new.annotations.labels.is_empty() && Record::of(new).is_early {
+        if is_assignment && !new.annotations.labels.is_empty() && Record::of(new).origin == Origin::EarlySuccessor {
             let line = format!("{} starts early, to replace a task whose node does not answer", describe(state, new));
             let event =
                 Event { outcome: "early successor".to_owned(), ..of_task(Kind::Task, state, new, line.clone()) };
