@@ -212,7 +212,12 @@ impl Visit<'_> {
             return Err(error.clone());
         }
         let deadline = Some(monotonic() + self.timeout);
-        let patience = Patience { deadline, is_cancelled: self.is_cancelled.clone(), stops_at_rate_limit: true };
+        let patience = Patience {
+            deadline,
+            is_cancelled: self.is_cancelled.clone(),
+            stops_at_rate_limit: true,
+            ..Patience::default()
+        };
         let result = Source::new(self.dirs, name, login, patience).and_then(|source| question(&source));
 
         let is_unanswered = matches!(result, Err(PullError::Unreachable(_)));

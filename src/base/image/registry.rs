@@ -28,6 +28,22 @@ pub struct Patience {
     pub is_cancelled: Arc<AtomicBool>,
     /// Whether a request that gets a 429 fails with `RateLimited`, and is never repeated.
     pub stops_at_rate_limit: bool,
+    pub timing: Timing,
+}
+
+/// The waits of one request.
+#[derive(Clone, Copy)]
+pub struct Timing {
+    /// The pause before the first retry. Each further one doubles it.
+    pub first_pause: Duration,
+    /// How long a server may send nothing. A caching mirror may be silent while it fetches a blob itself.
+    pub stall_timeout: Duration,
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Self { first_pause: Duration::from_secs(1), stall_timeout: Duration::from_secs(60) }
+    }
 }
 
 impl Patience {
@@ -68,7 +84,7 @@ impl Registry {
         patience: &Patience,
     ) -> Result<Self, PullError> {
         Ok(Self {
-            transport: Transport::new(settings, endpoint, patience.deadline)?,
+            transport: Transport::new(settings, endpoint, patience.deadline, patience.timing.stall_timeout)?,
             endpoint: endpoint.clone(),
             repository: repository.to_owned(),
             settings: settings.clone(),
@@ -101,7 +117,7 @@ impl Registry {
         // The registry itself stands behind a mirror.
         let is_patient = self.patience.deadline.is_none() && !self.endpoint.is_mirror;
         let (factors, longest) = if is_patient { (&[1, 2, 4][..], MAX_PAUSE) } else { (&[0][..], Duration::ZERO) };
-        let mut pauses = factors.iter().map(|factor| FIRST_PAUSE * *factor);
+        let mut pauses = factors.iter().map(|factor| self.patience.timing.first_pause * *factor);
         loop {
             self.patience.check()?;
             match (attempt(), pauses.next()) {
@@ -309,7 +325,6 @@ fn repository_of(url: &Uri) -> Option<&str> {
     parts.next().filter(|kind| matches!(*kind, "manifests" | "blobs")).and(parts.next())
 }
 
-pub const FIRST_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 5 } else { 1000 });
 /// A registry that asks for a longer pause fails the pull, so that the task's status shows why.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Of the servers in one chain of redirects.

@@ -30,9 +30,10 @@ impl Transport {
         settings: &Arc<PullSettings>,
         endpoint: &Endpoint,
         deadline: Option<Instant>,
+        stall_timeout: Duration,
     ) -> Result<Self, PullError> {
         let is_insecure = settings.is_insecure(&endpoint.host);
-        let agent = outbound::agent(Tls::new(settings, &endpoint.host, is_insecure)?, STALL_TIMEOUT);
+        let agent = outbound::agent(Tls::new(settings, &endpoint.host, is_insecure)?, stall_timeout);
         Ok(Self { agent, proxies: settings.proxies.clone(), is_insecure: is_insecure || endpoint.is_plain, deadline })
     }
 
@@ -155,5 +156,3 @@ fn tls_failure(host: &str, error: &rustls::Error) -> String {
 }
 
 const MAX_REDIRECTS: usize = 10;
-/// A caching mirror may be silent while it fetches a blob itself.
-const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 60 });

@@ -11,7 +11,7 @@ use ureq::http::Method;
 use skep_base::image::digest::Hasher;
 use skep_base::image::error::{PullError, cannot};
 use skep_base::image::manifest::Descriptor;
-use skep_base::image::registry::{FIRST_PAUSE, Patience, Registry};
+use skep_base::image::registry::{Patience, Registry};
 use skep_base::image::source::{Source, check_digest};
 use skep_base::image::space::{SPACE_CHECK_BYTES, check_space};
 use skep_base::image::transport::{header, unreachable};
@@ -83,7 +83,8 @@ impl Download<'_> {
                 }
                 Err(PullError::Unreachable(why)) if failures < MAX_RETRIES => {
                     debug!("retrying the download of {}: {why}", self.blob.digest);
-                    self.patience.pause(Backoff::new(FIRST_PAUSE, Duration::MAX).doubled(failures))?;
+                    let backoff = Backoff::new(self.patience.timing.first_pause, Duration::MAX);
+                    self.patience.pause(backoff.doubled(failures))?;
                     failures += 1;
                 }
                 result => result?,

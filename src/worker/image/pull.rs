@@ -42,7 +42,8 @@ impl Store {
         credentials: &Sensitive,
         progress: &dyn Fn(&str) -> bool,
     ) -> Result<Lease, PullError> {
-        let source = Source::new(&self.settings, name, credentials, Patience::default())?;
+        let patience = Patience { timing: self.timing, ..Patience::default() };
+        let source = Source::new(&self.settings, name, credentials, patience)?;
         self.fetch(source.reference.clone(), Origin::Registry(Box::new(source)), progress)
     }
 

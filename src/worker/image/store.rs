@@ -17,6 +17,7 @@ use skep_base::image::config::ImageConfig;
 use skep_base::image::digest::Digest;
 use skep_base::image::platform::Platform;
 use skep_base::image::reference::Reference;
+use skep_base::image::registry::Timing;
 use skep_base::image::settings::SettingsDirs;
 use skep_base::image::source::KeptManifests;
 use skep_base::sys::error::describe;
@@ -72,6 +73,7 @@ pub struct Store {
     pub(super) dir: PathBuf,
     pub(super) layers: Box<dyn Layers>,
     pub(super) settings: SettingsDirs,
+    pub(super) timing: Timing,
     pub(super) manifests: KeptManifests,
     state: Mutex<State>,
     loaded: Once,
@@ -117,6 +119,7 @@ impl Store {
             dir,
             layers,
             settings: SettingsDirs::from_environment(),
+            timing: Timing::default(),
             manifests: KeptManifests::default(),
             state,
             loaded,

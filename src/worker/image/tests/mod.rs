@@ -13,6 +13,7 @@ mod volumes;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use serde_json::Value;
 use tar::{EntryType, Header};
@@ -21,6 +22,7 @@ use tempfile::TempDir;
 use super::{LayerJob, Layers, Lease, Store, layer_dir, layout, run_job};
 use skep_base::image::digest::{Digest, chain_id};
 use skep_base::image::error::PullError;
+use skep_base::image::registry::Timing;
 use skep_base::image::settings::SettingsDirs;
 use skep_base::sys::files::entries;
 use skep_base::types::base64;
@@ -58,6 +60,7 @@ impl Node {
         let jobs = Arc::<Mutex<_>>::default();
         let mut store = Store::new(images.clone(), Box::new(EmptyLayers(images, jobs.clone())));
         store.settings = SettingsDirs { dirs: vec![dir.path().join("etc")], ..SettingsDirs::default() };
+        store.timing = Timing { first_pause: Duration::from_millis(5), stall_timeout: Duration::from_secs(3) };
         Self { dir, store, jobs }
     }
 
