@@ -123,7 +123,7 @@ impl Node {
     /// `None` without restic. With `SKEP_TEST_REQUIRE_TOOLS=1` the test then fails.
     fn new() -> Option<Self> {
         if restic::installed().is_err() {
-            crate::linux::testing::skipped("restic");
+            skep_base::sys::testing::skipped("restic");
             return None;
         }
         let dir = tempfile::tempdir().unwrap();

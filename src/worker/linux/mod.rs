@@ -20,7 +20,6 @@
 //! | `pid_file` | the file in which a new process names itself |
 //! | `spawn` | `fork` and `exec`, signals, inherited descriptors |
 //! | `freezer` | pauses tasks for a backup, and notes how to thaw them |
-//! | `testing` | reports a unit test that lacks root or a program |
 
 pub mod budget;
 pub mod cgroup;
@@ -34,7 +33,5 @@ pub mod pid_file;
 pub mod procfs;
 pub mod programs;
 pub mod spawn;
-#[cfg(test)]
-pub mod testing;
 pub mod usage;
 pub mod user;

@@ -156,7 +156,7 @@ fn locks_are_cleared_only_if_no_process_is_signalled_and_no_living_lock_goes() {
 #[ignore = "slow: restic derives a key in each run"]
 fn a_cancelled_job_removes_its_lock_although_another_lock_vanishes_after_the_listing() {
     if program::installed().is_err() {
-        crate::linux::testing::skipped("restic");
+        skep_base::sys::testing::skipped("restic");
         return;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -324,7 +324,7 @@ mod tests {
     fn another_user_gets_no_answer() {
         // Only root can give a socket to another user.
         if !rustix::process::geteuid().is_root() {
-            return;
+            return skep_base::sys::testing::skipped("root");
         }
         let endpoint = Endpoint::open(0).unwrap();
         let stream = connect(&endpoint);

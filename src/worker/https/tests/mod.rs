@@ -354,7 +354,7 @@ fn a_probe_tells_a_relay_that_closes_from_a_wrong_scheme() {
 #[test]
 fn haproxy_keeps_hostile_values_as_values() {
     let Ok(program) = Program::probe(ProgramFile::find()) else {
-        return crate::linux::testing::skipped("haproxy");
+        return skep_base::sys::testing::skipped("haproxy");
     };
     let task = [serve(echo).port()];
     let hostile = r#"a  "$HOME" ${PATH} %[src] %ci # \x41 \ ' ; if"#;
@@ -489,7 +489,7 @@ fn haproxy_keeps_hostile_values_as_values() {
 #[test]
 fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
     let Ok(program) = Program::probe(ProgramFile::find()) else {
-        return crate::linux::testing::skipped("haproxy");
+        return skep_base::sys::testing::skipped("haproxy");
     };
     // HAProxy shows the name that is in the certificate.
     let version = |number: u64| Certificate {
@@ -552,7 +552,7 @@ fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
 #[test]
 fn haproxy_holds_a_post_until_its_route_has_a_server_or_the_hold_ends() {
     let Ok(program) = Program::probe(ProgramFile::find()) else {
-        return crate::linux::testing::skipped("haproxy");
+        return skep_base::sys::testing::skipped("haproxy");
     };
     let sites = |ports: &[u16]| {
         let strips = Target::Port { port: 80, scheme: Scheme::Http, strips_path: true };

@@ -66,7 +66,7 @@ impl Haproxy {
     /// Returns `None` if no HAProxy with Lua is installed. Without `uses_lua`, HAProxy is treated as if it had none.
     fn start(sites: &[Site], uses_lua: bool) -> Option<Self> {
         let Some(program) = Program::probe(ProgramFile::find()).ok().filter(|program| program.abilities.has_lua) else {
-            crate::linux::testing::skipped("haproxy");
+            skep_base::sys::testing::skipped("haproxy");
             return None;
         };
         let config = EntryConfig { trusted_proxies: vec!["127.0.0.1".parse().unwrap()], ..EntryConfig::default() };

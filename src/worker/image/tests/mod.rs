@@ -132,7 +132,7 @@ fn is_privileged() -> bool {
     let file = tempfile::tempfile().unwrap();
     let is_met = rustix::fs::fsetxattr(&file, "trusted.skep", b"", rustix::fs::XattrFlags::empty()).is_ok();
     if !is_met {
-        crate::linux::testing::skipped("root");
+        skep_base::sys::testing::skipped("root");
     }
     is_met
 }
