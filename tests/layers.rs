@@ -10,6 +10,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// The crates whose table binds their tests too.
 const CRATES: &[&str] = &["base", "consensus", "transport", "manager", "worker", "front"];
@@ -99,7 +100,9 @@ fn src() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
 }
 
-fn sources() -> Vec<Source> {
+static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(read_sources);
+
+fn read_sources() -> Vec<Source> {
     let mut found = Vec::new();
     let mut directories = vec![src()];
     while let Some(directory) = directories.pop() {
@@ -177,18 +180,23 @@ fn read_tree<'a>(text: &'a str, mut path: ModulePath, found: &mut Vec<ModulePath
 
 /// Those of `paths` that the table of `root` forbids in `module`. A path into `root` that is in no row is forbidden too,
 /// because a re-export would hide a dependency.
-fn forbidden(root: &[String], rows: &[ModulePath], module: &[String], paths: Vec<ModulePath>) -> Vec<String> {
+fn forbidden(
+    root: &[String],
+    rows: &[ModulePath],
+    module: &[String],
+    paths: impl Fn() -> Vec<ModulePath>,
+) -> Vec<String> {
     let Some(own) = rows.iter().position(|row| module.starts_with(row)) else { return Vec::new() };
     let is_allowed =
         |path: &ModulePath| !path.starts_with(root) || rows[..=own].iter().any(|row| path.starts_with(row));
-    paths.iter().filter(|path| !is_allowed(path)).map(|path| path.join("::")).collect()
+    paths().iter().filter(|path| !is_allowed(path)).map(|path| path.join("::")).collect()
 }
 
 /// Fails with `rule` if `offences` finds something in a file.
 fn check(rule: &str, offences: impl Fn(&Source) -> Vec<String>) {
     let mut lines = Vec::new();
-    for source in sources() {
-        lines.extend(offences(&source).iter().map(|offence| format!("src/{}: {offence}", source.file)));
+    for source in &*SOURCES {
+        lines.extend(offences(source).iter().map(|offence| format!("src/{}: {offence}", source.file)));
     }
     assert!(lines.is_empty(), "{rule}:\n{}", lines.join("\n"));
 }
@@ -198,7 +206,7 @@ fn no_folder_names_one_below_it() {
     for root in CRATES {
         let rows = table(root);
         check(&format!("a folder may name only folders above it in src/{root}/lib.rs"), |source| {
-            forbidden(&split(root), &rows, &source.module, source.all_paths())
+            forbidden(&split(root), &rows, &source.module, || source.all_paths())
         });
     }
 }
@@ -258,20 +266,19 @@ fn no_part_of_a_folder_names_one_below_it() {
         let rows = table(root);
         // Tests are free to start a whole node, or to parse a whole command line.
         check(&format!("a part may name only parts above it in the table of src/{root}"), |source| {
-            forbidden(&split(root), &rows, &source.module, source.product_paths())
+            forbidden(&split(root), &rows, &source.module, || source.product_paths())
         });
     }
 }
 
 #[test]
 fn each_table_lists_every_module_and_nothing_else() {
-    let sources = sources();
     for root in LAYERED.iter().chain(CRATES) {
         let rows = table(root);
         for row in &rows {
-            assert!(sources.iter().any(|source| source.module == *row), "src/{} does not exist", row.join("/"));
+            assert!(SOURCES.iter().any(|source| source.module == *row), "src/{} does not exist", row.join("/"));
         }
-        for Source { file, module, .. } in sources.iter().filter(|source| source.module.starts_with(&split(root))) {
+        for Source { file, module, .. } in SOURCES.iter().filter(|source| source.module.starts_with(&split(root))) {
             let is_listed = rows.iter().any(|row| module.starts_with(row) || row.starts_with(module));
             let is_exempt = module.iter().any(|name| name == "tests");
             assert!(is_listed || is_exempt, "the table of src/{root} has no row for src/{file}");
@@ -313,7 +320,7 @@ fn no_statement_is_packed() {
 /// Returns the statements that bind several values from a tuple, or that use `filter` to test a condition.
 fn packed_statements(code: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for statement in code.split(';') {
+    for statement in code.split(';').filter(|it| it.contains("let (") || it.contains(".filter(|_|")) {
         let statement = statement.split_whitespace().collect::<Vec<_>>().join(" ");
         // `(0..count).filter(|_| attempt())` counts the attempts that succeed, and hides no condition.
         let filters_by_condition = statement.contains(".filter(|_| ") && !statement.contains("(0..");
@@ -364,7 +371,7 @@ fn an_upward_import_is_found_however_it_is_written() {
     let rows = ["base/sys", "base/types", "base/pki", "transport/net"].map(split);
     let check = |code: &str, expected: &[&str]| {
         let source = Source::new("base/types/ids.rs", code);
-        assert_eq!(forbidden(&[], &rows, &source.module, source.all_paths()), expected, "{code}");
+        assert_eq!(forbidden(&[], &rows, &source.module, || source.all_paths()), expected, "{code}");
     };
     check("use crate::sys::time; use super::{Kind, Object};", &[]);
     check("use skep_transport::net::run;", &["transport::net::run"]);
