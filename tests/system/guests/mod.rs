@@ -103,7 +103,7 @@ fn one_command_upgrades_two_machines_under_load_with_the_same_pids() {
     let upgrade = format!("sudo ./skep cluster upgrade op@{}", two.address);
     let ended = one.op(&upgrade);
     eprintln!("$ {upgrade}\n{}{}", ended.stderr, ended.stdout);
-    assert!(ended.ok().contains("the feature level is 6"));
+    assert!(ended.ok().contains(&format!("the feature level is {}", skep::types::api::FEATURE_LEVEL)));
     assert_eq!(state(), before);
     for guest in guests {
         guest
