@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::NodeId;
+use super::workload::legacy::refusals::{DEMOTED, REMOVED, RefusalCause};
 
 /// Why a request failed, in gRPC's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -99,7 +100,7 @@ impl Status {
 
     /// Whether this is the refusal that [`Self::removed`] makes.
     pub fn is_removal(&self) -> bool {
-        self.code == Code::PermissionDenied && self.message.ends_with(REMOVED)
+        RefusalCause::of(self) == Some(RefusalCause::Removed)
     }
 
     /// The refusal by which a manager tells a node that it is no longer a manager. The node acts on it.
@@ -109,13 +110,9 @@ impl Status {
 
     /// Whether this is the refusal that [`Self::demoted`] makes.
     pub fn is_demotion(&self) -> bool {
-        self.code == Code::PermissionDenied && self.message.ends_with(DEMOTED)
+        RefusalCause::of(self) == Some(RefusalCause::Demoted)
     }
 }
-
-/// Released nodes recognise a removal and a demotion by these words, so they never change.
-const REMOVED: &str = "was removed from the swarm";
-const DEMOTED: &str = "was demoted to a worker";
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

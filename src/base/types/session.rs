@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Status;
+use super::workload::legacy::refusals::RefusalCause;
 
 /// The default heartbeat period, as in SwarmKit.
 pub const VOUCH: Duration = Duration::from_secs(5);
@@ -20,5 +21,5 @@ pub const FORGOTTEN: &str = "the request is too old to tell whether it was carri
 
 /// Whether a certificate request is too old for its outcome to be known. Repeating it with the same id cannot succeed.
 pub fn is_forgotten(status: &Status) -> bool {
-    status.message == FORGOTTEN
+    RefusalCause::of(status) == Some(RefusalCause::ForgottenRequest)
 }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use super::escape::clean;
+use skep_base::types::workload::legacy::refusals::RefusalCause;
 use skep_base::types::{Code, Status};
 use skep_transport::client::{ClientError, WriteId};
 
@@ -173,12 +174,10 @@ impl Failure {
 /// How hints call the command that failed.
 const SAME_COMMAND: &str = "the same command";
 
-/// How a manager from before services refuses their requests. Its hint, to use an older command line, would mislead.
-const PREDATES_SERVICES: &str = "version 2 of the format is newer than this build understands (up to 1)";
-
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
-        if status.message.ends_with(PREDATES_SERVICES) {
+        // Such a manager's own hint, to use an older command line, would mislead.
+        if RefusalCause::of(&status) == Some(RefusalCause::PredatesServices) {
             return Self::refused(status.code, "this manager or the leader runs a version of skep without services")
                 .with_hint("upgrade every manager, one at a time; `skep members` lists them");
         }

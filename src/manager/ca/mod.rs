@@ -63,6 +63,7 @@ use skep_base::types::object::{
     NodeDescription, Sensitive,
 };
 pub use skep_base::types::session::{FORGOTTEN, is_forgotten};
+use skep_base::types::workload::legacy::refusals::{APPROVAL, NOT_ISSUED, RefusalCause};
 use skep_base::types::{ChangeId, ClusterId, Code, Kind, NodeId, Object, Role, Status, Timestamp};
 use skep_consensus::store::State;
 
@@ -136,13 +137,10 @@ fn node_of(state: &State, node_id: NodeId) -> Option<&Node> {
 }
 
 /// Whether `status` means that the request is stored and awaits approval or signing. That may need an operator, so the
-/// requester may keep waiting. Managers of all versions say so only in the message, so the words never change.
+/// requester may keep waiting.
 pub fn is_waiting(status: &Status) -> bool {
-    status.code == Code::Unavailable && [APPROVAL, NOT_ISSUED].iter().any(|words| status.message.contains(words))
+    RefusalCause::of(status) == Some(RefusalCause::CertificatePending)
 }
-
-const APPROVAL: &str = "waits until a person approves it";
-const NOT_ISSUED: &str = "is not issued yet";
 
 fn awaits_approval(node_id: NodeId) -> Status {
     let message = format!("node {node_id} {APPROVAL}");

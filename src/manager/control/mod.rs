@@ -72,10 +72,10 @@ pub use backup::Backup;
 pub use http::http;
 pub use query::query;
 pub use report::{
-    OUTLIVED, certificate_warning, certificate_warnings, clock_skew_ms, clock_words, even_managers, joining_status,
+    certificate_warning, certificate_warnings, clock_skew_ms, clock_words, even_managers, joining_status,
     locked_status, no_majority, root_warning,
 };
-pub use report::{WarningKind, is_outlived_notice};
+pub use skep_base::types::workload::legacy::reports::OUTLIVED;
 pub use watch::Watch;
 pub use write::{Decision, decide_write, nodes_attempt_id, object_id};
 

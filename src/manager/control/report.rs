@@ -8,6 +8,7 @@ use skep_base::types::api::{
 use skep_base::types::duration::short_duration;
 use skep_base::types::error::{Code, Status};
 use skep_base::types::object::{IssuanceState, MembershipState, NodeState};
+use skep_base::types::workload::legacy::reports::is_outlived_notice;
 use skep_base::types::{
     ClusterId, Index, Kind, Member, MemberRole, NodeId, Object, Revision, Selector, Term, Timestamp,
 };
@@ -18,40 +19,6 @@ const CLOCK_WARNING_MS: u64 = 2000;
 /// The median sync latency that causes a warning. A slower disk delays every write, and eventually heartbeats. For
 /// comparison, etcd recommends 10 ms at the 99th percentile.
 const SYNC_WARNING_US: u64 = 100_000;
-/// The prefix of the notice that a manager shows when a recovered or restored swarm rejects it. Hints must not suggest
-/// `skep recover` for such a manager, because that would create yet another swarm.
-pub const OUTLIVED: &str = "a swarm that was recovered or restored turns this manager away";
-
-/// Whether a manager's notice or warning says that a recovered or restored swarm rejects the manager.
-pub fn is_outlived_notice(notice: &str) -> bool {
-    notice.starts_with(OUTLIVED)
-}
-
-/// The subjects of a manager's warnings that `skep doctor` also checks by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WarningKind {
-    Clock,
-    Disk,
-    MissingLog,
-    UnreachableManagers,
-}
-
-impl WarningKind {
-    /// Recognises one of the warnings of `status`. Managers, released ones included, send their warnings only as
-    /// sentences, so the beginnings that are matched here never change.
-    pub fn of(warning: &str, status: &StatusReport) -> Option<Self> {
-        let text = warning.strip_prefix("only ").unwrap_or(warning);
-        let reachable = format!("{} of {} managers can be reached", status.reachable, status.voters);
-        let beginnings = [
-            ("the clock of ", Self::Clock),
-            ("the disk of this manager ", Self::Disk),
-            ("a member without a log yet", Self::MissingLog),
-            (reachable.as_str(), Self::UnreachableManagers),
-        ];
-        let (_, kind) = beginnings.into_iter().find(|(beginning, _)| text.starts_with(beginning))?;
-        Some(kind)
-    }
-}
 
 pub(super) fn status(state: &State, context: &Context) -> StatusReport {
     let raft = &context.raft;

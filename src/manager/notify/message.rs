@@ -11,6 +11,7 @@ use skep_base::types::alert::{Alert, AlertKind};
 use skep_base::types::duration::short_duration;
 use skep_base::types::finding::{Cause, Impact};
 use skep_base::types::receiver::{DeliveryEntry, Resend};
+use skep_base::types::workload::legacy::reports::what_fails;
 
 /// The content of one message to one receiver.
 #[derive(Clone, Debug, Default)]
@@ -246,11 +247,6 @@ fn fit_paragraphs(mut paragraphs: Vec<Paragraph>, room_bytes: usize) -> String {
 /// Returns when the subject began to work again. It is `None` if the alert is open, or if its subject was removed.
 pub fn recovery_time(alert: &Alert) -> Option<Timestamp> {
     if alert.is_moot { None } else { alert.recovered_at.or(alert.ended) }
-}
-
-/// Returns the part of the alert's summary that says what fails. A summary has the form "what fails; why".
-fn what_fails(alert: &Alert) -> &str {
-    alert.summary.split("; ").next().unwrap_or_default()
 }
 
 /// Returns the alerts' details, without the clauses that are repeated or that only use words from `summary`.

@@ -15,6 +15,7 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::https::entry::ProbeResult;
+use skep_base::types::workload::legacy::reports::blames_task;
 use skep_base::types::workload::{Convergence, ReasonKind, ServiceSummary};
 use skep_consensus::store::State;
 
@@ -375,8 +376,7 @@ pub(super) fn update_convergence<'s, 'a: 's>(
         Convergence::Converging { obstacle }
     } else if view.is_paused() || was_automatic {
         let failed = slots.flat_map(|slot| &slot.entries).filter(|entry| entry.record.failed_update.is_some());
-        // The stored status has no field for the task that failed. Leaders of all versions name it in the message.
-        let task = failed.map(|entry| entry.task.id).find(|id| status.message.contains(&id.to_string()));
+        let task = failed.map(|entry| entry.task.id).find(|id| blames_task(status, *id));
         Convergence::Failed { reason: status.message.clone(), task }
     } else {
         Convergence::Converged

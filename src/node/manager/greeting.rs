@@ -36,6 +36,7 @@ use skep_base::sys::files::{self, RealDisk};
 use skep_base::sys::time::Instant;
 use skep_base::types::api::{Hello, PROTOCOL};
 use skep_base::types::object::MembershipState;
+use skep_base::types::workload::legacy::refusals::{OUTLIVED, ROLLED_BACK, RefusalCause, TWICE};
 use skep_base::types::{Caller, Code, Index, Kind, Lineage, NodeId, Object, Revision, Role, Status};
 use skep_consensus::store::{ERA, State};
 use skep_transport::net::handler::{Demotion, ManagerClaim};
@@ -119,9 +120,6 @@ pub enum Verdict {
     Refused(Status),
 }
 
-const ROLLED_BACK: &str = "was rolled back";
-const TWICE: &str = "runs twice";
-const OUTLIVED: &str = "belongs to a former history of this swarm";
 const FOREIGN: &str = "belongs to another history of this swarm";
 /// The size limit of `suspects` and `duplicates`. Each entry is a process of a member, so there are few.
 const MAX_SUSPECTS: usize = 64;
@@ -281,27 +279,17 @@ impl Greetings {
     }
 
     /// Maps a peer's rejection to the reason for which the rejected node must stop, if any.
-    ///
-    /// Managers of all versions give the reason only in the message, so the words matched here never change.
     pub fn meaning(status: &Status) -> Option<Stopped> {
-        if status.is_removal() {
-            return Some(Stopped::Removed);
+        match RefusalCause::of(status)? {
+            RefusalCause::Removed => Some(Stopped::Removed),
+            RefusalCause::Demoted => Some(Stopped::Demoted),
+            RefusalCause::Outlived => Some(Stopped::Outlived(status.message.clone())),
+            RefusalCause::RolledBack => Some(Stopped::Fenced(status.message.clone())),
+            // A process that is rejected as a duplicate stops, but may start again: another peer may have accepted this
+            // process and rejected the other one.
+            RefusalCause::RunsTwice => Some(Stopped::Twice(status.message.clone())),
+            _ => None,
         }
-        if status.is_demotion() {
-            return Some(Stopped::Demoted);
-        }
-        if status.code != Code::FailedPrecondition {
-            return None;
-        }
-        if status.message.contains(OUTLIVED) {
-            return Some(Stopped::Outlived(status.message.clone()));
-        }
-        if status.message.contains(ROLLED_BACK) {
-            return Some(Stopped::Fenced(status.message.clone()));
-        }
-        // A process that is rejected as a duplicate stops, but may start again: another peer may have accepted this
-        // process and rejected the other one.
-        status.message.contains(TWICE).then(|| Stopped::Twice(status.message.clone()))
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::events::Events;
 use super::images::{Fetch, Images};
 use super::networks::Networks;
-use crate::executor::choice::{self, BUILTIN};
+use crate::executor::choice;
 use crate::executor::status::{Status, next_timestamp};
 use crate::executor::{Launch, NodeInfo, Reporter};
 use crate::oci::bundle::{Bundle, Plan};
@@ -21,6 +21,7 @@ use skep_base::sys::time::wall_ms;
 use skep_base::sys::wake::Wake;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::details::TaskError;
+use skep_base::types::workload::legacy::reports::BUILTIN;
 use skep_base::types::{ObjectId, Timestamp};
 
 /// What the executor's threads share.

@@ -61,14 +61,6 @@ pub fn forget_state(data_dir: &Path) {
     let _ = (fs::remove_file(dir.join(STATE_FILE)), fs::remove_dir(dir));
 }
 
-/// Whether the built-in executor has written this text of a [`state`]. The file holds only a sentence, and a released
-/// daemon may have written it, so the words of [`BUILTIN`] never change.
-pub fn is_of_builtin(text: &str) -> bool {
-    text.starts_with(BUILTIN)
-}
-
-/// Begins each state of the built-in executor.
-pub const BUILTIN: &str = "built-in containers";
 const STATE_DIR: &str = "containers";
 pub const STATE_FILE: &str = "engine";
 pub const CHOICE_FILE: &str = "container-executor";

@@ -40,6 +40,7 @@ use skep_base::sys::wake::Wake;
 use skep_base::types::ObjectId;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::difference::BackendChange;
+use skep_base::types::workload::legacy::reports::HUNG;
 use skep_base::types::workload::{IngressPort, LogPage, LogPosition};
 use skep_transport::client::connect_unix;
 
@@ -634,23 +635,6 @@ impl Link {
     }
 }
 
-/// Why the process executor is unavailable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ShimFailure {
-    /// The shim runs, but does not answer.
-    Hung,
-    /// No shim can be started or reached.
-    Other,
-}
-
-impl ShimFailure {
-    /// Reads the reason that a daemon has left in its data directory. That file holds only a sentence, and a released
-    /// daemon may have written it, so the words of [`HUNG`] never change.
-    pub fn of_reason(reason: &str) -> Self {
-        if reason.starts_with(HUNG) { Self::Hung } else { Self::Other }
-    }
-}
-
 fn hung(pid: Option<i32>) -> String {
     let pid = pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
     format!(
@@ -663,8 +647,6 @@ fn flush(connection: &mut Connection) -> io::Result<()> {
     connection.flush().or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
 }
 
-/// Begins the reason of an executor whose shim hangs.
-const HUNG: &str = "the shim does not answer";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 const DETACH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -105,7 +105,6 @@ mod task;
 mod volumes;
 
 pub use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
-pub use client::ShimFailure;
 pub(crate) use client::{ContainerObserver, ShimHandle};
 pub use containers::assigned_ports;
 pub use daemon_ports::reclaim as reclaim_ports;

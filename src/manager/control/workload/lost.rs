@@ -4,13 +4,14 @@ use super::transfers;
 use crate::volumes::replicas;
 use crate::{backup, records, volumes};
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{NodeState, Task, TaskState};
+use skep_base::types::object::{NodeState, Task};
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::legacy::sentences::lacks_volume;
+use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::transfer::Intent;
-use skep_base::types::workload::volumes::{Claim, vanished};
 use skep_base::types::{NodeId, Selector, Timestamp};
 use skep_consensus::store::State;
 
@@ -103,7 +104,7 @@ fn backups(state: &State, claim: &Claim) -> Option<BackupState> {
 fn has_vanished(state: &State, task: &Task, name: &str) -> bool {
     let slot = task.service_id.into_iter().flat_map(|id| state.tasks(Selector::Slot(id, task.slot)));
     let last = slot.filter(|it| it.status.state.is_terminal()).max_by_key(|it| it.meta.created_at);
-    last.is_some_and(|it| it.status.state == TaskState::Rejected && it.status.error.contains(&vanished(name)))
+    last.is_some_and(|it| lacks_volume(&it.status, name))
 }
 
 /// With several paths the cause does not tell which is gone, and a restore of another would replace newer data.

@@ -6,6 +6,7 @@
 //!
 //! Not here: replacing the tasks of a lost node (the managers).
 
+use skep_base::types::workload::legacy::reports::IN_TUNNEL;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -41,18 +42,12 @@ pub struct Report {
     silences: BTreeSet<Silence>,
 }
 
-/// Whether a line of the file of unreachable peers is about a path through the tunnel. The file holds only sentences,
-/// and a released shim may have written it, so those of such paths always end in these words.
-pub fn is_about_tunnel(silence: &str) -> bool {
-    silence.ends_with("in the tunnel")
-}
-
 impl std::fmt::Display for Path {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Overlay(name) => write!(f, "on the network {} (4789/udp)", name.escape_debug()),
-            Self::EncryptedOverlay(name) => write!(f, "on the network {} in the tunnel", name.escape_debug()),
-            Self::Tunnel => f.write_str("to the proxy in the tunnel"),
+            Self::EncryptedOverlay(name) => write!(f, "on the network {} {IN_TUNNEL}", name.escape_debug()),
+            Self::Tunnel => write!(f, "to the proxy {IN_TUNNEL}"),
             Self::TaskPorts => f.write_str("on its task ports"),
             Self::Host => f.write_str("to ICMP"),
         }

@@ -1,4 +1,4 @@
-//! The words in a task's `message` and `error` that releases up to 0.3.0 act on.
+//! The words in a task's `message` and `error` that released versions act on.
 //!
 //! A message has the form `STEP[; image DIGEST...][; WARNING]...[; for the update to version N: PULL]`.
 
@@ -49,6 +49,17 @@ pub fn unhealthy(output: &str) -> TaskError {
 
 pub fn container_stopped() -> TaskError {
     TaskCause::ContainerStopped.with_error(CONTAINER_STOPPED)
+}
+
+/// Returns the start of the error of a task whose volume is missing. Managers recognise this text, because released
+/// nodes report no typed cause for it. It must therefore never change.
+pub fn vanished(name: &str) -> String {
+    format!("the pinned volume {name} has vanished from this node")
+}
+
+/// Whether a node has rejected the task for lack of the pinned volume `name`.
+pub fn lacks_volume(status: &TaskStatus, name: &str) -> bool {
+    status.state == TaskState::Rejected && status.error.contains(&vanished(name))
 }
 
 /// A warning. The shim names controllers, and the executor for an engine names flags.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use self::transfer::Hold;
+use super::legacy::sentences::vanished;
 use crate::types::NodeId;
 use crate::types::labels::{CONCURRENT_VOLUMES, DISPOSABLE_VOLUMES, SHARED_PATHS};
 use crate::types::object::{Mount, ServiceMode, ServiceSpec, Task};
@@ -227,12 +228,6 @@ pub fn check_not_vanished<E: From<String>>(
         }
     }
     Ok(())
-}
-
-/// Returns the start of the error of a task whose volume is missing. Managers recognise this text, because released
-/// nodes report no typed cause for it. It must therefore never change.
-pub fn vanished(name: &str) -> String {
-    format!("the pinned volume {name} has vanished from this node")
 }
 
 fn is_zero(number: &u64) -> bool {

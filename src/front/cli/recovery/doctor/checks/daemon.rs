@@ -5,9 +5,8 @@ use crate::cli::recovery::doctor::facts::{Facts, JOINING, NoReport};
 use crate::command::exit::Exit;
 use skep_base::types::api::{ReportedState, StatusReport};
 use skep_base::types::duration::short_duration;
-use skep_manager::control::{WarningKind, even_managers};
-use skep_worker::network::peers::is_about_tunnel;
-use skep_worker::shim::ShimFailure;
+use skep_base::types::workload::legacy::reports::{ShimFailure, WarningKind, is_about_tunnel};
+use skep_manager::control::even_managers;
 
 pub(super) fn daemon(facts: &Facts) -> Vec<Found> {
     if facts.worker.is_some() {
