@@ -46,7 +46,7 @@ fn check_pipeline(pipeline: &Pipeline, root: &Value) -> Result<(), TemplateError
     for operand in pipeline.commands.iter().flatten() {
         match operand {
             Operand::Field(path) if !matches!(&path[..], [group, name, _] if group == "Service" && name == "Labels") => {
-                field(root, path).map_err(|message| TemplateError { line: pipeline.line, message })?;
+                field(root, path, Dialect::Task).map_err(|message| TemplateError { line: pipeline.line, message })?;
             }
             Operand::Nested(nested) => check_pipeline(nested, root)?,
             _ => {}
@@ -55,13 +55,16 @@ fn check_pipeline(pipeline: &Pipeline, root: &Value) -> Result<(), TemplateError
     Ok(())
 }
 
-fn field<'a>(root: &'a Value, path: &[String]) -> Result<&'a Value, String> {
+/// The error lists the known fields only for a task. A command lists those of its rows in its hint.
+fn field<'a>(root: &'a Value, path: &[String], dialect: Dialect) -> Result<&'a Value, String> {
+    let missing = || format!("there is no field .{:.80}", path.join("."));
     path.iter().try_fold(root, |value, name| match value {
-        Value::Map(fields) => fields.get(name).ok_or_else(|| {
+        Value::Map(fields) if dialect == Dialect::Task => fields.get(name).ok_or_else(|| {
             let known: Vec<&str> = fields.keys().map(String::as_str).take(8).collect();
-            format!("there is no field .{:.80}; there are {}", path.join("."), known.join(", "))
+            format!("{}; there are {}", missing(), known.join(", "))
         }),
-        _ => Err(format!("there is no field .{:.80}", path.join("."))),
+        Value::Map(fields) => fields.get(name).ok_or_else(missing),
+        _ => Err(missing()),
     })
 }
 
@@ -133,7 +136,7 @@ impl Evaluator<'_> {
             Operand::Literal(value) => Ok(value.clone()),
             Operand::Nested(pipeline) => self.pipeline(pipeline),
             Operand::Function(name) => Err(format!("{name} needs parentheses here")),
-            Operand::Field(path) => self.charge(field(self.root, path)?.clone()),
+            Operand::Field(path) => self.charge(field(self.root, path, self.dialect)?.clone()),
         }
     }
 

@@ -79,7 +79,7 @@ impl Format {
         }
         let wrong = |error: TemplateError| {
             let names: Vec<String> = fields.headings.iter().map(|(name, _)| format!(".{name}")).collect();
-            let why = error.message.split("; there are").next().unwrap_or_default();
+            let why = error.message;
             Failure::usage(format!("--format: {why}")).with_hint(format!("the fields are {}", names.join(", ")))
         };
         let template = match self {

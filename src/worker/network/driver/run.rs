@@ -276,7 +276,8 @@ impl Runner {
         match receive(stream, PATIENCE)? {
             Request::Probe { node, overlay } => {
                 let hosts = HostCache::default().resolve(std::slice::from_ref(&overlay), None).clone();
-                send(stream, &overlay::check_requirements().and_then(|()| overlay::mtu(&overlay, node, &hosts)))
+                let checked = overlay::check_requirements("overlay networks need");
+                send(stream, &checked.and_then(|()| overlay::mtu(&overlay, node, &hosts)))
             }
             Request::Apply(state) => {
                 if state.node != self.state.node {

@@ -211,15 +211,14 @@ impl Kernel {
     }
 }
 
-/// Says what this process lacks to build overlays.
-pub fn check_requirements() -> Result<(), String> {
+/// Says what this process lacks to build overlays or the tunnel. The error begins with `who_needs`.
+pub fn check_requirements(who_needs: &str) -> Result<(), String> {
     let needed = CapabilitySet::NET_ADMIN | CapabilitySet::SYS_ADMIN;
     if !rustix::thread::capabilities(None).is_ok_and(|sets| sets.effective.contains(needed)) {
-        return Err("overlay networks need root: the node's shim lacks CAP_NET_ADMIN or CAP_SYS_ADMIN".to_owned());
+        return Err(format!("{who_needs} root: the node's shim lacks CAP_NET_ADMIN or CAP_SYS_ADMIN"));
     }
     for (program, package) in [("ip", "iproute2"), ("bridge", "iproute2"), ("nft", "nftables")] {
-        find_program(program)
-            .map_err(|_| format!("overlay networks need `{program}`: install {package} on the node"))?;
+        find_program(program).map_err(|_| format!("{who_needs} `{program}`: install {package} on the node"))?;
     }
     Ok(())
 }

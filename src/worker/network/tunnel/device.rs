@@ -133,7 +133,7 @@ impl Device {
 
 /// Says what the node lacks, and which package has it.
 pub fn check_requirements(node: NodeId) -> Result<(), String> {
-    overlay::check_requirements().map_err(|why| why.replace("overlay networks need", "encryption needs"))?;
+    overlay::check_requirements("encryption needs")?;
     find_program("wg").map_err(|_| "it lacks `wg`: install wireguard-tools".to_owned())?;
     if find_program(PROGRAM).is_ok() {
         return Ok(());
