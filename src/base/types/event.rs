@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::finding::Cause;
 use super::{NodeId, Timestamp};
 
 /// The feature level from which a manager keeps a history.
@@ -46,6 +47,9 @@ pub struct Event {
     pub text: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub outcome: String,
+    /// The cause of the alert that has opened, got worse or ended. A manager up to 0.5.0 neither records nor copies it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
     /// How often it has happened. Both 0 and 1 mean once.
     #[serde(default, skip_serializing_if = "is_once")]
     pub count: u64,

@@ -456,9 +456,6 @@ impl SiteState {
     }
 }
 
-/// Follows the site's address in the summary of [`Cause::LoginOpen`]. The public status page shows no event with it.
-pub const OPEN_LOGIN_WORDS: &str = "admits visitors without a login";
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,7 +4,8 @@
 //! A path may hold any character, so its end cannot be found in a sentence. A text is cut where a path begins.
 
 use skep_base::types::event::{Event, Kind};
-use skep_base::types::finding::{Cause, Finding, OPEN_LOGIN_WORDS};
+use skep_base::types::finding::{Cause, Finding};
+use skep_base::types::workload::legacy::reports::alert_cause;
 use skep_base::types::workload::volumes::path_of;
 
 /// The other kinds name authors, secrets, programs or directories.
@@ -48,7 +49,7 @@ pub(super) fn event_text(event: &Event) -> Option<String> {
     let has_subject = [&event.stack, &event.service, &event.node].iter().any(|name| !name.is_empty());
     // An event about a delivery has no outcome, and the alert about a receiver has no subject.
     let may_name_receiver = event.kind == Kind::Alert && (event.outcome.is_empty() || !has_subject);
-    let names_open_site = event.text.contains(OPEN_LOGIN_WORDS);
+    let names_open_site = alert_cause(event) == Some(Cause::LoginOpen);
     if !EVENT_KINDS.contains(&event.kind) || !event.user.is_empty() || may_name_receiver || names_open_site {
         return None;
     }

@@ -182,6 +182,7 @@ fn the_last_events_have_no_author_access_receiver_or_path() {
         Event { node: "m1".to_owned(), ..Event::new(Kind::Alert, "cannot reach receiver ops") },
         opened("receiver ops gets no alerts"),
         Event { stack: "shop".to_owned(), ..opened("a.lan admits visitors without a login") },
+        Event { stack: "shop".to_owned(), cause: Some(Cause::LoginOpen), ..opened("a.lan is open, in other words") },
         Event { stack: "shop".to_owned(), ..opened("the backup of volume shop:/srv/data has failed") },
     ];
     let shown = glance::events(&stored, 0);

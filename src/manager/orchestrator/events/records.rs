@@ -98,7 +98,8 @@ impl Records {
             let [stack, service, node] = [&alert.subject.stack, &alert.subject.service, &alert.subject.node]
                 .map(|name| name.clone().unwrap_or_default());
             let outcome = outcome.to_owned();
-            report.record(level, Event { stack, service, node, outcome, ..Event::new(Kind::Alert, text) });
+            let cause = Some(alert.cause);
+            report.record(level, Event { stack, service, node, outcome, cause, ..Event::new(Kind::Alert, text) });
         };
         if told.is_none() {
             record(level, "opened", alert.summary.clone());

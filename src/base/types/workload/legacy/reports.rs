@@ -3,6 +3,8 @@
 use crate::types::ObjectId;
 use crate::types::alert::Alert;
 use crate::types::api::StatusReport;
+use crate::types::event::Event;
+use crate::types::finding::Cause;
 use crate::types::object::UpdateStatus;
 
 /// The prefix of the notice that a manager shows when a recovered or restored swarm rejects it. Hints must not suggest
@@ -77,6 +79,16 @@ pub fn what_fails(alert: &Alert) -> &str {
     alert.summary.split("; ").next().unwrap_or_default()
 }
 
+/// Returns the cause of an event's alert. If the event names none that this version knows, only an open login is recognised.
+pub fn alert_cause(event: &Event) -> Option<Cause> {
+    match event.cause {
+        None | Some(Cause::Other) => event.text.contains(OPEN_LOGIN_WORDS).then_some(Cause::LoginOpen),
+        known => known,
+    }
+}
+
+/// Follows the site's address in the summary of [`Cause::LoginOpen`]. The public page of 0.5.0 hides events by these words.
+pub const OPEN_LOGIN_WORDS: &str = "admits visitors without a login";
 /// Begins the reason of an executor whose shim hangs.
 pub const HUNG: &str = "the shim does not answer";
 /// Begins each state of the built-in executor.
