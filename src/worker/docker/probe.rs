@@ -10,7 +10,7 @@ use super::health::CheckResult;
 use super::record::Record;
 use super::task::Step;
 use crate::executor::health::HealthCheck;
-use crate::executor::health::one_line;
+use crate::executor::health::{CheckFailure, one_line};
 use crate::shim::{Call, ContainerProcess, ShimHandle};
 use skep_base::http::{Frame, Request};
 use skep_base::sys::queue::Latest;
@@ -47,11 +47,11 @@ pub fn submit(step: &Step<'_>, task: ObjectId, record: &Record, check: HealthChe
 }
 
 /// The end of a failed check's output on one line, for the task's status.
-pub fn summary(result: &CheckResult) -> String {
+pub fn summary(result: &CheckResult) -> CheckFailure {
     match one_line(&result.output) {
-        _ if result.exit_code == -1 => result.output.clone(),
-        line if line.is_empty() => format!("non-zero exit ({})", result.exit_code),
-        line => line,
+        _ if result.exit_code == -1 => CheckFailure::Explained(result.output.clone()),
+        line if line.is_empty() => CheckFailure::Silent(format!("non-zero exit ({})", result.exit_code)),
+        line => CheckFailure::Explained(line),
     }
 }
 

@@ -436,7 +436,7 @@ impl Task {
             }
             Outcome::Ran(result) => {
                 health.on_failure(&check, now);
-                let output = probe::summary(&result);
+                let failure = probe::summary(&result);
                 note_check(step, &mut self.record, result, health.failures());
                 if step.engine.is_podman && !is_running {
                     health.next_probe = health.next_probe.max(now + PODMAN_PROBE_PAUSE);
@@ -445,9 +445,9 @@ impl Task {
                     // A check also fails in a container that has just exited.
                     self.observe(step)?;
                     if !self.has_ended() && self.exit_report_at.is_none() {
-                        self.on_unhealthy(step, &output);
+                        self.on_unhealthy(step, failure.text());
                     }
-                } else if let Some(message) = health.starting_message(now, self.record.message(), &output) {
+                } else if let Some(message) = health.starting_message(now, self.record.message(), &failure) {
                     self.report(step, TaskState::Starting, &message, TaskCause::Waiting);
                 }
             }

@@ -82,9 +82,11 @@ impl Health {
         }
     }
 
-    /// The new status message of a starting task whose probe has just failed with `output`, if one is due. `shown` is the
+    /// The new status message of a starting task whose probe has just failed, if one is due. `shown` is the
     /// present message. Each new message is a write to the swarm's log, so they become rarer the longer the task starts.
-    pub fn starting_message(&mut self, now: Instant, shown: &str, output: &str) -> Option<String> {
+    pub fn starting_message(&mut self, now: Instant, shown: &str, failure: &CheckFailure) -> Option<String> {
+        // The first probes of nearly every task fail. Their bare exit code would read as a crash of the task.
+        let CheckFailure::Explained(output) = failure else { return None };
         let message = format!("{WAITING_FOR_HEALTH}: {output}");
         if self.has_succeeded || now < self.report_from || message == shown {
             return None;
@@ -100,6 +102,22 @@ impl Health {
 
     pub const fn is_unhealthy(&self, check: &HealthCheck) -> bool {
         self.failures >= check.retries
+    }
+}
+
+/// What is known of a probe that has failed.
+pub enum CheckFailure {
+    /// The text is the probe's output, or says why the probe could not finish.
+    Explained(String),
+    /// The probe has printed nothing. The text is its exit status.
+    Silent(String),
+}
+
+impl CheckFailure {
+    pub fn text(&self) -> &str {
+        match self {
+            Self::Explained(text) | Self::Silent(text) => text,
+        }
     }
 }
 
@@ -190,11 +208,14 @@ mod tests {
         let config = HealthConfig { test: vec!["CMD".into(), "x".into()], ..HealthConfig::default() };
         let mut health = Health::new(&HealthCheck::new(&config).unwrap().unwrap(), Instant::default(), false);
         let at = |seconds: u64| Instant::default() + Duration::from_secs(seconds);
-        let reported = (0..120).filter(|now| health.starting_message(at(*now), "", &now.to_string()).is_some());
+        let refused = CheckFailure::Explained("refused".to_owned());
+        let reported = (0..120).filter(|now| health.starting_message(at(*now), "", &refused).is_some());
         assert_eq!(reported.collect::<Vec<_>>(), [1, 2, 3, 5, 8, 12, 18, 27, 41, 62, 92]);
-        let message = health.starting_message(at(200), "", "refused").unwrap();
+        let message = health.starting_message(at(200), "", &refused).unwrap();
         assert_eq!(message, "waiting for the health check: refused");
-        assert_eq!(health.starting_message(at(300), &message, "refused"), None);
+        assert_eq!(health.starting_message(at(300), &message, &refused), None);
+        let silent = CheckFailure::Silent("non-zero exit (7)".to_owned());
+        assert_eq!(health.starting_message(at(400), "", &silent), None);
     }
 
     #[test]

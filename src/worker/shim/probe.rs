@@ -4,7 +4,7 @@ use std::io::{self, PipeReader, Read as _};
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use crate::executor::health::{HealthCheck, one_line};
+use crate::executor::health::{CheckFailure, HealthCheck, one_line};
 use crate::linux::cgroup::Cgroup;
 use crate::linux::mark::{self, Mark};
 use crate::linux::pid_file::{self, Role};
@@ -55,13 +55,13 @@ impl Probe {
     }
 
     /// Why it could not start, or the end of its output on one line, or `otherwise` if there is none.
-    pub fn error(&mut self, otherwise: &str) -> String {
+    pub fn failure(&mut self, otherwise: &str) -> CheckFailure {
         if let Some(Err(error)) = self.child.outcome() {
-            return error;
+            return CheckFailure::Explained(error);
         }
         self.read();
         let line = one_line(&String::from_utf8_lossy(&self.output));
-        if line.is_empty() { otherwise.to_owned() } else { line }
+        if line.is_empty() { CheckFailure::Silent(otherwise.to_owned()) } else { CheckFailure::Explained(line) }
     }
 }
 

@@ -15,7 +15,7 @@ use super::layout::Layout;
 use super::output::Output;
 use super::probe::{self, Probe};
 use super::record::{Exit, Origin, Record, StopCause};
-use crate::executor::health::{Health, HealthCheck, LEFT_RUNNING, WAITING_FOR_HEALTH};
+use crate::executor::health::{CheckFailure, Health, HealthCheck, LEFT_RUNNING, WAITING_FOR_HEALTH};
 use crate::executor::stop::{SHORTEST_DRAIN, drain_limit, drain_pause, quiet_at};
 use crate::linux::budget::{Claim, Pool};
 use crate::linux::guard::Guard;
@@ -514,7 +514,7 @@ impl Task {
         }
         self.watch_spawn(now, context);
         let Some(mut probe) = self.probe.take_if(|probe| probe.pid == pid) else { return self.on_exit(exit, context) };
-        let result = if exit == Exit::Code(0) { Ok(()) } else { Err(probe.error(&exit.to_string())) };
+        let result = if exit == Exit::Code(0) { Ok(()) } else { Err(probe.failure(&exit.to_string())) };
         self.on_probe_result(result, now.since(probe.started), now, context);
     }
 
@@ -591,16 +591,17 @@ impl Task {
         if let Some(probe) = &mut self.probe {
             probe.read();
             if now >= probe.deadline {
-                let output = probe.error("no output");
+                let output = probe.failure("no output").text().to_owned();
                 let duration = now.since(probe.started);
                 self.cancel_probe(context);
-                self.on_probe_result(Err(format!("the health check timed out: {output}")), duration, now, context);
+                let failure = CheckFailure::Explained(format!("the health check timed out: {output}"));
+                self.on_probe_result(Err(failure), duration, now, context);
             }
         } else if let Some(health) = self.health.as_mut().filter(|health| now >= health.next_probe) {
             if context.layout.freezer().is_paused(self.id) {
                 health.next_probe = now + freezer::PROBE_RETRY;
             } else if let Err(error) = self.start_probe(now, context) {
-                self.on_probe_result(Err(error), Duration::ZERO, now, context);
+                self.on_probe_result(Err(CheckFailure::Explained(error)), Duration::ZERO, now, context);
             }
         }
         if context.has_daemon && self.is_unhealthy() && !self.record.keeps_unhealthy {
@@ -629,7 +630,13 @@ impl Task {
         }
     }
 
-    fn on_probe_result(&mut self, result: Result<(), String>, duration: Duration, now: Instant, context: &Context) {
+    fn on_probe_result(
+        &mut self,
+        result: Result<(), CheckFailure>,
+        duration: Duration,
+        now: Instant,
+        context: &Context,
+    ) {
         let (Some(health), Some((check, _))) = (&mut self.health, &self.record.health_check) else { return };
         let earliest = now + if self.record.container.is_some() { container::PROBE_PAUSE } else { PROBE_PAUSE };
         if result.is_err() && context.layout.freezer().excuses(duration) {
@@ -642,12 +649,12 @@ impl Task {
             // Not saved: the next shim probes again.
             if self.record.keeps_unhealthy && health.is_unhealthy(check) {
                 if !self.record.is_left_unhealthy() {
-                    self.record.set_state(self.record.status.state, LEFT_RUNNING, sentences::unhealthy(&error));
+                    self.record.set_state(self.record.status.state, LEFT_RUNNING, sentences::unhealthy(error.text()));
                 }
             } else if let Some(message) = health.starting_message(now, self.record.message(), &error) {
                 self.record.set_state(TaskState::Starting, &message, TaskCause::Waiting);
             }
-            self.probe_error = error;
+            error.text().clone_into(&mut self.probe_error);
             return;
         }
         health.on_success(check, now);
