@@ -172,8 +172,13 @@ fn only_a_change_replaces_tasks(host: &Host, builder: &str) {
     assert!(image.contains(second["images"][0]["digest"].as_str().unwrap()), "{image}");
 
     host.write("shop/start", "echo second; exec sleep 1000");
-    up("shop", "");
+    let log = run("shop", "--force-recreate 2>&1").ok();
+    assert!(log.lines().count() <= 15 && !log.contains("COPY start"), "{log}");
+    assert!(log.contains("shop_migrate, shop_web: built"), "{log}");
+    let log = run("shop", "--verbose 2>&1").ok();
+    assert!(log.contains("COPY start"), "{log}");
     host.write("shop/Dockerfile", format!("{DOCKERFILE}RUN echo no compiler; false"));
+    run("shop", "").refused(1, &["no compiler", "cannot build migrate, web"]);
     run("shop", "-q").refused(1, &["no compiler", "cannot build migrate"]);
     let plan = host.sh("cd shop; skep --json stack deploy --compose --dry-run").json();
     let web = plan.as_array().unwrap().iter().find(|step| step["name"] == "shop_web").unwrap();

@@ -1,7 +1,7 @@
 //! Keeps a long command from looking stuck: when standard error has been silent for a moment, a thread says what it is doing.
 //!
-//! A terminal gets one line with the time, which the next output erases. A log gets a few such lines and then only dots, so
-//! that a long wait adds two lines a minute.
+//! A terminal gets one line with the time, which the next output erases. A log gets a line for each 30 s of silence.
+//! The time counts from the start of the command.
 //!
 //! Invariant: while a [`Heartbeat`] exists, all output goes through [`print()`], [`redraw`] or [`make_way`]. Anything else could
 //! land in the middle of the thread's line.
@@ -110,10 +110,9 @@ struct Silence {
     is_terminal: bool,
     activity: String,
     last_text: String,
-    began: Instant,
+    command_began: Instant,
     next_beat: Instant,
-    beats: u32,
-    /// The thread's last line has no line break yet.
+    /// The thread's line is on the terminal.
     is_line_open: bool,
     is_paused: bool,
 }
@@ -124,18 +123,15 @@ impl Silence {
             is_terminal,
             activity: activity.to_owned(),
             last_text: String::new(),
-            began: now,
-            next_beat: now + PERIOD,
-            beats: 0,
+            command_began: now,
+            next_beat: now + longest_silence(is_terminal),
             is_line_open: false,
             is_paused: false,
         }
     }
 
     fn end(&mut self, now: Instant) {
-        self.began = now;
-        self.next_beat = now + PERIOD;
-        self.beats = 0;
+        self.next_beat = now + longest_silence(self.is_terminal);
     }
 
     /// Returns what to write now, if anything is due.
@@ -143,35 +139,26 @@ impl Silence {
         if self.is_paused || now < self.next_beat {
             return None;
         }
-        self.beats += 1;
-        let seconds = now.since(self.began).as_secs();
+        let seconds = now.since(self.command_began).as_secs();
         let line = format!("[{seconds} s] {:.200}", clean(&self.activity));
         if self.is_terminal {
-            self.next_beat = self.began + Duration::from_secs(seconds + 1);
+            self.next_beat = self.command_began + Duration::from_secs(seconds + 1);
             self.is_line_open = true;
             // Wrapping is off meanwhile, or one carriage return could not erase the line.
             return Some(format!("\r\x1b[?7l{line}\x1b[K\x1b[?7h"));
         }
-        self.next_beat = now + PERIOD;
-        if self.beats <= WHOLE_LINES {
-            return Some(line + "\n");
-        }
-        if self.is_line_open && !self.beats.is_multiple_of(BEATS_IN_A_LINE) {
-            return Some(".".to_owned());
-        }
-        let text = format!("{}{line} ", self.close_line());
-        self.is_line_open = true;
-        Some(text)
+        self.end(now);
+        Some(line + "\n")
     }
 
     /// Returns what brings the cursor to the start of an empty line.
     fn close_line(&mut self) -> &'static str {
-        match (std::mem::take(&mut self.is_line_open), self.is_terminal) {
-            (false, _) => "",
-            (true, true) => "\r\x1b[K",
-            (true, false) => "\n",
-        }
+        if std::mem::take(&mut self.is_line_open) { "\r\x1b[K" } else { "" }
     }
+}
+
+const fn longest_silence(is_terminal: bool) -> Duration {
+    if is_terminal { Duration::from_millis(1500) } else { Duration::from_secs(30) }
 }
 
 fn run() {
@@ -193,18 +180,13 @@ fn write(text: &str) {
 /// A process has one standard error, which all parts of its command share.
 static SILENCE: Mutex<Option<Silence>> = Mutex::new(None);
 
-/// Keeps a silence below 2 s, also on a busy machine.
-const PERIOD: Duration = Duration::from_millis(1500);
 const TICK: Duration = Duration::from_millis(100);
-/// Many CI systems show a line only when it has ended, so the first beats of a silence are whole lines.
-const WHOLE_LINES: u32 = 3;
-const BEATS_IN_A_LINE: u32 = 20;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Returns the output of ten silent minutes, and checks that it has no gap of 2 s.
+    /// Returns the output of ten silent minutes, and checks that a terminal has no gap of 2 s.
     fn check(is_terminal: bool) -> String {
         let began = monotonic();
         let mut silence = Silence::new(began, is_terminal, "web: saving\nthe image");
@@ -212,7 +194,7 @@ mod tests {
         let mut last = began;
         for tick in 0..6000 {
             let now = began + TICK * tick;
-            assert!(now.since(last) < Duration::from_secs(2));
+            assert!(!is_terminal || now.since(last) < Duration::from_secs(2));
             if let Some(text) = silence.beat(now) {
                 output += &text;
                 last = now;
@@ -222,10 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn a_long_step_adds_about_two_lines_a_minute_to_a_log() {
+    fn a_long_step_adds_two_lines_a_minute_to_a_log() {
         let log = check(false);
-        assert!((20..25).contains(&log.lines().count()), "{log}");
-        assert!(log.lines().all(|line| line.contains(" s] web: saving")) && log.ends_with(".\n"), "{log}");
+        assert_eq!(log.lines().count(), 19, "{log}");
+        for (number, line) in (1..).zip(log.lines()) {
+            assert!(line.starts_with(&format!("[{} s] web: saving", 30 * number)), "{log}");
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::command::error::cannot;
 use crate::command::exit::Failure;
 use crate::command::heartbeat::{self, Heartbeat};
 use crate::command::output::Output;
-use crate::command::progress::Board;
+use crate::command::progress::{Board, Verbosity};
 use crate::command::remote;
 use crate::stack::{Stack, Warnings};
 use skep_base::types::Code;
@@ -111,21 +111,17 @@ fn build_and_push(
     is_quiet: bool,
 ) -> Result<(Vec<Value>, Board), Failure> {
     heartbeat::set_activity("looking for the images and their builder");
-    let mut board = Board::new(is_quiet, stack.specs_mut().map(|spec| spec.annotations.name.clone()));
-    // Hold the progress lines back. They are printed below if a step has failed or data has been sent.
-    board.withhold();
-    let build_result = build::provide(context, stack, options, &mut board);
-    // `clear` only erases what is on the screen. The lines that are held back remain.
+    let verbosity = if is_quiet {
+        Verbosity::Quiet
+    } else if options.is_verbose {
+        Verbosity::Verbose
+    } else {
+        Verbosity::Normal
+    };
+    let mut board = Board::new(verbosity, stack.specs_mut().map(|spec| spec.annotations.name.clone()));
+    let images = build::provide(context, stack, options, &mut board);
     board.clear();
-    if build_result.is_err() {
-        board.release();
-    }
-    let images = build_result?;
-    let has_sent_data = images.iter().any(|image| image["sent_bytes"] != 0);
-    if has_sent_data {
-        board.release();
-    }
-    Ok((images, board))
+    Ok((images?, board))
 }
 
 /// Makes the checks that can refuse a deploy before the build.

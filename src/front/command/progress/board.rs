@@ -1,23 +1,29 @@
 //! Shows one line for each service on standard error. On a terminal the lines are redrawn in place. Elsewhere, as in
-//! the log of a CI job, each change prints a line.
+//! the log of a CI job, only the stages and the results are printed, and the heartbeat names what takes long.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use super::Progress;
+use super::{Progress, Style};
 use crate::command::heartbeat;
 use skep_base::sys::order::Order as _;
-use skep_base::sys::time::{Instant, monotonic};
 
 /// The progress of all services of `skep up`, under a headline.
 pub struct Board {
     pub(super) progress: Progress,
+    is_verbose: bool,
     headline: String,
     rows: Vec<Row>,
-    /// The lines that are held back from a log until the command turns out to change something. It is `None` while
-    /// lines are printed at once.
-    withheld: Option<Vec<String>>,
-    /// The time at which a row last got a new state. It is kept only for a log.
-    changed_at: Instant,
+    /// What a log has been told in this stage. A wait repeats its states at every poll.
+    logged: BTreeSet<String>,
+}
+
+/// How much a [`Board`] shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Verbosity {
+    Quiet,
+    Normal,
+    /// Each state of a service and each line of the builder is printed, also on a terminal.
+    Verbose,
 }
 
 struct Row {
@@ -27,86 +33,69 @@ struct Row {
 }
 
 impl Board {
-    pub fn new(is_quiet: bool, services: impl Iterator<Item = String>) -> Self {
+    pub fn new(verbosity: Verbosity, services: impl Iterator<Item = String>) -> Self {
+        let is_verbose = verbosity == Verbosity::Verbose;
+        let mut progress = Progress::new(verbosity == Verbosity::Quiet);
+        if is_verbose {
+            progress.style = Style::Plain { last: String::new() };
+        }
         let row = |service| Row { service, state: "waiting".to_owned(), is_active: false };
         Self {
-            progress: Progress::new(is_quiet),
+            progress,
+            is_verbose,
             headline: String::new(),
             rows: services.map(row).collect(),
-            withheld: None,
-            changed_at: monotonic(),
+            logged: BTreeSet::new(),
         }
     }
 
-    /// Returns whether the board is on a terminal, and not in a log.
-    pub const fn is_live(&self) -> bool {
-        self.progress.is_live()
+    pub const fn is_verbose(&self) -> bool {
+        self.is_verbose
     }
 
-    /// Holds the next lines back from a log, until [`Self::release`] prints them or [`Self::finish`] drops them.
-    pub fn withhold(&mut self) {
-        self.withheld.get_or_insert_default();
-    }
-
-    /// Prints the lines that were held back, and stops holding lines back.
-    pub fn release(&mut self) {
-        for line in self.withheld.take().unwrap_or_default() {
-            self.progress.note(&line);
+    /// Begins a stage of the command, such as the build or the rollback.
+    pub fn begin(&mut self, headline: &str) {
+        if self.headline != headline {
+            self.logged.clear();
         }
+        self.show(headline);
     }
 
-    /// Sets the headline, which says what the command does from now on.
-    pub fn begin(&mut self, headline: String) {
-        let is_new = self.headline != headline;
-        self.headline = headline;
-        if self.is_live() {
+    /// Sets the headline. A log gets it once in a stage, also if a count or a time in it changes.
+    pub(super) fn show(&mut self, headline: &str) {
+        headline.clone_into(&mut self.headline);
+        if self.progress.is_live() {
             self.draw();
-        } else if is_new {
-            self.log(self.headline.clone());
+        } else if self.logged.insert(headline.replace(|character: char| character.is_ascii_digit(), "")) {
+            self.progress.note(headline);
         }
-        heartbeat::set_activity(&self.headline);
+        heartbeat::set_activity(headline);
     }
 
-    /// Sets the state of a service. An active service stays in view when the terminal has too few rows for all.
+    /// Sets the state of a service, which is active while the command waits for it. A log gets the state that ends the
+    /// wait. An active service stays in view when the terminal has too few rows for all.
     pub fn set(&mut self, service: &str, state: &str, is_active: bool) {
-        if !self.rows.iter().any(|row| row.service == service) {
-            self.rows.push(Row { service: service.to_owned(), state: String::new(), is_active });
-        }
-        let Some(row) = self.rows.iter_mut().find(|row| row.service == service) else { return };
-        row.is_active = is_active;
-        let is_new = std::mem::replace(&mut row.state, state.to_owned()) != state;
-        if self.is_live() && (is_new || !self.progress.is_drawn()) {
-            self.draw();
-        } else if is_new {
-            self.changed_at = monotonic();
-            self.log(format!("{service}: {state}"));
-        }
-        if is_active {
-            heartbeat::set_activity(&format!("{service}: {state}"));
-        } else if !self.headline.is_empty() {
-            heartbeat::set_activity(&self.headline);
+        let was_active = self.rows.iter().any(|row| row.service == service && row.is_active);
+        self.set_row(service, state, is_active);
+        if self.is_verbose || (was_active && !is_active) {
+            self.log(&format!("{service}: {state}"));
         }
     }
 
-    /// Sets a state that changes too often for a log. A log gets it only from the heartbeat, after a silence.
-    pub fn set_if_live(&mut self, service: &str, state: &str) {
-        if self.is_live() {
-            self.set(service, state, true);
-        } else {
-            heartbeat::set_activity(&format!("{service}: {state}"));
+    /// Shows work that is under way for several services at once. A log gets it only from the heartbeat.
+    pub fn work(&mut self, services: &[&str], state: &str) {
+        for service in services {
+            self.set_row(service, state, true);
         }
+        heartbeat::set_activity(&format!("{}: {state}", services.join(", ")));
     }
 
-    /// Shows a line that the builder has printed. If the build takes long, it does not come from the cache, and a log
-    /// then gets all its lines.
-    pub fn output(&mut self, service: &str, line: &str) {
-        self.set_if_live(service, &format!("building: {}", line.trim()));
-        if !self.is_live() {
-            self.log(format!("{service} | {line}"));
+    /// Shows a result. A log gets one line for all of `services`.
+    pub fn report(&mut self, services: &[&str], state: &str) {
+        for service in services {
+            self.set_row(service, state, false);
         }
-        if monotonic().since(self.changed_at) > CACHED_BUILD {
-            self.release();
-        }
+        self.log(&format!("{}: {state}", services.join(", ")));
     }
 
     /// Erases the board, so that a message can be printed. The next change draws the board below that message.
@@ -114,23 +103,35 @@ impl Board {
         self.progress.clear();
     }
 
-    /// Sets the last headline, and drops the lines that were held back. The board stays on the terminal, above whatever
-    /// is printed next.
-    pub fn finish(&mut self, headline: String) {
-        self.withheld = None;
+    /// Sets the last headline. The board stays on the terminal, above whatever is printed next.
+    pub fn finish(&mut self, headline: &str) {
         self.begin(headline);
         self.progress.leave();
     }
 
-    /// Prints a line for a log, or holds it back.
-    fn log(&mut self, line: String) {
-        if let Some(lines) = &mut self.withheld
-            && lines.len() < MAX_WITHHELD
-        {
-            lines.push(line);
-        } else {
-            self.release();
-            self.progress.note(&line);
+    fn set_row(&mut self, service: &str, state: &str, is_active: bool) {
+        if !self.rows.iter().any(|row| row.service == service) {
+            self.rows.push(Row { service: service.to_owned(), state: String::new(), is_active });
+        }
+        let Some(row) = self.rows.iter_mut().find(|row| row.service == service) else { return };
+        row.is_active = is_active;
+        let is_new = std::mem::replace(&mut row.state, state.to_owned()) != state;
+        if self.progress.is_live() && (is_new || !self.progress.is_drawn()) {
+            self.draw();
+        }
+
+        if is_active {
+            heartbeat::set_activity(&format!("{service}: {state}"));
+        } else if let Some(awaited) = self.rows.iter().find(|row| row.is_active) {
+            heartbeat::set_activity(&format!("{}: {}", awaited.service, awaited.state));
+        } else if !self.headline.is_empty() {
+            heartbeat::set_activity(&self.headline);
+        }
+    }
+
+    fn log(&mut self, line: &str) {
+        if !self.progress.is_live() && self.logged.insert(line.to_owned()) {
+            self.progress.note(line);
         }
     }
 
@@ -148,13 +149,27 @@ fn lines(rows: &[Row], room: usize) -> Vec<String> {
 }
 
 const MAX_NAME_COLUMNS: usize = 24;
-const MAX_WITHHELD: usize = 5000;
-/// A build whose steps are all cached ends within this time.
-const CACHED_BUILD: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_log_gets_only_results_and_the_end_of_each_wait() {
+        let mut board = Board::new(Verbosity::Quiet, std::iter::empty());
+        board.work(&["job", "web"], "building");
+        board.report(&["job", "web"], "built");
+        for running in [0, 1, 2, 2] {
+            board.set("db", "1 of 1", false);
+            board.set("web", &format!("{running} of 2"), running < 2);
+        }
+        assert_eq!(board.logged, BTreeSet::from(["job, web: built", "web: 2 of 2"].map(str::to_owned)));
+
+        board.begin("rolling back");
+        board.show("9 s are left");
+        board.show("8 s are left");
+        assert_eq!(board.logged.len(), 2);
+    }
 
     #[test]
     fn lines_keep_their_order_unless_an_active_one_would_be_hidden() {

@@ -8,7 +8,7 @@ use std::io::{Write as _, stderr};
 use std::rc::Rc;
 use std::time::Duration;
 
-pub use self::board::Board;
+pub use self::board::{Board, Verbosity};
 use super::escape::clean;
 use super::heartbeat;
 use super::output::tell;
@@ -126,7 +126,7 @@ impl Progress {
                 headline.clone_into(last);
             }
             Style::Quiet | Style::Plain { .. } => {}
-            Style::Board(board) => board.borrow_mut().begin(headline.to_owned()),
+            Style::Board(board) => board.borrow_mut().show(headline),
             Style::Terminal { drawn_rows, drawn_columns } => {
                 let (columns, height) = size();
                 let rows = layout(headline, &details(), columns, height);

@@ -35,6 +35,8 @@ pub struct BuildOptions {
     /// The images are built, but not pushed.
     pub is_dry_run: bool,
     pub is_quiet: bool,
+    /// The builder's output is printed as it comes, and not only after a failure.
+    pub is_verbose: bool,
 }
 
 /// The images of a stack that have the same `build`, and are therefore built once.
@@ -122,14 +124,14 @@ fn build_all(
 
     // Check all groups before the first build, so that a mistake shows at once.
     for group in &*groups {
-        group.check(&builder, json).map_err(cannot("build", &group.images[0].key))?;
+        group.check(&builder, json).map_err(cannot("build", &group.keys()))?;
     }
 
     // Each build is given the groups that were built before it, because its Dockerfile may name their images in `FROM`.
-    board.begin(format!("building the images of {stack}"));
+    board.begin(&format!("building the images of {stack}"));
     let mut built_groups: Vec<&BuildGroup> = Vec::new();
     for group in groups.iter_mut() {
-        group.build(&builder, &built_groups, board, options, json)?;
+        group.build(&builder, &built_groups, board, json)?;
         built_groups.push(group);
     }
 
@@ -217,12 +219,12 @@ impl Deployed {
             Some(NEWEST) => NEWEST,
             // The service keeps its older version, because the newest version may have been rolled back.
             Some(older_index) if !is_newest_pushed_since_deploy => {
-                board.set(service, "keeps the deployed image, and not the one that was pushed last", false);
+                board.report(&[service], "keeps the deployed image, and not the one that was pushed last");
                 older_index
             }
             // The newest version was pushed after the last deploy, or no service runs a pushed version yet.
             Some(_) | None => {
-                board.set(service, "gets the image that was pushed last", false);
+                board.report(&[service], "gets the image that was pushed last");
                 NEWEST
             }
         }
@@ -367,6 +369,12 @@ fn platform(node: &Node) -> Option<String> {
     of_node(node).map(|platform| platform.to_string())
 }
 
+/// Returns the sorted names of the services that run one of `images`.
+fn service_names(images: &[BuiltImage]) -> Vec<&str> {
+    let names: BTreeSet<&str> = images.iter().flat_map(|image| &image.services).map(String::as_str).collect();
+    names.into_iter().collect()
+}
+
 impl BuildGroup {
     fn new(image: BuiltImage, name: PushedName) -> Self {
         Self { images: vec![image], names: vec![name], platforms: Vec::new(), local: Vec::new() }
@@ -375,6 +383,12 @@ impl BuildGroup {
     /// Returns whether the swarm has any version of the group's first image.
     fn was_pushed(&self) -> bool {
         !self.names[0].versions.is_empty()
+    }
+
+    /// Lists the keys of the services that have the group's `build`, for an error.
+    fn keys(&self) -> String {
+        let keys: Vec<&str> = self.images.iter().map(|image| image.key.as_str()).collect();
+        keys.join(", ")
     }
 
     /// Returns the specs of the services in `stack` that run an image of this group.
@@ -455,38 +469,47 @@ impl BuildGroup {
         builder: &Builder,
         built_groups: &[&Self],
         board: &mut Board,
-        options: &BuildOptions,
         json: bool,
     ) -> Result<(), Failure> {
-        let BuiltImage { key, services, build, .. } = &self.images[0];
-        // The progress is shown on the line of the group's first service.
-        let service = &services[0];
+        let first_image = &self.images[0];
+        let keys = self.keys();
+        let services = service_names(&self.images);
         let local_names = self.local_names();
         let tags: Vec<&str> = local_names.iter().map(String::as_str).collect();
 
         for platform in &self.platforms {
-            board.set(service, &format!("building for {platform}"), true);
+            let heading = format!("{}: output of the build for {platform}", services.join(", "));
+            board.work(&services, &format!("building for {platform}"));
+            if board.is_verbose() {
+                tell(&heading);
+            }
             // Make the name of each possible base image refer to its build for this platform.
             for base in built_groups {
-                base.retag_for(builder, &Platform::parse(platform)).map_err(cannot("build", key))?;
+                base.retag_for(builder, &Platform::parse(platform)).map_err(cannot("build", &keys))?;
             }
-            match builder.build(build, platform, &tags, |line| board.output(service, line)) {
+            let show_line = |line: &str| {
+                board.work(&services, &format!("building: {}", line.trim()));
+                if board.is_verbose() {
+                    tell(&format!("  | {line}"));
+                }
+            };
+            match builder.build(&first_image.build, platform, &tags, show_line) {
                 Ok(image) => self.local.push(image),
                 Err(failed_build) => {
                     board.clear();
                     if json {
-                        tell_json(&json!({ "service": service, "log": failed_build.last_lines }));
-                    } else if board.is_live() || options.is_quiet {
-                        // In these two modes, the builder's output is not on the screen.
+                        tell_json(&json!({ "service": first_image.services[0], "log": failed_build.last_lines }));
+                    } else if !board.is_verbose() {
+                        tell(&heading);
                         for line in &failed_build.last_lines {
-                            tell(&format!("{service} | {line}"));
+                            tell(&format!("  | {line}"));
                         }
                     }
-                    return Err(cannot("build", key)(failed_build.failure));
+                    return Err(cannot("build", &keys)(failed_build.failure));
                 }
             }
         }
-        board.set(service, "built", false);
+        board.report(&services, "built");
         Ok(())
     }
 
@@ -500,23 +523,22 @@ impl BuildGroup {
         options: &BuildOptions,
         board: &mut Board,
     ) -> Result<Vec<Value>, Failure> {
-        // Push the images. The progress is shown on the line of the group's first service.
-        let first_image = &self.images[0];
-        let service = &first_image.services[0];
-        let show = &mut |state: String| board.set_if_live(service, &state);
+        let services = service_names(&self.images);
+        let keys = self.keys();
+        let show = &mut |state: String| board.work(&services, &state);
         let mut pusher = Pusher { context, builder, is_dry_run: options.is_dry_run, show };
-        let mut pushed_version = pusher.push(&self.local, &self.names).map_err(cannot("push", &first_image.name))?;
+        let mut pushed_version = pusher.push(&self.local, &self.names).map_err(cannot("push the image of", &keys))?;
 
         // Show what was sent.
         let size_bytes = pushed_version.version.blobs.iter().map(|blob| blob.size).sum();
         let state = if !pushed_version.is_new {
-            "its image is unchanged".to_owned()
+            "the image is unchanged".to_owned()
         } else if options.is_dry_run {
-            "its image would be pushed".to_owned()
+            "the image would be pushed".to_owned()
         } else {
             format!("pushed {} of {}", binary_size(pushed_version.sent_bytes), binary_size(size_bytes))
         };
-        board.set(service, &state, false);
+        board.report(&services, &state);
 
         // Give the services the digest, and tell the stack which platforms and volumes the image declares.
         let declared = Declared {

@@ -616,7 +616,7 @@ const GET_EMULATOR: &str = if cfg!(target_os = "macos") {
 };
 const BUILDKIT: &str = "DOCKER_BUILDKIT";
 /// How many of the builder's last lines the error of a build shows.
-const KEPT_LINES: usize = 40;
+const KEPT_LINES: usize = 500;
 const MAX_LINE_BYTES: u64 = 16 << 10;
 
 #[cfg(test)]

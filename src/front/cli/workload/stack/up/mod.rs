@@ -73,6 +73,9 @@ pub struct UpArgs {
     /// Print only warnings and errors
     #[arg(short, long)]
     quiet: bool,
+    /// Print the builder's output, and each state of the services
+    #[arg(long, conflicts_with = "quiet")]
+    verbose: bool,
     /// Accepted for users of Compose: the images are built anyway
     #[arg(long = "build", hide = true, conflicts_with = "no_build")]
     _build: bool,
@@ -119,6 +122,7 @@ impl UpArgs {
                 program: self.build_with.clone(),
                 is_dry_run: self.dry_run,
                 is_quiet: self.quiet,
+                is_verbose: self.verbose,
             },
             rollout: RolloutOptions {
                 prunes: self.prune,

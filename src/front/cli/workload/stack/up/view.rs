@@ -76,7 +76,7 @@ impl<'a> UpView<'a> {
         if let Ok(revision) = deployed
             && !self.args.dry_run
         {
-            self.board.borrow_mut().finish(self.last_headline(*revision));
+            self.board.borrow_mut().finish(&self.last_headline(*revision));
             routes = self.announce_addresses(context, stack);
         }
 
@@ -127,10 +127,8 @@ impl<'a> UpView<'a> {
         sites::announce(context, &filter, self.may_change_routes, is_quiet)
     }
 
-    /// Prints the progress lines and the harmless warnings that were held back so far. They are held back to keep the
-    /// output short when a deploy changes nothing.
+    /// Prints the harmless warnings. They are held back to keep the output short when a deploy changes nothing.
     fn print_withheld(&mut self, json: bool) {
-        self.board.borrow_mut().release();
         for remark in self.remarks.drain(..) {
             warn(json, &remark);
         }
@@ -147,10 +145,11 @@ impl<'a> UpView<'a> {
 
     /// Sets the headline for the deploy or for its rollback.
     fn begin(&self) {
-        self.board.borrow_mut().begin(match self.rollback_to {
+        let headline = match self.rollback_to {
             Some(number) => format!("rolling {} back to revision {number}", self.stack),
             None => format!("deploying {}", self.stack),
-        });
+        };
+        self.board.borrow_mut().begin(&headline);
         self.board.borrow_mut().clear();
     }
 }
@@ -168,10 +167,8 @@ impl Observer for UpView<'_> {
             self.has_changes = plan.steps.iter().any(|step| step.action() != Action::Keep);
         }
         // A deploy that changes nothing keeps its output short. Any other prints what was held back so far.
-        if self.has_changes || self.args.dry_run || context.out.json {
+        if self.has_changes || self.args.dry_run || self.args.verbose || context.out.json {
             self.print_withheld(context.out.json);
-        } else {
-            self.board.borrow_mut().withhold();
         }
         if self.has_changes && !self.args.dry_run {
             self.begin();
@@ -204,7 +201,7 @@ impl Observer for UpView<'_> {
         let waited = waiter.on(&self.board).wait(context, targets);
         let mut board = self.board.borrow_mut();
         if let Err(CommandError::ServiceFailed(failure)) = &waited {
-            board.set(&failure.service, "has failed", true);
+            board.report(&[failure.service.as_str()], "has failed");
         }
         board.clear();
         waited.map(drop)
@@ -212,10 +209,8 @@ impl Observer for UpView<'_> {
 
     fn left_alone(&mut self, summary: &ServiceSummary) {
         let mut board = self.board.borrow_mut();
-        if board.is_live() {
-            board.set(&summary.service.spec.annotations.name, "unchanged", false);
-            board.clear();
-        }
+        board.set(&summary.service.spec.annotations.name, "unchanged", false);
+        board.clear();
     }
 
     fn rolling_back(&mut self, _: &mut CommandContext, _: &CommandError, to: u64) {
