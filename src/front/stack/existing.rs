@@ -228,7 +228,7 @@ fn is_container(spec: &ServiceSpec) -> bool {
     spec.task.container().is_some_and(|container| !container.is_host())
 }
 
-fn is_on_overlay(spec: &ServiceSpec) -> bool {
+pub(super) fn is_on_overlay(spec: &ServiceSpec) -> bool {
     is_container(spec) && spec.task.networks.iter().any(|it| it.target != HOST_NETWORK_ID)
 }
 

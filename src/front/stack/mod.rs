@@ -56,6 +56,7 @@ mod tags;
 mod travel;
 mod travel_read;
 mod up_defaults;
+mod up_drain;
 mod variables;
 pub mod versions;
 mod yaml;

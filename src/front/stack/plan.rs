@@ -12,6 +12,7 @@ pub(super) use super::versions::StoredData;
 use super::versions::{self, FOLLOWED_LABEL, VERSION_OF_LABEL, original};
 use super::{
     DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack, ports,
+    up_drain,
 };
 use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec};
@@ -342,6 +343,7 @@ impl<'a> Planner<'a> {
         if let Some(old) = self.deployed_service(name) {
             return self.update(old, new, directory, warnings);
         }
+        up_drain::add_default(&mut new.spec, None, self.stack, self.existing);
         for warning in self.existing.gaps.warnings(None, &new.spec) {
             warnings.push(warning);
         }
@@ -370,6 +372,7 @@ impl<'a> Planner<'a> {
         if new.is_compose && self.existing.to_restart.contains(&old.id) {
             new.spec.task.force_update += 1;
         }
+        up_drain::add_default(&mut new.spec, Some(&old.spec), self.stack, self.existing);
         let changes = reasons_for_update(old, &new.spec, directory.as_deref());
         // The directory label is set after the comparison, so that deploying from another checkout causes no update.
         set_directory(&mut new.spec, directory);

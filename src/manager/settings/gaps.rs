@@ -46,6 +46,11 @@ impl Gaps {
         (cause == GapCause::Data || is_served(old) && is_served(new)).then_some(cause)
     }
 
+    /// Returns whether the update order is start-first, and nothing overrules it.
+    pub fn starts_first(&self, spec: &ServiceSpec) -> bool {
+        self.obstacles(spec).is_empty()
+    }
+
     /// What a user should know of the updates of `new`: of this one, or of all from now on. `old` is `None` for a new service.
     pub fn warnings(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Vec<String> {
         let mut warnings = self.without_effect(new);
