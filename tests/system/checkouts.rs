@@ -58,6 +58,31 @@ fn a_mistyped_target_asks_and_so_does_its_mend_but_not_a_target_that_follows_the
     node.skep("exec shop_db test -e /db/row").ok();
 }
 
+#[test]
+fn each_deploy_from_a_laptop_names_a_folder_that_is_too_large_to_travel() {
+    let Some(lan) = Lan::start() else { return };
+    let Some(busybox) = Image::busybox() else { return };
+    let project = PROJECT.replace("IMAGE", &busybox.push(&lan, "busybox:latest"));
+    let node = lan.host("m");
+    node.start_node(node.container_flags());
+    let key = node.skep("user add team --role admin").ok();
+    let laptop = lan.host("laptop");
+    let check_out = |host: &Host| {
+        host.write("/srv/shop/compose.yaml", project.replace("SOURCE:/data", "./dist:/www:ro"));
+        host.write("/srv/shop/dist/bundle.js", "x".repeat(600_000));
+    };
+    let up = format!("cd /srv/shop; unset SKEP_DATA_DIR; SKEP_CONTEXT={} skep up", key.trim());
+    let advice = ["./dist is not deployed", "dockerfile_inline", "COPY . /www"];
+
+    check_out(&laptop);
+    laptop.sh(&up).refused(3, &[advice[0], advice[1], "hint: build it into the image"]);
+    check_out(&node);
+    let on_node = node.sh("cd /srv/shop; skep up 2>&1").ok();
+    assert!(!on_node.contains(advice[0]), "{on_node}");
+    let again = laptop.sh(&format!("{up} 2>&1")).ok();
+    assert!(again.contains("is up to date") && advice.iter().all(|text| again.contains(text)), "{again}");
+}
+
 fn check(lan: &Lan, node: &Host) {
     let Some(busybox) = Image::busybox() else { return };
     let project = PROJECT.replace("IMAGE", &busybox.push(lan, "busybox:latest"));

@@ -54,6 +54,7 @@ mod storage;
 mod swarm;
 mod tags;
 mod travel;
+mod travel_advice;
 mod travel_read;
 mod up_defaults;
 mod up_drain;

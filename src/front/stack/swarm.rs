@@ -9,6 +9,7 @@ use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, StoredData};
 use super::step::{Operation, Step};
 use super::storage::{self, Facts, ImageFindings, KeptData, NewClaim, Origin, StoragePlan};
+use super::travel_advice::{self, Unsent};
 use super::{DataSpec, NAMESPACE_LABEL, Stack, jobs, misplaced_labels, role, travel, up_defaults};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
@@ -47,6 +48,7 @@ struct DeployInputs {
     existing: Existing,
     /// The completed jobs that `skep up` runs again only if a related service changes.
     completed_jobs: BTreeSet<ObjectId>,
+    unsent: Vec<Unsent>,
     kept_data: KeptData,
     facts: Facts,
     image_findings: ImageFindings,
@@ -105,7 +107,7 @@ impl Swarm<'_> {
 
         // Turn small read-only mounts into secrets, and the other relative paths into paths on the nodes.
         let properties = SwarmProperties::read(self.client, self.timeout)?;
-        travel::pack(stack, &existing.services, properties.has_older_node, warnings);
+        let unsent = travel::pack(stack, &existing.services, properties.has_older_node, warnings);
         let origin = Origin { is_deployer, is_local: options.is_local };
         let kept_data = self.keep_data(stack, &existing.services, origin, warnings)?;
 
@@ -122,7 +124,7 @@ impl Swarm<'_> {
         facts.is_of_deployer = is_deployer;
         self.add_platforms_and_defaults(stack, &existing, &properties, warnings)?;
         self.check_entry_ports(stack, &existing.services)?;
-        Ok(DeployInputs { existing, completed_jobs, kept_data, facts, image_findings })
+        Ok(DeployInputs { existing, completed_jobs, unsent, kept_data, facts, image_findings })
     }
 
     /// Reads the swarm's services into `existing`, and marks the services that must be restarted even if unchanged.
@@ -169,12 +171,14 @@ impl Swarm<'_> {
         options: DeployOptions,
         warnings: &mut Warnings,
     ) -> Result<StoragePlan, ClientError> {
-        let DeployInputs { existing, kept_data, facts, image_findings, .. } = inputs;
+        let DeployInputs { existing, unsent, kept_data, facts, image_findings, .. } = inputs;
         // The nodes are asked a second time, because completing the specs can have added pinned volumes.
         facts.ask(self.client, stack, &existing.services, self.timeout);
         image_findings.check(facts).map_err(ClientError::Refused)?;
         kept_data.note_own_files(facts);
         let storage = StoragePlan::new(stack, &existing.services, facts, options.skips_silent_nodes, warnings);
+
+        travel_advice::warn(stack, unsent, |source| kept_data.goes_stale(stack, &storage, source), warnings);
 
         // The claims help to tell whether an update leaves a service without a running task for a while.
         let new_claims = storage.claims.iter().map(|claim| &claim.name);

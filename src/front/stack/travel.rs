@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use super::node::{Node, Warnings};
 use super::plan::{DeployPlan, Existing};
 use super::step::Step;
+use super::travel_advice::Unsent;
 use super::travel_read::{Obstacle, Owner, read};
 use super::{DataDefinition, DataSpec, NAMESPACE_LABEL, ServiceDefinition, Stack};
 use skep_base::types::Kind;
@@ -51,12 +52,17 @@ fn writable_bind_source(mount: &Node) -> Option<&str> {
 }
 
 /// Replaces each small, read-only bind mount of the project by secrets that hold the mount's files. Each replaced
-/// mount is recorded in the field `travelled` of its service.
+/// mount is recorded in the field `travelled` of its service. Returns the read-only mounts that stay.
 ///
 /// `services` lists all services of the swarm. `has_older_node` says that some node is too old to unpack an archive.
 /// In that case, a service gets archives only if its deployed spec already uses archives.
-pub(super) fn pack(stack: &mut Stack, services: &[Service], has_older_node: bool, warnings: &mut Warnings) {
-    let Some(given_directory) = stack.directory.as_deref().map(Path::new) else { return };
+pub(super) fn pack(
+    stack: &mut Stack,
+    services: &[Service],
+    has_older_node: bool,
+    warnings: &mut Warnings,
+) -> Vec<Unsent> {
+    let Some(given_directory) = stack.directory.as_deref().map(Path::new) else { return Vec::new() };
     let real_directory = real_path(given_directory);
     let written = written_paths(stack, given_directory, &real_directory, services);
     let mut packer = Packer {
@@ -65,12 +71,14 @@ pub(super) fn pack(stack: &mut Stack, services: &[Service], has_older_node: bool
         written,
         packed: BTreeMap::new(),
         data: &mut stack.data,
+        unsent: Vec::new(),
     };
     for service in &mut stack.services {
         let name = &service.spec.annotations.name;
         let old = services.iter().map(|deployed| &deployed.spec).find(|spec| spec.annotations.name == *name);
         packer.pack_mounts(service, old, has_older_node, warnings);
     }
+    packer.unsent
 }
 
 /// Adds steps that remove the unused secrets which earlier deploys have made from mounts. A secret is still in use if
@@ -104,6 +112,7 @@ struct Packer<'a> {
     packed: BTreeMap<(PathBuf, Option<Owner>), Result<Packed, Obstacle>>,
     /// The stack's secrets and configs, to which the new secrets are added.
     data: &'a mut Vec<DataDefinition>,
+    unsent: Vec<Unsent>,
 }
 
 /// The data of a mount's source, in a form that secrets can hold.
@@ -176,8 +185,16 @@ impl Packer<'_> {
         let owner = FILES_OWNER.of(&service.spec.annotations.labels);
 
         for mount in mounts(&service.spec).to_vec() {
-            let Some(source) = self.source_of(&mount, &service.spec, old) else { continue };
-            match self.pack_source(&source, owner, allows_archive) {
+            if !is_plain_read_only_bind(&mount) || is_shared(&service.spec.annotations.labels, &mount) {
+                continue;
+            }
+            let source = real_path(Path::new(&mount.source));
+            let is_deployed_as_bind = old.is_some_and(|old| has_bind_at(old, &mount));
+            let packed = match self.pack_source(&source, owner, allows_archive) {
+                Ok(_) if is_deployed_as_bind => Err(Obstacle::Deployed),
+                packed => packed,
+            };
+            match packed {
                 Ok(packed) => {
                     // Docker Desktop lets every user of a container read a mounted file, and Linux does not.
                     if !cfg!(node) && owner.is_none() && packed.has_private_entry() {
@@ -188,45 +205,27 @@ impl Packer<'_> {
                     self.replace(service, mount, &source, &packed);
                 }
                 Err(obstacle) => {
-                    // Nobody expects data, such as a database, to become secrets. So a mount that seems to hold data
-                    // gets a warning only if an earlier deploy turned that mount into secrets.
+                    // Nobody expects data, such as a database, to become secrets, unless an earlier deploy did that.
                     let was_secrets_before = old.is_some_and(|old| has_travelled(old, &mount));
-                    if was_secrets_before || !obstacle.suggests_data() {
-                        warnings.add(&service.location, format!("{} stays a bind mount: {obstacle}", mount.source));
-                    }
+                    self.unsent.push(Unsent {
+                        service: service.key.clone(),
+                        is_unexpected: was_secrets_before || !(is_deployed_as_bind || obstacle.suggests_data()),
+                        is_written: self.written.iter().any(|path| source.starts_with(path)),
+                        mount,
+                        obstacle,
+                    });
                 }
             }
         }
     }
 
-    /// Returns the real path of the source of `mount`. Returns `None` if the mount is not eligible to become secrets.
-    ///
-    /// Only a read-only bind mount inside the project is eligible. There are two exceptions: a mount that `spec` marks
-    /// as shared, and a mount whose target already has a bind mount in the deployed spec `old`.
-    fn source_of(&self, mount: &Mount, spec: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<PathBuf> {
-        if !is_plain_read_only_bind(mount) {
-            return None;
-        }
-
-        let is_same_bind =
-            |other: &Mount| matches!(other.kind, MountKind::Bind(_)) && clean(&other.target) == clean(&mount.target);
-        let is_deployed_as_bind = old.is_some_and(|old| mounts(old).iter().any(is_same_bind));
-        if is_deployed_as_bind || is_shared(&spec.annotations.labels, mount) {
-            return None;
-        }
-
-        // If the project's directory is `/`, no mount is eligible. Every path is inside such a project, so even
-        // `/etc/localtime` would be copied from the client's machine.
-        let is_project_in_root = self.directory.parent().is_none();
-        if is_project_in_root {
-            return None;
-        }
-        let source = real_path(Path::new(&mount.source));
-        source.starts_with(&self.directory).then_some(source)
-    }
-
     /// Reads `source` into a form that secrets can hold, or returns the reason why it must stay a bind mount.
     fn pack_source(&mut self, source: &Path, owner: Option<Owner>, allows_archive: bool) -> Result<Packed, Obstacle> {
+        // If the project's directory is `/`, no mount is eligible. Every path is inside such a project, so even
+        // `/etc/localtime` would be copied from the client's machine.
+        if self.directory.parent().is_none() || !source.starts_with(&self.directory) {
+            return Err(Obstacle::Outside);
+        }
         if let Some(path) = self.written.iter().find(|path| path.starts_with(source) || source.starts_with(path)) {
             return Err(Obstacle::Written(path.clone()));
         }
@@ -355,6 +354,12 @@ fn secret_references(spec: &ServiceSpec) -> &[SecretReference] {
     spec.task.container().map_or(&[], |container| &container.secrets)
 }
 
+/// Returns whether the deployed spec `old` has a bind mount at the target of `mount`.
+fn has_bind_at(old: &ServiceSpec, mount: &Mount) -> bool {
+    let target = clean(&mount.target);
+    mounts(old).iter().any(|other| matches!(other.kind, MountKind::Bind(_)) && clean(&other.target) == target)
+}
+
 /// Returns whether the deployed spec `old` gets secrets at the target of `mount`.
 fn has_travelled(old: &ServiceSpec, mount: &Mount) -> bool {
     for secret in secret_references(old) {
@@ -404,7 +409,7 @@ mod tests {
     use super::*;
     use crate::stack::plan::StoredData;
     use crate::stack::tests::Directory;
-    use crate::stack::{Dialect, Input, Project, Source};
+    use crate::stack::{Dialect, Input, Project, Source, travel_advice};
     use skep_base::types::ObjectId;
     use skep_base::types::workload::archive::MAX_BYTES;
 
@@ -454,7 +459,8 @@ mod tests {
     /// Packs the stack, and returns the targets of the first service's secrets, followed by the warnings.
     fn check(mut stack: Stack, existing: &[Service], has_older_node: bool) -> Vec<String> {
         let mut warnings = Warnings::default();
-        pack(&mut stack, existing, has_older_node, &mut warnings);
+        let unsent = pack(&mut stack, existing, has_older_node, &mut warnings);
+        travel_advice::warn(&stack, &unsent, |_| false, &mut warnings);
         let secrets = &stack.services[0].spec.task.container().unwrap().secrets;
         secrets.iter().map(|it| it.target.clone().unwrap().name).chain(warnings.messages()).collect()
     }
@@ -472,6 +478,31 @@ mod tests {
         assert_eq!(check("./limit"), ["/t/.skep-archive-0", "/t/.skep-archive-1"]);
         assert_eq!(["./large", "./missing", "../outside", "./escape"].map(check), [[""; 0]; 4]);
         assert!(check("./pipes").concat().contains("pipes/pipe is a socket, a pipe or a device"));
+    }
+
+    #[test]
+    fn each_deploy_from_another_machine_says_how_to_build_in_what_does_not_travel() {
+        let top = files();
+        let said = |services: &str| {
+            let mut stack = load(&top, services);
+            let existing = deployed(&stack);
+            let mut warnings = Warnings::default();
+            let unsent = pack(&mut stack, &existing, false, &mut warnings);
+            travel_advice::warn(&stack, &unsent, |_| true, &mut warnings);
+            warnings.messages().join("\n")
+        };
+        for (keys, expected) in [
+            ("image: i, volumes: ['./large:/t:ro']", "./large is not deployed, because it has more than 512000"),
+            ("image: i, volumes: ['./conf:/t:ro']", r#"{context: "./conf", dockerfile_inline: "FROM i\nCOPY . /t"}"#),
+            ("image: i, volumes: ['./conf:/t:ro', '../outside:/u:ro']", r#"COPY app/conf /t\nCOPY outside /u"}"#),
+            ("image: i, volumes: ['./large:/a b:ro']", r#"COPY [\"large\",\"/a b\"]"#),
+            ("build: ., volumes: ['./large:/t:ro']", "add `COPY large /t` to its Dockerfile"),
+        ] {
+            let said = said(&format!("a: {{{keys}}}"));
+            assert!(said.contains(expected), "{said}");
+        }
+        assert_eq!(said(&format!("{}, b: {{image: i, volumes: ['./conf:/t']}}", service("./conf"))), "");
+        assert_eq!(said("a: {image: i, volumes: ['./large:/t:ro'], deploy: {labels: {skep.volumes.shared: /t}}}"), "");
     }
 
     #[test]

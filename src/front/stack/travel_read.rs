@@ -31,12 +31,16 @@ pub(super) enum Obstacle {
     Unreadable { path: PathBuf, why: String },
     #[error("a node of the swarm is too old to get a directory or an empty file")]
     OlderNode,
+    #[error("it is outside the project's directory")]
+    Outside,
+    #[error("the service was deployed with a bind mount there")]
+    Deployed,
 }
 
 impl Obstacle {
     /// Returns whether the obstacle suggests that the mount holds data, such as a database, and not configuration.
     pub(super) const fn suggests_data(&self) -> bool {
-        matches!(self, Self::Missing | Self::TooLarge | Self::TooMany | Self::Written(_))
+        matches!(self, Self::Missing | Self::TooLarge | Self::TooMany | Self::Written(_) | Self::Outside)
     }
 }
 

@@ -15,6 +15,7 @@ use skep_base::types::workload::volumes::paths::link_refusal;
 use skep_base::types::{Code, NodeId, Status};
 use skep_manager::constraint::{Constraint, has_platform, platforms};
 use skep_manager::scheduler::Obstacle;
+use skep_manager::volumes::mounts::host_path;
 use skep_manager::volumes::search::{DataLocation, conflicting_writer, is_released, stop_command, takes_tasks};
 use skep_manager::volumes::{affinity, names};
 
@@ -555,10 +556,16 @@ impl StoragePlanner<'_> {
         let hostname = facts.hostname(node);
         let checkout_path = facts.checkout_paths.get(path).unwrap_or(path);
         let why = format!("this machine has {checkout_path}, and the node {hostname} does not");
-        let hint = format!(
-            "copy it to {path} on {hostname}, or mount it with `:ro` so that it is sent with the service, if it has at \
-             most 512,000 bytes"
-        );
+        let mut all_mounts = self.stack.services.iter().flat_map(|service| super::owners::mounts(&service.spec));
+        let is_written = all_mounts.any(|mount| !mount.read_only && host_path(mount).is_some_and(|it| it == path));
+        let hint = if is_written {
+            format!(
+                "copy it to {path} on {hostname}, or mount it with `:ro` so that it is sent with the service, if it has \
+                 at most 512,000 bytes"
+            )
+        } else {
+            format!("build it into the image; or keep it on {hostname} yourself, and write its absolute path there")
+        };
         Err(self.refuse(source, why, hint))
     }
 

@@ -156,6 +156,17 @@ impl KeptData {
         }
     }
 
+    /// Returns whether the checkout has files at `source`, while a task may mount that path on another machine. It is
+    /// false for a source that the files give as an absolute path, because that names a path on the node.
+    pub fn goes_stale(&self, stack: &Stack, plan: &StoragePlan, source: &str) -> bool {
+        let facts = &self.facts;
+        let name = volumes::path_name(&stack.name, source);
+        let is_pinned_here = facts.claim(&name).is_some_and(|claim| claim.node == facts.here)
+            || plan.claims.iter().any(|claim| claim.name == name && claim.node == facts.here);
+        let runs_here = facts.is_on_node && (is_pinned_here || facts.nodes.len() == 1);
+        facts.own_paths.contains(source) && !runs_here
+    }
+
     /// Records in `facts` which mounted paths have files in the client's project directory. This also records where the
     /// client has those files, because the client's path can differ from the node's path.
     pub fn note_own_files(&self, facts: &mut Facts) {
