@@ -186,7 +186,8 @@ fn the_events_of_an_alert_follow_its_impact_and_tell_its_true_length() {
     world.recorder = recorder;
     world.change_leader(0);
     world.run(1000);
-    let opened = Alert { impact: Impact::Degraded, summary: "it fails".to_owned(), ..Alert::default() };
+    let opened =
+        Alert { cause: Cause::LoginOpen, impact: Impact::Degraded, summary: "it fails".to_owned(), ..Alert::default() };
     let worse = Alert { impact: Impact::Down, escalations: 1, ..opened.clone() };
     let ended = Alert { recovered_at: Some(Timestamp(20_000)), ended: Some(Timestamp(50_000)), ..worse.clone() };
     for alert in [opened, worse, ended] {
@@ -194,6 +195,7 @@ fn the_events_of_an_alert_follow_its_impact_and_tell_its_true_length() {
         world.run(1000);
     }
     let events = events();
+    assert!(events.iter().all(|event| event.cause == Some(Cause::LoginOpen)));
     let told: Vec<_> = events.iter().map(|event| (event.level, event.text.as_str())).collect();
     assert_eq!(
         told,
