@@ -39,16 +39,6 @@ impl Node {
             && self.description.facts().executors.is_empty()
     }
 
-    /// The status message that a recovery stores, so that every later leader knows which nodes to wait for.
-    #[doc(hidden)]
-    pub const AWAITED: &str = "it has not reconnected since the swarm was recovered or restored";
-
-    /// Whether it was ready before a recovery or restore, and has had no session since.
-    #[doc(hidden)]
-    pub fn is_awaited(&self) -> bool {
-        self.status.state == NodeState::Ready && self.status.message == Self::AWAITED
-    }
-
     /// A node of which nothing is known yet but that it is taken in with a role.
     pub fn new(id: NodeId, role: Role) -> Self {
         Self {

@@ -5,7 +5,7 @@ use crate::types::alert::Alert;
 use crate::types::api::StatusReport;
 use crate::types::event::Event;
 use crate::types::finding::Cause;
-use crate::types::object::UpdateStatus;
+use crate::types::object::{Node, NodeState, UpdateStatus};
 
 /// The prefix of the notice that a manager shows when a recovered or restored swarm rejects it. Hints must not suggest
 /// `skep recover` for such a manager, because that would create yet another swarm.
@@ -56,6 +56,18 @@ impl ShimFailure {
     /// daemon may have written it, so the words of [`HUNG`] never change.
     pub fn of_reason(reason: &str) -> Self {
         if reason.starts_with(HUNG) { Self::Hung } else { Self::Other }
+    }
+}
+
+impl Node {
+    /// The status message that a recovery stores, so that every later leader knows which nodes to wait for.
+    #[doc(hidden)]
+    pub const AWAITED: &str = "it has not reconnected since the swarm was recovered or restored";
+
+    /// Whether it was ready before a recovery or restore, and has had no session since.
+    #[doc(hidden)]
+    pub fn is_awaited(&self) -> bool {
+        self.status.state == NodeState::Ready && self.status.message == Self::AWAITED
     }
 }
 
