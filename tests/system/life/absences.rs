@@ -1,8 +1,6 @@
 //! The steps in which the site must go on while a machine or its daemon is still away.
 
-use std::time::{Duration, Instant};
-
-use serde_json::Value;
+use std::time::Duration;
 
 use super::judges::{GRACE, RECOVERY, Verdict, require, within};
 use super::model::now_s;
@@ -43,30 +41,16 @@ impl Life<'_> {
     pub fn deploy_without_daemon(&mut self, actor: Actor, version: Version) -> Verdict {
         // Only a daemon starts tasks, and the data of a node that is down is out of reach. So the machine has no data,
         // and gets no new task.
-        let mut indexes: Vec<usize> = (0..self.world.nodes.len()).collect();
-        for service in ["web", "db"] {
-            let taken = self.machine_of(service)?;
-            indexes.retain(|index| *index != taken);
-        }
-        let index = indexes[0];
+        let index = self.spare_machine()?;
         if self.machine_of("queue")? == index {
             self.move_queue()?;
         }
         let name = self.world.nodes[index].name.clone();
         self.admin(&format!("node update --availability pause {name}"), "a machine can be paused")?;
-        let had_api = self.machine_of("api")? == index;
 
         self.world.note(&format!("the daemon of {name} is killed"));
         self.world.nodes[index].kill("node", "KILL");
-        let began = Instant::now();
-        let mut services = self.deploy_and_judge_outcome(actor, version, "up")?.to_vec();
-        // A node that is declared down loses its tasks at once. If the deploy is slower than that, `api` has a gap that
-        // no update has caused.
-        if had_api && self.was_down_before_api_started(index) {
-            self.world.note(&format!("{name} was declared down before the new task of api ran"));
-            services.retain(|service| *service != "api");
-        }
-        self.judge_requests(began, &services)?;
+        self.deploy(actor, version, "up")?;
 
         self.world.note(&format!("the daemon of {name} starts"));
         let node = &self.world.nodes[index];
@@ -77,18 +61,10 @@ impl Life<'_> {
         self.machine_of("api").map(drop)
     }
 
-    /// Whether the machine is down, and was already down when the current task of `api` began to run.
-    fn was_down_before_api_started(&self, index: usize) -> bool {
-        let ask = |command: &str| self.other_than(index).skep(&format!("--json {command} --timeout 1m")).json();
-        let node = ask(&format!("node inspect {}", self.world.nodes[index].name));
-        let tasks = ask("service ps shop_api");
-        let is_current = |task: &&Value| task["desired_state"] == "running";
-        let current_id = tasks.as_array().unwrap().iter().find(is_current).unwrap()["id"].as_str().unwrap();
-        let task = ask(&format!("task inspect {current_id}"));
-
-        let parse_time = |time: &Value| humantime::parse_rfc3339(time.as_str().unwrap()).unwrap();
-        let changed_at = parse_time(&node["meta"]["updated_at"]);
-        node["status"]["state"] == "down" && changed_at < parse_time(&task["status"]["timestamp"])
+    /// Returns the index of the first machine that has neither `web` nor `db`.
+    pub fn spare_machine(&self) -> Verdict<usize> {
+        let taken = [self.machine_of("web")?, self.machine_of("db")?];
+        Ok((0..self.world.nodes.len()).find(|index| !taken.contains(index)).unwrap())
     }
 
     /// Fails if `entry` does not serve `api` although the node `lost` is already down. The state is read before each

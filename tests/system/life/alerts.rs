@@ -6,21 +6,23 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::judges::{RECOVERY, Verdict, require, time, within};
+use super::known::KnownFailure;
 use super::model::now_s;
 use super::play::Life;
-use super::project::Quirk;
+use super::project::{Quirk, SITES};
 use super::steps::{Action, Change, Fault};
-use super::timeline::{DUE_S, Explanation, MISSED, Message, NO_END, Span, Timeline, WAIT_S};
+use super::timeline::{DUE_S, Explanation, MISSED, Message, Span, Timeline, WAIT_S};
 use super::world::WEBHOOK;
 use crate::frame::Receiver;
 
-/// Counts what the judge has seen, to show that lives which pass have tested something.
+/// Counts what the judges have seen, to show that lives which pass have tested something.
 #[derive(Default)]
 pub struct Tally {
     pub outages: usize,
     /// The number of outages that lasted for longer than the wait.
     pub long_outages: usize,
     pub messages: usize,
+    pub known_failures: Vec<KnownFailure>,
 }
 
 impl Life<'_> {
@@ -38,7 +40,7 @@ impl Life<'_> {
         if !self.options.has_judge("alerts") {
             return Ok(());
         }
-        self.await_messages(MISSED, |timeline| timeline.is_reported(site, timeline.now_s))?;
+        self.await_report(site)?;
         for node in &self.world.nodes {
             let ended = node.skep("--json status --timeout 1m");
             let status: Value = serde_json::from_str(&ended.stdout).unwrap_or_default();
@@ -50,21 +52,34 @@ impl Life<'_> {
         Ok(())
     }
 
-    /// Waits until no site is reported as down.
-    pub fn await_ends(&self) -> Verdict {
-        self.await_messages(NO_END, |timeline| {
-            timeline.requests.keys().all(|site| !timeline.is_reported(site, timeline.now_s))
+    pub fn await_report(&self, site: &str) -> Verdict {
+        self.await_messages(MISSED, DUE_S, |timeline| timeline.is_reported(site, timeline.now_s))
+    }
+
+    /// Waits for an open alert about the node, stack, service or volume with that name.
+    pub fn await_alert(&self, kind: &str, name: &str) -> Verdict {
+        self.world.note(&format!("an alert of the kind {kind} about {name} is due"));
+        self.await_messages("a failure that lasts has an alert of its kind", DUE_S, |timeline| {
+            timeline.open_at(timeline.now_s).any(|message| message.kind == kind && message.is_about(name))
         })
     }
 
-    pub fn await_messages(&self, rule: &'static str, have_come: impl Fn(&Timeline) -> bool) -> Verdict {
+    /// Waits until all alerts have ended, apart from that of a failed deploy which no good one has followed.
+    pub fn await_ends(&self) -> Verdict {
+        let stays = |message: &Message| self.model.has_failed_deploy && message.kind == "update-failed";
+        self.await_messages("every alert ends once its cause is gone", QUIET_S + DUE_S, |timeline| {
+            timeline.open_at(timeline.now_s).all(stays)
+        })
+    }
+
+    fn await_messages(&self, rule: &'static str, due_s: u64, have_come: impl Fn(&Timeline) -> bool) -> Verdict {
         if !self.options.has_judge("alerts") {
             return Ok(());
         }
-        within(Duration::from_secs(DUE_S), rule, || {
+        within(Duration::from_secs(due_s), rule, || {
             let timeline = self.timeline();
             let open: Vec<String> = timeline.open_at(timeline.now_s).map(Message::describe).collect();
-            if have_come(&timeline) { Ok(()) } else { Err(format!("after {DUE_S} s the open alerts are {open:#?}")) }
+            if have_come(&timeline) { Ok(()) } else { Err(format!("after {due_s} s the open alerts are {open:#?}")) }
         })
     }
 
@@ -78,6 +93,7 @@ impl Life<'_> {
                 | Action::PruneAndDeploy
                 | Action::RollBack
                 | Action::Restart
+                | Action::RestartWithDocker
         );
         if is_update && explanations.is_empty() {
             self.model.diary.updates.push(span.clone());
@@ -90,7 +106,7 @@ impl Life<'_> {
     /// Adds the outages and messages to the transcript and the tally.
     pub fn record_alerts(&self, tally: &mut Tally) {
         let timeline = self.timeline();
-        for site in timeline.requests.keys() {
+        for (site, _) in SITES {
             for outage in timeline.outages(site) {
                 let length_s = outage.end - outage.start;
                 self.world.note(&format!("{site} was down for {length_s} s from {}", time(outage.start)));
@@ -111,7 +127,7 @@ impl Life<'_> {
             let body: Body = serde_json::from_str(&body).unwrap();
             messages.extend(body.alerts.into_iter().map(|message| Message { arrived_s, ..message }));
         }
-        Timeline { now_s, requests: self.visitor.requests(), messages, diary: self.model.diary.clone() }
+        Timeline { now_s, requests: self.visitors.requests(), messages, diary: self.model.diary.clone() }
     }
 }
 
@@ -131,10 +147,16 @@ fn explanations(action: Action) -> Vec<Explanation> {
             let broken = match quirk {
                 Quirk::None | Quirk::MigratesSlowly => return Vec::new(),
                 Quirk::MigrationFails => Explanation { kinds: &["job-failed"], service: "migrate" },
-                Quirk::Crashes(service) | Quirk::ListensElsewhere(service) => tasks_of(service),
+                Quirk::Crashes(service) | Quirk::ListensElsewhere(service) | Quirk::AnswersErrors(service) => {
+                    tasks_of(service)
+                }
             };
             vec![any(&["update-failed"]), broken]
         }
+        // A stack that is left half deployed is a finding.
+        Action::KillDeploy(Quirk::None, _) => vec![any(&["update-failed"])],
+        Action::KillDeploy(quirk, _) => explanations(Action::Deploy(Change::Code(quirk))),
+        Action::FailInvoices => vec![Explanation { kinds: &["job-failed"], service: "invoices" }],
         Action::BreakAfterRollback => vec![any(&["update-failed"]), tasks_of("api")],
         Action::Preview(Quirk::Crashes(_)) => {
             // The visitor does not watch the site of a preview.
@@ -142,31 +164,36 @@ fn explanations(action: Action) -> Vec<Explanation> {
             vec![any(&["update-failed"]), of_preview]
         }
         Action::Break(service, Fault::Exits) => vec![tasks_of(service)],
-        // The entry nodes do not all get the port back at the same moment.
-        Action::TakePort => vec![any(&["network"])],
+        Action::TakePort(_) => vec![any(&["network"])],
         Action::HideUploads => vec![any(&["backup"]), tasks_of("shop_web")],
         // The restore stops the second stack too.
         Action::EmptyUploads => vec![any(&["backup"]), second_site],
         Action::DeleteDatabase => vec![any(&["backup"]), tasks_of("db")],
         Action::RestoreDatabase => vec![tasks_of("db")],
         Action::MoveQueue => vec![tasks_of("queue")],
-        Action::DrainMachine(_) | Action::RetireMachine(_) => vec![tasks_of(""), second_site],
+        Action::DrainMachine(..) | Action::RetireMachine(_) => vec![tasks_of(""), second_site],
         Action::AwaitSuccessor | Action::CutLink | Action::CutPower(_) | Action::LoseMachine(_) => {
             vec![any(&["node-down", "majority-lost", "network", "flapping", "backup"]), tasks_of(""), second_site]
         }
         // The daemon may die during a backup, and the queue may have to leave its node first.
         Action::DeployWithoutDaemon => vec![any(&["node-down", "flapping", "backup"]), tasks_of("queue")],
         Action::LoseMajority(_) => vec![any(&["majority-lost", "flapping"])],
-        Action::Break(..)
+        Action::AbandonDataWithDocker
+        | Action::Break(..)
         | Action::Crawl
         | Action::DeployWithoutBuild
+        | Action::DeployWithoutEnvFile
         | Action::KillContainer(_)
         | Action::Preview(_)
         | Action::PruneAndDeploy
         | Action::RemoveAndDeploy
         | Action::Restart
+        | Action::RestartWithDocker
         | Action::RollBack
         | Action::SendInvoices
         | Action::ToggleGallery => Vec::new(),
     }
 }
+
+/// A series of short failures is over only after this long without another.
+const QUIET_S: u64 = 60;

@@ -1,15 +1,18 @@
 //! The steps that save, lose and restore data, and the last judge, which wipes all machines.
 
-use super::judges::{Finding, GRACE, RECOVERY, Verdict, judge_exit};
+use std::time::{Duration, SystemTime};
+
+use super::judges::{Finding, GRACE, RECOVERY, Verdict, judge_exit, time, within};
 use super::model::now_s;
 use super::play::Life;
 use super::steps::Actor;
-use super::visitor::{Rows, Visitor};
+use super::visitor::{Rows, Visitors};
+use super::world::BACKUP_MINUTES;
 use crate::command::Ended;
 
 impl Life<'_> {
     pub fn restore_database(&self) -> Verdict {
-        let saved = self.back_up("shop_db")?;
+        let saved = self.await_scheduled_backup("db")?;
         self.admin("volume restore --yes shop_db", "a good copy restores")?;
         self.went_back("db", &saved)
     }
@@ -34,10 +37,11 @@ impl Life<'_> {
             self.back_up("shop_db")?;
         }
         self.follow_hint(&self.admin("backup ls shop_db", "the copies are listed")?.stdout)?;
+        self.model.grows_since_s = now_s();
         self.went_back("db", &saved)
     }
 
-    /// The stack is stopped meanwhile, because the visitor would fill the directory again.
+    /// The stack is stopped meanwhile, because the visitors would fill the directory again.
     pub fn empty_uploads(&mut self) -> Verdict {
         let (node, path) = self.uploads()?;
         let saved = self.back_up(&format!("shop:{path}"))?;
@@ -46,8 +50,9 @@ impl Life<'_> {
         self.world.run(node, &format!("rm -r {path}/*")).ok();
         let failed = self.world.skep(Actor::FIRST, &format!("backup now shop:{path}"));
         judge_exit(&failed, &[4], "an emptied directory is not saved as good")?;
+        self.await_alert("backup", &format!("shop:{path}"))?;
         self.follow_hint(&failed.stdout)?;
-        self.visitor.keep_only("uploads", &saved);
+        self.visitors.keep_only("uploads", &saved);
         self.model.diary.off.push(began_s..now_s());
         self.admin("stack start shop", "a stopped project starts again")?;
         self.model.scheduled_since_s = now_s();
@@ -57,7 +62,7 @@ impl Life<'_> {
     pub fn lose_all_machines(&mut self) -> Verdict {
         const RULE: &str = "the key and the repository bring the site back";
         let saved = self.back_up("")?;
-        self.visitor = Visitor::with_rows(saved);
+        self.visitors = Visitors::with_rows(saved);
         let restore = format!("skep backup restore --yes --from {}", self.world.repository);
         self.world.replace_nodes();
         let node = &self.world.nodes[0];
@@ -70,9 +75,26 @@ impl Life<'_> {
         self.judge_data()
     }
 
+    /// Waits until a place has a backup that is as recent as the schedule promises. Returns the rows that it must have.
+    pub fn await_scheduled_backup(&self, place: &str) -> Verdict<Rows> {
+        let name = if place == "uploads" { format!("shop:{}", self.uploads()?.1) } else { format!("shop_{place}") };
+        let interval_s = 60 * BACKUP_MINUTES;
+        let oldest_s = self.model.grows_since_s.max(now_s() - interval_s);
+        let patience = Duration::from_secs((oldest_s + interval_s).saturating_sub(now_s())) + RECOVERY;
+        within(patience, "backups follow their schedule", || {
+            let listing = self.world.nodes[0].skep("--json backup ls --timeout 1m").json();
+            let part = listing["parts"].as_array().unwrap().iter().find(|part| part["name"] == name);
+            let made = part.and_then(|part| humantime::parse_rfc3339(part["last_good"]["time"].as_str()?).ok());
+            match made.map(|made| made.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs()) {
+                Some(made_s) if made_s >= oldest_s => Ok(self.visitors.rows_before(made_s)),
+                _ => Err(format!("{name} has none since {}: {listing}", time(oldest_s))),
+            }
+        })
+    }
+
     /// Returns the rows that the copy must have.
-    pub fn back_up(&self, name: &str) -> Verdict<Rows> {
-        let rows = self.visitor.rows();
+    fn back_up(&self, name: &str) -> Verdict<Rows> {
+        let rows = self.visitors.rows();
         self.admin(&format!("backup now {name}"), "a backup of a working site succeeds")?;
         Ok(rows)
     }
@@ -84,9 +106,9 @@ impl Life<'_> {
     }
 
     /// The restore's question has named the loss of the rows after the copy.
-    fn went_back(&self, place: &str, saved: &Rows) -> Verdict {
+    fn went_back(&self, place: &'static str, saved: &Rows) -> Verdict {
         self.judge_site("a service returns with its restored data", GRACE)?;
-        self.visitor.keep_only(place, saved);
+        self.visitors.keep_only(place, saved);
         Ok(())
     }
 

@@ -1,10 +1,10 @@
 //! The steps that a person takes from the laptop, and the exit codes that they may have.
 
-use std::time::Instant;
+use std::time::Duration;
 
 use serde_json::Value;
 
-use super::judges::{GRACE, Verdict, judge_exit, judge_hint, require};
+use super::judges::{Finding, GRACE, Verdict, judge_exit, judge_hint, require, within};
 use super::model::now_s;
 use super::play::Life;
 use super::project::{MOVED_VOLUME, Version};
@@ -14,46 +14,92 @@ use crate::command::Ended;
 impl Life<'_> {
     /// Deploys the live version where no stack is.
     pub fn create(&mut self, actor: Actor) -> Verdict {
-        self.model.revisions.clear();
-        self.model.can_roll_back = false;
         let mut ended = self.up(actor, self.model.live, "up");
         // A new route is an admin's.
         if actor.role == Role::Deployer && ended.code == Some(REFUSED) && judge_hint(&ended)?.contains("admin") {
             ended = self.up(actor.as_admin(), self.model.live, "up");
         }
         judge_exit(&ended, &[0], "a good first deploy succeeds")?;
-        self.model.scheduled_since_s = now_s();
+        self.model.note_creation();
         self.entries = self.world.entries();
         self.judge_site(SUCCESS, GRACE)
     }
 
     pub fn deploy(&mut self, actor: Actor, version: Version, command: &str) -> Verdict {
-        let began = Instant::now();
-        let services = self.deploy_and_judge_outcome(actor, version, command)?;
-        self.judge_requests(began, services)
-    }
-
-    /// Returns the services to which no request may have failed during the deploy.
-    pub fn deploy_and_judge_outcome(
-        &mut self,
-        actor: Actor,
-        version: Version,
-        command: &str,
-    ) -> Verdict<&'static [&'static str]> {
         let ended = self.up(actor, version, command);
         if version.database == MOVED_VOLUME && ended.code == Some(REFUSED) {
             judge_hint(&ended)?;
-            self.judge_site("a refused deploy changes nothing", GRACE)?;
-        } else if version.has_working_code() || ended.code == Some(0) {
-            judge_exit(&ended, &[0], "a good deploy succeeds")?;
-            self.model.can_roll_back |= version != self.model.live;
-            self.model.live = version;
-            self.judge_site(SUCCESS, GRACE)?;
-        } else {
-            self.recover(actor, &ended)?;
-            return Ok(&["api"]);
+            return self.judge_site(UNCHANGED, GRACE);
         }
-        Ok(&["web", "api"])
+        if version.has_working_code() {
+            judge_exit(&ended, &[0], "a good deploy succeeds")?;
+            self.model.note_deploy(version);
+            return self.judge_site(SUCCESS, GRACE);
+        }
+
+        judge_exit(&ended, &[SERVICE_FAILED], "a broken version fails its deploy before the time is up")?;
+        // The former image of the database could harm the data that the new one has opened.
+        let must_stay = command.contains("--no-rollback") || version.database != self.model.live.database;
+        let result: Value = serde_json::from_str(&ended.stdout).unwrap_or_default();
+        let is_undone = result["rollback_to"].is_u64();
+        if must_stay {
+            require(
+                !is_undone,
+                "a rollback that is unwanted or could harm data is left to a person",
+                ended.stderr.clone(),
+            )?;
+            self.roll_back_by_hint(actor, &ended)?;
+        } else {
+            require(is_undone, "a failed deploy is undone", ended.stderr)?;
+        }
+        self.model.note_undone_deploy();
+        self.judge_site("after a failed deploy the former version answers", GRACE)
+    }
+
+    /// CI is cancelled at the worst moment, when the old task of `web` has just stopped.
+    pub fn kill_deploy(&mut self, actor: Actor, version: Version, signal: &str) -> Verdict {
+        self.await_end_of_failed_deploy(actor)?;
+        self.check_out(actor, version);
+        let old = self.only_container("web")?;
+        let await_stop = format!("timeout 180 tail --pid {} -s 0.05 -f /dev/null", old.pid());
+        let stopped = self.world.skep_until(actor, &format!("up {TIMEOUT}"), signal, || old.host.sh(&await_stop));
+        judge_exit(&stopped, &[0], "a deploy stops the old task")?;
+
+        if version.has_working_code() {
+            let [(url, expected), ..] = version.answers();
+            within(UNATTENDED, "a good update goes on without its command", || match self.entries[0].post(url) {
+                Ok(answer) if answer == expected => Ok(()),
+                other => Err(format!("{url} gives {other:?}, and not {expected:?}")),
+            })?;
+            self.model.note_half_deploy(version);
+            return self.deploy(actor, version, "up");
+        }
+        const RULE: &str = "a broken deploy is undone although its command has died";
+        self.model.note_undone_deploy();
+        self.judge_site(RULE, UNATTENDED)?;
+        self.await_alert("update-failed", "shop")?;
+        self.judge_site(RULE, GRACE)
+    }
+
+    /// Git ignores `.env`, so a fresh checkout has none.
+    pub fn deploy_without_env_file(&self, actor: Actor, version: Version) -> Verdict {
+        self.check_out(actor, version);
+        self.world.run(&self.world.laptop, &format!("rm {}/.env", actor.checkout)).ok();
+        let ended = self.world.skep(actor, &format!("up {TIMEOUT}"));
+        judge_exit(&ended, &[REFUSED], "a checkout without its env file empties no deployed value")?;
+        judge_hint(&ended)?;
+        let names_all = [".env", "VARIABLE", "SHARED"].iter().all(|name| ended.stderr.contains(name));
+        require(names_all, "a refusal names the missing file and its variables", ended.stderr)?;
+        self.check_out(actor, self.model.live);
+        self.judge_site(UNCHANGED, GRACE)
+    }
+
+    /// Ends the alert of an earlier deploy as its hint says, with a deploy that changes nothing.
+    pub fn await_end_of_failed_deploy(&mut self, actor: Actor) -> Verdict {
+        if self.model.has_failed_deploy {
+            self.deploy(actor, self.model.live, "up")?;
+        }
+        self.await_ends()
     }
 
     /// The laptop sends only the layers that the swarm lacks, so it must not rely on one that the prune has removed.
@@ -63,19 +109,14 @@ impl Life<'_> {
     }
 
     pub fn roll_back(&mut self, actor: Actor) -> Verdict {
-        let began = Instant::now();
         let ended = self.confirm(actor, &format!("stack rollback {TIMEOUT} shop"))?;
-        if ended.code == Some(REFUSED) && !self.model.can_roll_back {
+        if self.model.previous().is_none() {
+            judge_exit(&ended, &[REFUSED], "a rollback without an earlier version is refused")?;
             return self.judge_site("a refused rollback changes nothing", GRACE);
         }
         judge_exit(&ended, &[0], "a rollback to a good version succeeds")?;
-        self.read_history(self.model.live);
-        let target = *self.model.revisions.values().next_back().unwrap();
-        require(target.has_working_code(), "a rollback chooses a version that has worked", format!("{target:?}"))?;
-        self.model.live = target;
-        self.model.can_roll_back = false;
-        self.judge_site(SUCCESS, GRACE)?;
-        self.judge_requests(began, &["web", "api"])
+        self.model.note_rollback();
+        self.judge_site("a rollback brings back the good version before this one", GRACE)
     }
 
     pub fn remove_and_deploy(&mut self, actor: Actor) -> Verdict {
@@ -87,11 +128,9 @@ impl Life<'_> {
     }
 
     pub fn restart(&mut self, actor: Actor) -> Verdict {
-        let began = Instant::now();
         judge_exit(&self.world.skep(actor, &format!("stack restart {TIMEOUT} shop")), &[0], "a restart succeeds")?;
         self.model.scheduled_since_s = now_s();
-        self.judge_site(SUCCESS, GRACE)?;
-        self.judge_requests(began, &["web", "api"])
+        self.judge_site(SUCCESS, GRACE)
     }
 
     pub fn toggle_gallery(&mut self) -> Verdict {
@@ -114,23 +153,24 @@ impl Life<'_> {
         judge_exit(&ended, &[0], "a job can be run by hand")
     }
 
-    /// Judges the deploy of a broken version. If skep says that it has made no rollback, the person brings the site back.
-    fn recover(&mut self, actor: Actor, failed: &Ended) -> Verdict {
-        judge_exit(failed, &[SERVICE_FAILED], "a broken version fails its deploy before the time is up")?;
-        self.model.can_roll_back = false;
-        let result: Value = serde_json::from_str(&failed.stdout).unwrap_or_default();
-        if result.get("rollback_to") != Some(&Value::Null) {
-            return self.judge_site("after a failed deploy the former version answers", GRACE);
-        }
+    /// The store to which the job reports refuses it until the failure has its alert.
+    pub fn fail_invoices(&mut self, actor: Actor) -> Verdict {
+        self.world.run(&self.world.lan.outside, "touch jobs/invoices.locked").ok();
+        let ended = self.world.skep(actor, &format!("service update --force {TIMEOUT} shop_invoices"));
+        judge_exit(&ended, &[SERVICE_FAILED], "a job that fails fails its command")?;
+        self.await_alert("job-failed", "shop_invoices")?;
+        self.world.run(&self.world.lan.outside, "rm jobs/invoices.locked").ok();
+        self.send_invoices(actor)?;
+        self.await_ends()
+    }
+
+    fn roll_back_by_hint(&self, actor: Actor, failed: &Ended) -> Verdict {
         let hint = judge_hint(failed)?;
-        if let Some(arguments) = hint.split('`').find_map(|part| part.strip_prefix("skep stack rollback")) {
-            let ended = self.confirm(actor, &format!("stack rollback{arguments} {TIMEOUT}"))?;
-            judge_exit(&ended, &[0], "the command in a hint works")?;
-            self.read_history(self.model.live);
-        } else {
-            judge_exit(&self.up(actor, self.model.live, "up"), &[0], "a good deploy succeeds after a broken one")?;
-        }
-        self.judge_site(SUCCESS, GRACE)
+        let Some(arguments) = hint.split('`').find_map(|part| part.strip_prefix("skep stack rollback")) else {
+            return Err(Finding { rule: "a failed deploy that stays names the way back", evidence: hint });
+        };
+        let ended = self.confirm(actor, &format!("stack rollback{arguments} {TIMEOUT}"))?;
+        judge_exit(&ended, &[0], "the command in a hint works")
     }
 
     /// Runs a command, and once more with `--yes` if its hint asks for that.
@@ -144,26 +184,22 @@ impl Life<'_> {
         Ok(ended)
     }
 
-    fn up(&mut self, actor: Actor, version: Version, command: &str) -> Ended {
-        self.world.run(&self.world.laptop, &format!("cd {}; {}", actor.checkout, version.edit())).ok();
+    fn up(&self, actor: Actor, version: Version, command: &str) -> Ended {
+        self.check_out(actor, version);
         // Only a failure needs the fields of the result. The other deploys leave what a person reads in the transcript.
         let format = if version.has_working_code() { "" } else { " --json" };
-        let ended = self.world.skep(actor, &format!("{command}{format} {TIMEOUT}"));
-        if matches!(ended.code, Some(0 | SERVICE_FAILED)) {
-            self.read_history(version);
-        }
-        ended
+        self.world.skep(actor, &format!("{command}{format} {TIMEOUT}"))
     }
 
-    /// The laptop asks, because any one node may be without its daemon.
-    fn read_history(&mut self, deployed: Version) {
-        let script = "unset SKEP_DATA_DIR; SKEP_CONTEXT=admin skep --json stack history --timeout 1m shop";
-        let history = self.world.laptop.sh(script).json();
-        self.model.note_revisions(history.as_array().unwrap(), deployed);
+    fn check_out(&self, actor: Actor, version: Version) {
+        self.world.run(&self.world.laptop, &format!("cd {}; {}", actor.checkout, version.edit())).ok();
     }
 }
 
+const UNCHANGED: &str = "a refused deploy changes nothing";
 const SUCCESS: &str = "after exit code 0 the site answers with that version";
 const TIMEOUT: &str = "--timeout 3m";
+/// The leader gets as long for a deploy as its command had.
+const UNATTENDED: Duration = Duration::from_secs(180);
 const REFUSED: i32 = 3;
 const SERVICE_FAILED: i32 = 7;

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, SystemTime};
 use super::model::now_s;
 use super::play::Life;
 use super::project::{self, REPORT_INTERVAL_S};
-use super::timeline::HELD_S;
 use crate::command::Ended;
 
 /// A broken rule. Two findings with the same rule count as the same fault.
@@ -62,27 +61,9 @@ impl Life<'_> {
         require(now_s() < idle_since_s + 3 * REPORT_INTERVAL_S, "a job keeps running at its times", evidence)
     }
 
-    /// No request to these services has failed, unless an entry node had held it for as long as it may.
-    pub fn judge_requests(&self, since: Instant, services: &[&str]) -> Verdict {
-        if !self.options.has_judge("requests") {
-            return Ok(());
-        }
-        let failures = self.visitor.failures_since(since);
-        for service in services {
-            // The visitor waits for each answer, so the first request that fails has waited through the whole gap.
-            let Some(failure) = failures.iter().find(|failure| failure.service == *service) else { continue };
-            if failure.took.as_secs() < HELD_S {
-                let sent = humantime::format_rfc3339_millis(SystemTime::now() - failure.began.elapsed());
-                let evidence = format!("{} at {sent}, after {:.1?}: {}", failure.service, failure.took, failure.error);
-                return Err(Finding { rule: "an update fails no request", evidence });
-            }
-        }
-        Ok(())
-    }
-
     fn judge_rows(&self, rule: &'static str, place: &str, url: &str) -> Verdict {
         let acknowledged = within(RECOVERY, "the site takes rows", || {
-            let rows = self.visitor.acknowledged(place);
+            let rows = self.visitors.acknowledged(place);
             if rows.is_empty() { Err(format!("{place} has acknowledged none")) } else { Ok(rows) }
         })?;
         let found: BTreeSet<usize> = self.read(url)?.lines().filter_map(|line| line.parse().ok()).collect();

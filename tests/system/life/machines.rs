@@ -1,27 +1,36 @@
 //! The steps that drain, cut off, reboot, lose and retire a machine, and the loss of the majority.
 //!
-//! Each step chooses the machine that runs a given service. The visitor avoids a machine that is away, as a browser goes on to
+//! Each step chooses the machine that runs a given service. The visitors avoid a machine that is away, as a browser goes on to
 //! the next address of a name. A life has three managers again after each step.
 
 use std::time::Duration;
 
-use super::judges::{Finding, GRACE, RECOVERY, Verdict, require, within};
+use super::judges::{Finding, GRACE, RECOVERY, Verdict, judge_exit, require, within};
 use super::play::Life;
+use super::project::{PLACES, SERVERS};
+use super::steps::{Actor, Client};
 use crate::frame::Host;
 
 impl Life<'_> {
-    pub fn drain_machine(&self, service: &str) -> Verdict {
+    pub fn drain_machine(&self, service: &str, client: Client) -> Verdict {
         let node = &self.world.nodes[self.machine_of(service)?];
-        self.admin(&format!("node update --availability drain {}", node.name), "a machine can be drained")?;
+        let make = |availability: &str| {
+            let line = format!("node update --availability {availability} {}", node.name);
+            match client {
+                Client::Skep => self.world.skep(Actor::FIRST, &line),
+                Client::Docker => self.world.docker(&line),
+            }
+        };
+        judge_exit(&make("drain"), &[0], "a machine can be drained")?;
         within(RECOVERY, "a drained machine stops its containers", || match node.containers("").len() {
             0 => Ok(()),
             count => Err(format!("{} has {count}", node.name)),
         })?;
-        self.admin(&format!("node update --availability active {}", node.name), "a machine can take tasks again")?;
+        judge_exit(&make("active"), &[0], "a machine can take tasks again")?;
         self.judge_site("the site returns after a drain", RECOVERY)
     }
 
-    /// The link stays away until the others have declared the database's machine down.
+    /// The link stays away until the others have reported the database's machine and the site that needs it.
     pub fn cut_link(&self) -> Verdict {
         let index = self.machine_of("db")?;
         let node = &self.world.nodes[index];
@@ -30,6 +39,8 @@ impl Life<'_> {
         self.world.note(&format!("{} loses its link", node.name));
         self.world.lan.set_link(node, "down");
         self.await_state(self.other_than(index), &node.name, "down")?;
+        self.await_alert("node-down", &node.name)?;
+        self.await_report("web.internal")?;
         self.world.note(&format!("{} has its link again", node.name));
         self.world.lan.set_link(node, "up");
         self.await_state(self.other_than(index), &node.name, "ready")?;
@@ -88,21 +99,21 @@ impl Life<'_> {
         let index = self.machine_of(service)?;
         let name = self.world.nodes[index].name.clone();
         let mut lost_places = Vec::new();
-        for (place, owner) in [("uploads", "web"), ("db", "db"), ("queue", "queue")] {
+        for (place, owner) in PLACES {
             if self.machine_of(owner)? == index {
-                lost_places.push(place);
+                lost_places.push((place, self.await_scheduled_backup(place)?));
             }
         }
-        let saved = self.back_up("")?;
         // The removal of old copies follows the backup. The lock of a restic that died with its machine would stop the backups of
         // its volume for 30 minutes, which is longer than a life.
         self.world.nodes[index].until(HAS_NO_RESTIC);
         self.avoid(index);
         self.world.wipe(index);
         self.await_state(&self.world.nodes[0], &name, "down")?;
+        self.await_alert("node-down", &name)?;
         self.admin(&format!("volume restore --yes --from-node {name}"), "the data of a lost machine restores")?;
-        for place in lost_places {
-            self.visitor.keep_only(place, &saved);
+        for (place, saved) in lost_places {
+            self.visitors.keep_only(place, &saved);
         }
         self.admin(&format!("node rm --force {name}"), "a lost machine can be removed")?;
         self.world.add_replacement();
@@ -117,6 +128,21 @@ impl Life<'_> {
         index.ok_or_else(|| Finding { rule: "a container runs on a node", evidence: host.name.clone() })
     }
 
+    /// Returns the services on the machine of `service`, with that one.
+    pub fn services_beside(&self, service: &str) -> Verdict<Vec<&'static str>> {
+        self.services_of(self.machine_of(service)?)
+    }
+
+    pub fn services_of(&self, index: usize) -> Verdict<Vec<&'static str>> {
+        let mut services = Vec::new();
+        for service in SERVERS {
+            if self.machine_of(service)? == index {
+                services.push(service);
+            }
+        }
+        Ok(services)
+    }
+
     fn pid_of(&self, service: &str) -> Verdict<u32> {
         Ok(self.only_container(service)?.pid())
     }
@@ -126,15 +152,19 @@ impl Life<'_> {
     }
 
     pub fn avoid(&self, index: usize) {
-        let mut entries = self.entries.clone();
-        entries.remove(index);
-        self.visitor.use_entries(&entries);
+        self.visitors.leave(&self.world.nodes[index].name);
     }
 
-    /// Judges the site at every machine, and then lets the visitor use them all again.
+    pub fn visit_all(&self) {
+        for (node, entry) in self.world.nodes.iter().zip(&self.entries) {
+            self.visitors.arrive(&node.name, entry);
+        }
+    }
+
+    /// Judges the site at every machine, and then gives each its visitors again.
     pub fn judge_return(&self, rule: &'static str) -> Verdict {
         self.judge_site(rule, RECOVERY)?;
-        self.visitor.use_entries(&self.entries);
+        self.visit_all();
         self.judge_site(rule, GRACE)
     }
 

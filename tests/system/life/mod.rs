@@ -9,28 +9,34 @@
 //! | `project` | the application and its versions |
 //! | `steps` | what can happen, and the generator |
 //! | `play` | plays a list of steps |
-//! | `deploys`, `accidents`, `data`, `machines`, `absences`, `outages`, `previews` | carry out the steps |
+//! | `deploys`, `docker`, `accidents`, `data`, `machines`, `absences`, `outages`, `previews` | carry out the steps |
 //! | `model` | what must be true by now |
-//! | `visitor` | writes rows all the while |
+//! | `visitor` | writes rows all the while, at each entry node |
 //! | `judges` | compare the site with the model |
+//! | `requests` | compares the failed requests with what each step takes away |
+//! | `known` | lists the faults of skep that a life goes on past |
 //! | `alerts`, `timeline` | compare the outages with the messages |
 //! | `shrinking` | chooses the shorter lives |
 //!
 //! To add a step, give it a variant of `Action` and a weight in `steps`, and a method of `Life` that updates the model and
-//! leaves a site that works. `alerts` lists the alerts that it may cause. A new weight changes the life of every seed.
+//! leaves a site that works. `alerts` lists the alerts that it may cause, and `requests` the services that it takes away.
+//! A new weight changes the life of every seed.
 
 mod absences;
 mod accidents;
 mod alerts;
 mod data;
 mod deploys;
+mod docker;
 mod judges;
+mod known;
 mod machines;
 mod model;
 mod outages;
 mod play;
 mod previews;
 mod project;
+mod requests;
 mod shrinking;
 mod steps;
 mod timeline;
@@ -66,8 +72,13 @@ fn a_site_keeps_its_versions_data_and_schedules_through_seeded_lives() {
             std::thread::Builder::new().name("life".to_owned()).spawn_scoped(scope, work).unwrap();
         }
     });
+    let Tally { outages, long_outages, messages, known_failures } = tally.into_inner().unwrap();
+    println!("known failures: {}", known::ALL.len());
+    for known in known::ALL {
+        let count = known_failures.iter().filter(|met| *met == known).count();
+        println!("    {}, in {count} of the steps: {}", known.name, known.summary);
+    }
     if options.has_judge("alerts") {
-        let Tally { outages, long_outages, messages } = *tally.lock().unwrap();
         println!("judged {outages} outages ({long_outages} longer than the wait) and {messages} messages");
     }
     let reports = reports.into_inner().unwrap();

@@ -1,9 +1,6 @@
 //! What the site's owner may expect after the commands so far.
 
-use std::collections::BTreeMap;
 use std::time::SystemTime;
-
-use serde_json::Value;
 
 use super::project::Version;
 use super::timeline::Diary;
@@ -11,10 +8,14 @@ use super::timeline::Diary;
 pub struct Model {
     /// The version that must answer.
     pub live: Version,
-    /// The version of each revision since the stack was created.
-    pub revisions: BTreeMap<u64, Version>,
-    /// Whether the last change was a good deploy over another version, so that a rollback has a target for certain.
-    pub can_roll_back: bool,
+    /// The versions that successive rollbacks must return to, with the next one last. Each has its latest revision.
+    earlier: Vec<(Version, usize)>,
+    /// How many revisions the commands have made.
+    revision: usize,
+    /// Whether a deploy has failed, and none has succeeded since. Its alert stays open meanwhile.
+    pub has_failed_deploy: bool,
+    /// Since when the data has only grown. An older backup may lack rows that were acknowledged before it.
+    pub grows_since_s: u64,
     pub has_gallery: bool,
     /// How often a person has run the yearly job.
     pub invoices: usize,
@@ -28,8 +29,10 @@ impl Model {
     pub fn begin() -> Self {
         Self {
             live: Version::FIRST,
-            revisions: BTreeMap::new(),
-            can_roll_back: false,
+            earlier: Vec::new(),
+            revision: 0,
+            has_failed_deploy: false,
+            grows_since_s: now_s(),
             has_gallery: false,
             invoices: 0,
             began_s: now_s(),
@@ -38,20 +41,64 @@ impl Model {
         }
     }
 
-    /// Notes the new rows of `stack history`. A row that is no rollback has the version `deployed`.
-    pub fn note_revisions(&mut self, history: &[Value], deployed: Version) {
-        for row in history {
-            let Some(revision) = row["revision"].as_u64() else { continue };
-            let version = match row["rollback_to"].as_u64() {
-                Some(target) => self.revisions[&target],
-                None if row["outcome"] == "found" => self.live,
-                None => deployed,
-            };
-            self.revisions.entry(revision).or_insert(version);
+    pub fn note_creation(&mut self) {
+        self.earlier.clear();
+        self.has_failed_deploy = false;
+        self.scheduled_since_s = now_s();
+    }
+
+    pub fn note_deploy(&mut self, version: Version) {
+        self.has_failed_deploy = false;
+        if version != self.live {
+            self.earlier.push((self.live, self.revision));
+            self.live = version;
+            self.revision += 1;
         }
+    }
+
+    /// Notes a deploy that the next one has to finish.
+    pub fn note_half_deploy(&mut self, version: Version) {
+        self.note_deploy(version);
+        self.revision += 1;
+    }
+
+    /// The failed deploy and its rollback are a revision each.
+    pub fn note_undone_deploy(&mut self) {
+        self.has_failed_deploy = true;
+        self.revision += 2;
+    }
+
+    pub fn note_rollback(&mut self) {
+        (self.live, _) = self.earlier.pop().unwrap();
+        self.revision += 1;
+    }
+
+    /// Returns the version that a rollback must bring back, or `None` if it must be refused.
+    pub fn previous(&self) -> Option<Version> {
+        let (version, revision) = *self.earlier.last()?;
+        (self.revision - revision < KEPT_REVISIONS).then_some(version)
     }
 }
 
 pub fn now_s() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
+
+/// The manual says that a stack keeps so many revisions.
+const KEPT_REVISIONS: usize = 10;
+
+#[test]
+fn each_rollback_goes_one_good_version_further_back_while_its_revision_is_kept() {
+    let version = |code| Version { code, ..Version::FIRST };
+    let mut model = Model::begin();
+    assert_eq!(model.previous(), None);
+    for code in [1, 2, 2] {
+        model.note_deploy(version(code));
+        model.note_undone_deploy();
+    }
+    assert_eq!(model.previous(), Some(version(1)));
+    model.note_rollback();
+    assert_eq!(model.previous(), Some(version(0)));
+    model.note_undone_deploy();
+    assert_eq!(model.previous(), None);
 }

@@ -36,18 +36,17 @@ impl Life<'_> {
 
     pub fn break_after_rollback(&mut self, actor: Actor, number: usize) -> Verdict {
         self.deploy(actor, Change::Code(Quirk::Crashes("api")).apply(self.model.live, number), "up")?;
-        self.await_messages("a deploy that was rolled back has an alert", |timeline| {
-            timeline.open_at(timeline.now_s).any(|message| message.kind == "update-failed")
-        })?;
+        self.await_alert("update-failed", "shop")?;
         self.break_server("api", Fault::Exits)
     }
 
     /// A node keeps the port even while HAProxy restarts, so the other program takes it while HTTPS is off.
-    pub fn take_port(&mut self) -> Verdict {
+    pub fn take_port(&mut self, count: usize) -> Verdict {
         self.await_ends()?;
         let began_s = now_s();
         self.admin("https disable --yes", "HTTPS can be switched off")?;
-        for node in &self.world.nodes {
+        let nodes = &self.world.nodes[..count];
+        for node in nodes {
             node.until("[ -z \"$(ss -Hltn sport = :443)\" ]");
             self.world.note(&format!("another program takes port 443 of {}", node.name));
             node.spawn("other-server", "busybox nc -ll -p 443 -e true");
@@ -55,9 +54,13 @@ impl Life<'_> {
         }
         self.admin("https enable --detach", "HTTPS can be switched on")?;
         self.model.diary.off.push(began_s..now_s());
-        self.await_outage("web.internal")?;
-        self.await_outage("api.internal")?;
-        for node in &self.world.nodes {
+        if count == self.world.nodes.len() {
+            self.await_outage("web.internal")?;
+            self.await_outage("api.internal")?;
+        } else {
+            self.await_alert("network", &nodes[0].name)?;
+        }
+        for node in nodes {
             node.kill("other-server", "TERM");
         }
         self.judge_site(MENDED, RECOVERY)

@@ -7,17 +7,21 @@ use std::time::Instant;
 use super::Options;
 use super::alerts::Tally;
 use super::judges::{Finding, Verdict};
+use super::known::KnownFailure;
 use super::model::{Model, now_s};
 use super::project::Quirk;
+use super::requests::Gaps;
 use super::steps::{Action, Actor, Change, Step};
-use super::visitor::Visitor;
+use super::visitor::Visitors;
 use super::world::World;
 use crate::frame::Https;
 
 pub struct Life<'a> {
     pub options: &'a Options,
     pub model: Model,
-    pub visitor: Visitor,
+    pub visitors: Visitors,
+    /// The known failures that this life has met, once for each step.
+    pub known_failures: Vec<KnownFailure>,
     /// A client for each of the world's nodes, from the first deploy on.
     pub entries: Vec<Https>,
     pub world: World,
@@ -39,10 +43,18 @@ pub fn play(
     logs: &Path,
     tally: &Mutex<Tally>,
 ) -> Option<Failure> {
-    let world = World::start(logs, seed.is_multiple_of(SEEDS_PER_BUCKET))?;
-    let mut life = Life { options, model: Model::begin(), visitor: Visitor::default(), entries: Vec::new(), world };
+    let world = World::start(logs, seed)?;
+    let mut life = Life {
+        options,
+        model: Model::begin(),
+        visitors: Visitors::default(),
+        known_failures: Vec::new(),
+        entries: Vec::new(),
+        world,
+    };
     let played = life.take_all(name, steps);
     life.record_alerts(&mut tally.lock().unwrap());
+    tally.lock().unwrap().known_failures.append(&mut life.known_failures);
     if let Err((finding, begun)) = played {
         return Some(life.fail(finding, begun));
     }
@@ -52,7 +64,7 @@ pub fn play(
             return Some(life.fail(finding, steps.len()));
         }
     }
-    println!("{name} has passed, with {} rows", life.visitor.acknowledged("db").len());
+    println!("{name} has passed, with {} rows", life.visitors.acknowledged("db").len());
     None
 }
 
@@ -69,17 +81,27 @@ impl Life<'_> {
             println!("{name}, {title} ({} s)", began.elapsed().as_secs());
             verdict.map_err(|finding| (finding, index + 1))?;
         }
-        self.await_ends().and_then(|()| self.judge_alerts()).map_err(|finding| (finding, steps.len()))
+        self.end().map_err(|finding| (finding, steps.len()))
     }
 
     fn begin(&mut self) -> Verdict {
         self.create(Actor::FIRST)?;
-        self.visitor.start(&self.entries);
+        self.visit_all();
         self.judge_data()?;
+        self.model.grows_since_s = now_s();
         self.judge_jobs()
     }
 
-    fn take(&mut self, Step { number, action, actor }: Step) -> Verdict {
+    /// A life ends without an open alert.
+    fn end(&mut self) -> Verdict {
+        self.await_end_of_failed_deploy(Actor::FIRST)?;
+        self.judge_requests(&Gaps::new(), now_s())?;
+        self.judge_alerts()
+    }
+
+    fn take(&mut self, step: Step) -> Verdict {
+        let Step { number, action, actor } = step;
+        let gaps = self.gaps(step)?;
         let live = self.model.live;
         let new_code = Change::Code(Quirk::None).apply(live, number);
         let began_s = now_s();
@@ -89,12 +111,19 @@ impl Life<'_> {
             Action::DeployWithoutBuild => self.deploy(actor, Change::Variable.apply(live, number), "up --no-build"),
             Action::PruneAndDeploy => self.prune_and_deploy(actor, new_code),
             Action::DeployWithoutDaemon => self.deploy_without_daemon(actor, new_code),
+            Action::DeployWithoutEnvFile => self.deploy_without_env_file(actor, new_code),
+            Action::KillDeploy(quirk, signal) => {
+                self.kill_deploy(actor, Change::Code(quirk).apply(live, number), signal)
+            }
             Action::RollBack => self.roll_back(actor),
             Action::RemoveAndDeploy => self.remove_and_deploy(actor),
             Action::Restart => self.restart(actor),
+            Action::RestartWithDocker => self.restart_with_docker(),
+            Action::AbandonDataWithDocker => self.abandon_data_with_docker(),
             Action::ToggleGallery => self.toggle_gallery(),
             Action::Preview(quirk) => self.preview(number, quirk),
             Action::SendInvoices => self.send_invoices(actor),
+            Action::FailInvoices => self.fail_invoices(actor),
             Action::KillContainer(service) => self.kill_container(service),
             Action::HideUploads => self.hide_uploads(),
             Action::RestoreDatabase => self.restore_database(),
@@ -103,9 +132,9 @@ impl Life<'_> {
             Action::EmptyUploads => self.empty_uploads(),
             Action::Break(service, fault) => self.break_server(service, fault),
             Action::BreakAfterRollback => self.break_after_rollback(actor, number),
-            Action::TakePort => self.take_port(),
+            Action::TakePort(count) => self.take_port(count),
             Action::Crawl => self.crawl(),
-            Action::DrainMachine(service) => self.drain_machine(service),
+            Action::DrainMachine(service, client) => self.drain_machine(service, client),
             Action::CutLink => self.cut_link(),
             Action::CutPower(service) => self.cut_power(service),
             Action::AwaitSuccessor => self.await_successor(),
@@ -114,6 +143,7 @@ impl Life<'_> {
             Action::LoseMachine(service) => self.lose_machine(service),
         }?;
         self.explain(action, began_s..now_s());
+        self.judge_requests(&gaps, began_s)?;
         self.judge_alerts()?;
         self.judge_data()?;
         self.judge_jobs()
@@ -125,6 +155,3 @@ impl Life<'_> {
         Failure { finding, begun, commands: self.world.commands() }
     }
 }
-
-/// An S3 server is costly, so the other lives save to a directory.
-const SEEDS_PER_BUCKET: u64 = 5;

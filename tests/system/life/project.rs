@@ -25,13 +25,25 @@ pub enum Quirk {
     Crashes(&'static str),
     /// The service passes its health check, but its route cannot reach it.
     ListensElsewhere(&'static str),
+    /// The service passes its health check, but answers every page with 500.
+    AnswersErrors(&'static str),
+}
+
+impl Quirk {
+    pub fn broken_service(self) -> Option<&'static str> {
+        match self {
+            Self::None | Self::MigratesSlowly => None,
+            Self::MigrationFails => Some("migrate"),
+            Self::Crashes(service) | Self::ListensElsewhere(service) | Self::AnswersErrors(service) => Some(service),
+        }
+    }
 }
 
 impl Version {
     pub const FIRST: Self = Self { code: 0, quirk: Quirk::None, variable: 0, shared: 0, database: 1 };
 
     pub fn has_working_code(self) -> bool {
-        matches!(self.quirk, Quirk::None | Quirk::MigratesSlowly)
+        self.quirk.broken_service().is_none()
     }
 
     /// Returns the commands that put this version into the checkout in the working directory.
@@ -43,10 +55,11 @@ impl Version {
             Quirk::MigrationFails => "migration-fails".to_owned(),
             Quirk::Crashes(service) => format!("{service}-crashes"),
             Quirk::ListensElsewhere(service) => format!("{service}-listens-elsewhere"),
+            Quirk::AnswersErrors(service) => format!("{service}-answers-errors"),
         };
         format!(
             "echo CODE={code} QUIRK={quirk} >app/release; \
-             printf '%s\\n' VARIABLE={variable} SHARED={shared} DATABASE={database} | cat base.env - >.env"
+             printf '%s\\n' VARIABLE={variable} SHARED={shared} DATABASE={database} >.env"
         )
     }
 
@@ -82,7 +95,7 @@ pub fn install(lan: &Lan, laptop: &Host) {
     for checkout in CHECKOUTS.into_iter().chain([PREVIEW_CHECKOUT]) {
         let copy = format!(
             "mkdir -p {checkout}; cd {checkout}; cp -r {files}/shop/. .; cp {files}/cgi.sh app
-             date -d '6 months' +MONTH=%-m >base.env"
+             sed -i s/MONTH/$(date -d '6 months' +%-m)/ compose.yaml"
         );
         laptop.sh(&copy).ok();
     }
@@ -95,6 +108,14 @@ pub fn runs(lan: &Lan, job: &str) -> Vec<u64> {
     text.lines().map(|line| line.parse().unwrap()).collect()
 }
 
+/// The services that always run.
+pub const SERVERS: [&str; 4] = ["web", "api", "db", "queue"];
+/// The services without which `web` answers with 500.
+pub const STORES: [&str; 2] = ["db", "queue"];
+/// The sites that have visitors, each with its service.
+pub const SITES: [(&str, &str); 2] = [("web.internal", "web"), ("api.internal", "api")];
+/// The places in which `web` stores a row, each with the service that mounts it.
+pub const PLACES: [(&str, &str); 3] = [("uploads", "web"), ("db", "db"), ("queue", "queue")];
 /// No node has these directories of the laptop.
 pub const CHECKOUTS: [&str; 2] = ["/srv/first/shop", "/srv/second/shop"];
 /// The checkout from which CI deploys previews.

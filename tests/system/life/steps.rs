@@ -38,15 +38,24 @@ pub enum Action {
     PruneAndDeploy,
     /// Deploys new code while the daemon of one entry node is dead.
     DeployWithoutDaemon,
+    /// Deploys new code from a checkout that has no `.env`.
+    DeployWithoutEnvFile,
+    /// Deploys code with this quirk, and sends the command this signal halfway.
+    KillDeploy(Quirk, &'static str),
     RollBack,
     RemoveAndDeploy,
     Restart,
+    RestartWithDocker,
+    /// Tries to part the database from its data with Docker's client.
+    AbandonDataWithDocker,
     /// Deploys the stack that shares the uploads, or removes it if it runs.
     ToggleGallery,
     /// Deploys a preview, updates it to code with this quirk, and removes it with its volumes.
     Preview(Quirk),
     /// Runs the yearly job by hand.
     SendInvoices,
+    /// Lets a run of the yearly job fail until it is reported, and then runs it again.
+    FailInvoices,
     KillContainer(&'static str),
     /// Takes the uploads away from their node while `web` restarts, and then puts them back.
     HideUploads,
@@ -60,12 +69,12 @@ pub enum Action {
     Break(&'static str, Fault),
     /// Takes `api` down while the alert about its rollback is open.
     BreakAfterRollback,
-    /// Gives port 443 of every entry node to another program for a while.
-    TakePort,
+    /// Gives port 443 of so many entry nodes to another program for a while.
+    TakePort(usize),
     /// Asks for many paths that give 500.
     Crawl,
     /// Drains the machine of a service, and then lets it take tasks again.
-    DrainMachine(&'static str),
+    DrainMachine(&'static str, Client),
     /// Takes the link of the database's machine away until that machine is declared down.
     CutLink,
     /// Cuts the power of a service's machine, and boots it.
@@ -78,6 +87,12 @@ pub enum Action {
     RetireMachine(&'static str),
     /// Wipes the machine of a service, restores its data, and adds a machine.
     LoseMachine(&'static str),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Client {
+    Skep,
+    Docker,
 }
 
 /// What goes wrong with a server. No health check or restart policy mends it within a step.
@@ -178,6 +193,8 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::Deploy(Change::Code(Quirk::Crashes("api")))),
     (1, Action::Deploy(Change::Code(Quirk::ListensElsewhere("web")))),
     (1, Action::Deploy(Change::Code(Quirk::ListensElsewhere("api")))),
+    (2, Action::Deploy(Change::Code(Quirk::AnswersErrors("web")))),
+    (2, Action::Deploy(Change::Code(Quirk::AnswersErrors("api")))),
     (2, Action::Deploy(Change::Variable)),
     (2, Action::Deploy(Change::SharedVariable)),
     (2, Action::Deploy(Change::DatabaseImage)),
@@ -187,11 +204,18 @@ const ACTIONS: &[(u64, Action)] = &[
     (2, Action::DeployWithoutBuild),
     (1, Action::PruneAndDeploy),
     (1, Action::DeployWithoutDaemon),
-    (4, Action::RollBack),
+    (2, Action::DeployWithoutEnvFile),
+    (1, Action::KillDeploy(Quirk::None, "KILL")),
+    (2, Action::KillDeploy(Quirk::Crashes("web"), "KILL")),
+    (1, Action::KillDeploy(Quirk::AnswersErrors("web"), "TERM")),
+    (6, Action::RollBack),
     (2, Action::RemoveAndDeploy),
     (2, Action::Restart),
+    (2, Action::RestartWithDocker),
+    (2, Action::AbandonDataWithDocker),
     (3, Action::ToggleGallery),
-    (3, Action::SendInvoices),
+    (2, Action::SendInvoices),
+    (1, Action::FailInvoices),
     (1, Action::KillContainer("web")),
     (1, Action::KillContainer("db")),
     (1, Action::KillContainer("queue")),
@@ -205,9 +229,11 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::Break("web", Fault::Hangs)),
     (1, Action::Break("api", Fault::Exits)),
     (1, Action::BreakAfterRollback),
-    (1, Action::TakePort),
+    (1, Action::TakePort(1)),
+    (1, Action::TakePort(3)),
     (1, Action::Crawl),
-    (1, Action::DrainMachine("api")),
+    (1, Action::DrainMachine("api", Client::Skep)),
+    (1, Action::DrainMachine("db", Client::Docker)),
     (1, Action::CutLink),
     (1, Action::CutPower("db")),
     (1, Action::CutPower("api")),

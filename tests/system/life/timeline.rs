@@ -1,6 +1,6 @@
-//! Compares what the visitor has seen with what the receiver of alerts has got. It reads no clock and does no I/O.
+//! Compares what the visitors have seen with what the receiver of alerts has got. It reads no clock and does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::Deserialize;
@@ -14,14 +14,16 @@ pub type Span = Range<u64>;
 #[derive(Default)]
 pub struct Timeline {
     pub now_s: u64,
-    /// The requests to each site that the visitor watches.
-    pub requests: BTreeMap<String, Vec<Request>>,
+    pub requests: Vec<Request>,
     pub messages: Vec<Message>,
     pub diary: Diary,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug, Default)]
 pub struct Request {
+    pub site: &'static str,
+    /// The name of the entry node.
+    pub node: String,
     pub began_s: u64,
     /// It is `None` while the visitor waits for the answer.
     pub ended_s: Option<u64>,
@@ -38,7 +40,10 @@ pub struct Message {
     pub kind: String,
     pub impact: String,
     pub sites: Vec<String>,
+    pub node: Option<String>,
+    pub stack: Option<String>,
     pub service: Option<String>,
+    pub volume: Option<String>,
     pub host: Option<String>,
     pub summary: String,
 }
@@ -63,10 +68,8 @@ pub struct Explanation {
 
 impl Timeline {
     pub fn judge(&self) -> Verdict {
-        for site in self.requests.keys() {
-            for outage in self.outages(site) {
-                self.judge_outage(site, &outage)?;
-            }
+        for site in self.sites() {
+            self.judge_outages(site)?;
         }
         for (index, message) in self.messages.iter().enumerate() {
             if message.status == "open" {
@@ -78,26 +81,47 @@ impl Timeline {
         Ok(())
     }
 
-    /// Returns the spans in which no request to a site was served, apart from those in which it was off.
+    /// Returns the spans in which no entry node served a site, apart from those in which it was off.
     pub fn outages(&self, site: &str) -> Vec<Span> {
-        let requests = &self.requests[site];
-        let mut outages: Vec<Span> = Vec::new();
-        for (index, request) in requests.iter().enumerate() {
-            if !self.is_unserved(request) {
-                continue;
-            }
-            let next_s = requests.get(index + 1).map_or(self.now_s, |next| next.began_s);
-            for second in request.began_s..next_s {
-                if self.diary.off.iter().any(|span| span.contains(&second)) {
-                    continue;
-                }
-                match outages.last_mut() {
-                    Some(last) if last.end == second => last.end += 1,
-                    _ => outages.push(second..second + 1),
-                }
+        self.spans(site, |down, visited| down.len() == visited)
+    }
+
+    /// Returns the spans in which at least one entry node did not serve a site.
+    fn troubles(&self, site: &str) -> Vec<Span> {
+        self.spans(site, |_, _| true)
+    }
+
+    /// Joins the seconds in which a site fails somewhere and `counts` holds. That function gets the entry nodes at
+    /// which the site fails, and the number of those that have a visitor.
+    fn spans(&self, site: &str, counts: impl Fn(&[&str], usize) -> bool) -> Vec<Span> {
+        // A request speaks for its entry node until the next one, unless the visitor leaves.
+        let mut seconds: BTreeMap<u64, BTreeMap<&str, bool>> = BTreeMap::new();
+        for request in self.requests.iter().filter(|request| request.site == site) {
+            let is_unserved = self.is_unserved(request);
+            let until_s = request.ended_s.unwrap_or(self.now_s) + PAUSE_S + 1;
+            for second in request.began_s..until_s.min(self.now_s) {
+                seconds.entry(second).or_default().insert(&request.node, is_unserved);
             }
         }
-        outages
+        let mut spans: Vec<Span> = Vec::new();
+        for (second, nodes) in seconds {
+            let down: Vec<&str> = nodes.iter().filter(|(_, is_down)| **is_down).map(|(node, _)| *node).collect();
+            if down.is_empty()
+                || !counts(&down, nodes.len())
+                || self.diary.off.iter().any(|span| span.contains(&second))
+            {
+                continue;
+            }
+            match spans.last_mut() {
+                Some(last) if last.end == second => last.end += 1,
+                _ => spans.push(second..second + 1),
+            }
+        }
+        spans
+    }
+
+    fn sites(&self) -> BTreeSet<&str> {
+        self.requests.iter().map(|request| request.site).collect()
     }
 
     /// Returns the latest message of each alert that was open at that time.
@@ -117,24 +141,33 @@ impl Timeline {
         request.has_failed || ended_s >= request.began_s + if may_be_held { HELD_S } else { HANG_S }
     }
 
-    fn judge_outage(&self, site: &str, outage: &Span) -> Verdict {
-        for second in outage.start + DUE_S..outage.end {
-            let evidence = format!("{site} is down since {}, and has none at {}", time(outage.start), time(second));
-            require(self.is_reported(site, second), MISSED, evidence)?;
+    fn judge_outages(&self, site: &str) -> Verdict {
+        require_alert(&self.outages(site), MISSED, site, |second| self.is_reported(site, second))?;
+        let nodes: BTreeSet<&str> = self.requests.iter().map(|request| request.node.as_str()).collect();
+        for node in nodes {
+            let tells = |message: &Message| {
+                let is_of_node = ["network", "node-down"].contains(&message.kind.as_str()) && message.is_about(node);
+                is_of_node || message.kind == "majority-lost" || message.sites.iter().any(|named| named == site)
+            };
+            let outages = self.spans(site, |down, _| down.contains(&node));
+            require_alert(&outages, MISSED_NODE, &format!("{site} at {node}"), |second| {
+                self.open_at(second).any(tells)
+            })?;
         }
         Ok(())
     }
 
     fn judge_cause(&self, message: &Message) -> Verdict {
         let is_of_outage = message.kind == "site-down" || message.impact == "down";
-        let watched: Vec<&String> = message.sites.iter().filter(|site| self.requests.contains_key(*site)).collect();
+        let watched: Vec<&String> = message.sites.iter().filter(|site| self.sites().contains(site.as_str())).collect();
         if !is_of_outage || watched.is_empty() {
             return require(self.is_explained(message), UNEXPLAINED, message.describe());
         }
-        // The visitor and skep do not see an outage begin and end at the same moments, so half the wait is enough.
-        let least_s = if message.impact == "down" { WAIT_S / 2 } else { 1 };
         for site in watched {
-            let down_s = self.downtime_s(site, message.arrived_s, DUE_S);
+            // The visitors and skep do not see an outage begin and end at the same moments, so half the wait is enough.
+            let (spans, least_s) =
+                if message.impact == "down" { (self.outages(site), WAIT_S / 2) } else { (self.troubles(site), 1) };
+            let down_s = downtime_s(&spans, message.arrived_s, DUE_S);
             let evidence = format!("{site} was down for {down_s} of the {DUE_S} s before {}", message.describe());
             require(down_s >= least_s, FALSE, evidence)?;
         }
@@ -143,21 +176,18 @@ impl Timeline {
 
     /// The message was the last word on its alert until `until_s`. One site that is still down keeps the alert open.
     fn judge_end(&self, message: &Message, until_s: u64) -> Verdict {
-        let sites: Vec<&String> = self.requests.keys().filter(|site| message.says_down(site)).collect();
-        let is_current = sites.is_empty() || sites.iter().any(|site| self.downtime_s(site, until_s, END_DUE_S) > 0);
+        let sites: Vec<&str> = self.sites().into_iter().filter(|site| message.says_down(site)).collect();
+        let is_current =
+            sites.is_empty() || sites.iter().any(|site| downtime_s(&self.troubles(site), until_s, END_DUE_S) > 0);
         require(is_current, NO_END, format!("at {} nothing has followed {}", time(until_s), message.describe()))
     }
 
     fn is_explained(&self, message: &Message) -> bool {
-        // No step causes this notice. On a busy machine, three backups in a row do pause their tasks for too long.
-        if message.kind == "backup" && message.impact == "notice" && message.summary.contains("backed up only daily") {
-            return true;
-        }
         if message.kind == "flapping" {
             let has_repeated = |site: &String| {
-                self.outages(site).iter().filter(|outage| outage.start <= message.arrived_s).count() > 1
+                self.troubles(site).iter().filter(|outage| outage.start <= message.arrived_s).count() > 1
             };
-            if message.host.as_ref().is_some_and(|site| self.requests.contains_key(site) && has_repeated(site)) {
+            if message.host.as_ref().is_some_and(has_repeated) {
                 return true;
             }
         }
@@ -168,12 +198,6 @@ impl Timeline {
                 && message.service.as_deref().unwrap_or_default().ends_with(explanation.service)
         })
     }
-
-    /// Returns for how much of the `span_s` before `time_s` the site was down.
-    fn downtime_s(&self, site: &str, time_s: u64, span_s: u64) -> u64 {
-        let from_s = time_s.saturating_sub(span_s);
-        self.outages(site).iter().map(|outage| outage.end.min(time_s).saturating_sub(outage.start.max(from_s))).sum()
-    }
 }
 
 impl Message {
@@ -182,16 +206,40 @@ impl Message {
         format!("the message at {}: {status} {kind} {impact} {sites:?}: {summary}", time(self.arrived_s))
     }
 
+    pub fn is_about(&self, name: &str) -> bool {
+        [&self.node, &self.stack, &self.service, &self.volume].into_iter().flatten().any(|subject| subject == name)
+    }
+
     fn says_down(&self, site: &str) -> bool {
         self.impact == "down" && self.sites.iter().any(|named| named == site)
     }
 }
 
+/// Each outage must have an open alert from the time at which that is due.
+fn require_alert(outages: &[Span], rule: &'static str, what: &str, is_open_at: impl Fn(u64) -> bool) -> Verdict {
+    for outage in outages {
+        for second in outage.start + DUE_S..outage.end {
+            let evidence = format!("{what} is down since {}, and has none at {}", time(outage.start), time(second));
+            require(is_open_at(second), rule, evidence)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns how much of the `span_s` before `time_s` lies in these outages.
+fn downtime_s(outages: &[Span], time_s: u64, span_s: u64) -> u64 {
+    let from_s = time_s.saturating_sub(span_s);
+    outages.iter().map(|outage| outage.end.min(time_s).saturating_sub(outage.start.max(from_s))).sum()
+}
+
 pub const MISSED: &str = "a site that is down has an open alert";
-pub const NO_END: &str = "the alert of a site that is back ends";
+const MISSED_NODE: &str = "an entry node that does not serve a site has an open alert";
+const NO_END: &str = "the alert of a site that is back ends";
 const FALSE: &str = "only a site that is down is reported as down";
 const UNEXPLAINED: &str = "every alert has a cause in the life";
 
+/// A visitor waits this long after each answer. With three entry nodes, a site gets about one request each second.
+pub const PAUSE_S: u64 = 3;
 /// The value of `alert update --after`.
 pub const WAIT_S: u64 = 10;
 /// The entry nodes take about 15 s to notice errors or a hang, and a lost node its timeout. The rest is for the delivery,
@@ -202,10 +250,10 @@ pub const DUE_S: u64 = WAIT_S + ALLOWANCE_S;
 /// The end of an alert may take longer if the next step stops an entry node before it has seen that the site is back.
 /// Its last report counts until the node is down, which takes up to 45 s.
 const END_DUE_S: u64 = DUE_S + 10;
-/// A request that takes this long hangs. A working `web` may wait 3 s for each of its two stores.
+/// A request that takes this long hangs.
 const HANG_S: u64 = 8;
 /// The entry nodes hold requests for 30 s, and the visitor may arrive a little after the gap has begun.
-pub const HELD_S: u64 = 25;
+const HELD_S: u64 = 25;
 /// The alert of a failed deploy waits while the next command changes the stack.
 const LONGEST_COMMAND_S: u64 = 180;
 
@@ -213,10 +261,19 @@ mod tests {
     use super::*;
 
     /// Returns 400 s with a request each second. Those in `down` fail.
+    fn requests(node: &str, down: Span) -> Vec<Request> {
+        let request = |began_s| Request {
+            site: "web",
+            node: node.to_owned(),
+            began_s,
+            ended_s: Some(began_s),
+            has_failed: down.contains(&began_s),
+        };
+        (0..400).map(request).collect()
+    }
+
     fn timeline(down: Span, messages: &[Message]) -> Timeline {
-        let request = |began_s| Request { began_s, ended_s: Some(began_s), has_failed: down.contains(&began_s) };
-        let requests = BTreeMap::from([("web".to_owned(), (0..400).map(request).collect())]);
-        Timeline { now_s: 400, requests, messages: messages.to_vec(), ..Timeline::default() }
+        Timeline { now_s: 400, requests: requests("m1", down), messages: messages.to_vec(), ..Timeline::default() }
     }
 
     fn open(arrived_s: u64) -> Message {
@@ -292,7 +349,7 @@ mod tests {
     #[test]
     fn a_request_that_hangs_is_an_outage_unless_an_update_holds_it() {
         let mut life = timeline(0..0, &[open(395)]);
-        life.requests.insert("web".to_owned(), vec![Request { began_s: 380, ended_s: None, has_failed: false }]);
+        life.requests = vec![Request { site: "web", began_s: 380, ..Request::default() }];
         check(&life, None);
         life.diary.updates.push(370..400);
         check(&life, Some(FALSE));
@@ -316,21 +373,28 @@ mod tests {
     }
 
     #[test]
-    fn of_the_alerts_about_backups_only_the_notice_of_slow_ones_needs_no_step() {
-        for (summary, broken) in [
-            ("volume db is backed up only daily, because its backups pause its tasks for over 2 s", None),
-            ("old backups of volume db are not removed", Some(UNEXPLAINED)),
-        ] {
-            let notice = Message { impact: "notice".to_owned(), summary: summary.to_owned(), ..other("backup", 130) };
-            check(&timeline(0..0, &[notice]), broken);
+    fn one_entry_node_that_fails_needs_an_alert_but_is_no_outage_of_the_site() {
+        let about = |node: &str| Message { node: Some(node.to_owned()), ..other("network", 120) };
+        for (message, broken) in [(about("m1"), None), (about("m2"), Some(MISSED_NODE)), (open(120), Some(FALSE))] {
+            let mut life = timeline(100..400, &[message]);
+            life.requests.extend(requests("m2", 0..0));
+            life.diary.explanations.push((100..400, Explanation { kinds: &["network"], service: "" }));
+            check(&life, broken);
         }
+    }
+
+    #[test]
+    fn an_entry_node_whose_visitor_has_left_hides_no_outage() {
+        let mut life = timeline(100..200, &[]);
+        life.requests.extend(requests("m2", 0..0).into_iter().take(90));
+        check(&life, Some(MISSED));
     }
 
     #[test]
     fn a_site_flaps_only_after_several_outages() {
         let mut life = timeline(100..105, &[Message { host: Some("web".to_owned()), ..other("flapping", 130) }]);
         check(&life, Some(UNEXPLAINED));
-        life.requests.get_mut("web").unwrap()[120].has_failed = true;
+        life.requests[120].has_failed = true;
         check(&life, None);
     }
 }

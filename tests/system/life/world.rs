@@ -29,7 +29,7 @@ pub struct World {
 
 impl World {
     /// Replaces the directory `logs`. Returns `None` if the machine lacks root or a program.
-    pub fn start(logs: &Path, has_bucket: bool) -> Option<Self> {
+    pub fn start(logs: &Path, seed: u64) -> Option<Self> {
         let mut lan =
             ["docker", "dockerd", "haproxy", "restic", "ufw"].into_iter().all(needs::tool).then(Lan::start)??;
         lan.outside.patience = PATIENCE;
@@ -51,13 +51,15 @@ impl World {
         }
         first.until_eq(3, || first.rows("members").iter().filter(|member| member["role"] == "voter").count());
         first.skep("https enable --timeout 2m").ok();
-        let repository = if has_bucket {
+        let repository = if seed.is_multiple_of(SEEDS_PER_BUCKET) {
             format!("{} {}", Bucket::ADDRESS, Bucket::start(&lan)?.flags())
         } else {
             format!("{0}/repository --key-file {0}/key", lan.outside.path().display())
         };
+        // Lives that run side by side make their backups in different minutes.
+        let schedule = format!("{}-59/{BACKUP_MINUTES} * * * *", seed % BACKUP_MINUTES);
         // With the least retention, only the rule for losses keeps a copy.
-        first.skep(&format!("backup enable {repository} --keep last=1")).ok();
+        first.skep(&format!("backup enable {repository} --keep last=1 --schedule '{schedule}'")).ok();
         first.skep(&format!("alert add {WEBHOOK} {}", Receiver::url(WEBHOOK))).ok();
         first.skep(&format!("alert update --after {WAIT_S}s")).ok();
         // The laptop never gets these lines again, so its contexts must learn of each new manager.
@@ -171,12 +173,21 @@ impl World {
 
     /// Runs a command of `skep` on the laptop, and records it.
     pub fn skep(&self, actor: Actor, line: &str) -> Ended {
-        let context = match actor.role {
-            Role::Admin => "admin",
-            Role::Deployer => "deployer",
-            Role::Previewer => "previewer",
-        };
-        self.run(&self.laptop, &format!("cd {}; SKEP_CONTEXT={context} skep {line}", actor.checkout))
+        self.run(&self.laptop, &skep_command(actor, line))
+    }
+
+    /// As [`Self::skep`], but the command gets `signal` as soon as `wait` has returned.
+    pub fn skep_until<T>(&self, actor: Actor, line: &str, signal: &str, wait: impl FnOnce() -> T) -> T {
+        let start = format!("{} >~/killed.log 2>&1 </dev/null & echo $!", skep_command(actor, line));
+        let pid = self.run(&self.laptop, &start).ok();
+        let result = wait();
+        self.run(&self.laptop, &format!("kill -s {signal} {pid}; tail --pid {pid} -n +1 -f killed.log")).ok();
+        result
+    }
+
+    /// Runs a command of Docker's client on a manager, and records it.
+    pub fn docker(&self, line: &str) -> Ended {
+        self.run(&self.nodes[0], &format!("docker -H unix://$PWD/data/docker.sock {line}"))
     }
 
     /// Adds a text to the transcript, with the time in the format of the nodes' logs.
@@ -203,6 +214,7 @@ impl World {
             "route ls",
             "status",
             "alert ls",
+            "events --since 15m",
             "stack logs -t -n 5 shop",
         ] {
             state += &format!("$ skep {line}\n{}\n", self.nodes[0].skep(&format!("{line} 2>&1")).stdout);
@@ -215,6 +227,15 @@ impl World {
         let shim_log = fs::read(node.path().join("data/shim/log")).unwrap_or_default();
         fs::write(self.logs.join(format!("{}-shim.log", node.name)), shim_log).unwrap();
     }
+}
+
+fn skep_command(actor: Actor, line: &str) -> String {
+    let context = match actor.role {
+        Role::Admin => "admin",
+        Role::Deployer => "deployer",
+        Role::Previewer => "previewer",
+    };
+    format!("cd {}; SKEP_CONTEXT={context} skep {line}", actor.checkout)
 }
 
 /// Turns ufw on, with the ports that the manual says to open.
@@ -239,6 +260,10 @@ fn admit(node: &Host, other: &Host) {
 
 /// The name of the receiver of alerts.
 pub const WEBHOOK: &str = "pager";
+/// The interval of the scheduled backups.
+pub const BACKUP_MINUTES: u64 = 5;
+/// An S3 server is costly, so the other lives save to a directory.
+const SEEDS_PER_BUCKET: u64 = 5;
 /// Many lives share the processors.
 const PATIENCE: Duration = Duration::from_secs(400);
 const FIREWALL_FOR_ALL: &str = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw

@@ -6,13 +6,13 @@
 
 answer() { printf 'Content-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s' "${#1}" "$1"; }
 
-fail() { printf 'Status: 500 Error\r\nContent-Length: %d\r\n\r\n%s' "${#1}" "$1"; }
-
-# ask SERVICE REQUEST
-ask() { timeout 3 wget -qO- "http://$1:8000/cgi-bin/$2" 2>&1; }
-
-# A step creates this file to make every request fail.
-if [ -e /broken ]; then
-    fail "the server is broken"
+fail() {
+    printf 'Status: 500 Error\r\nContent-Length: %d\r\n\r\n%s' "${#1}" "$1"
     exit
-fi
+}
+
+# ask SERVICE REQUEST [SECONDS]
+ask() { timeout "${3:-3}" wget -qO- "http://$1:8000/cgi-bin/$2" 2>&1; }
+
+# A step or a version creates this file to make every request fail.
+[ ! -e /broken ] || fail "the server is broken"

@@ -17,7 +17,7 @@ x-check: &check
 services:
   db:
     <<: *server
-    image: registry.test:5000/store:${DATABASE}
+    image: registry.test:5000/store:${DATABASE:-1}
     environment: {SHARED: "${SHARED}"}
     volumes: ["db:/var/lib/store/data"]
     healthcheck: *check
@@ -48,7 +48,8 @@ services:
       restart_policy: {condition: on-failure, delay: 1s}
     command: /app/start api
     labels: {skep.route: "api.internal:8000"}
-    healthcheck: *check
+    # A static file is served even if every page fails.
+    healthcheck: {<<: *check, test: [CMD, wget, -qO-, "http://127.0.0.1:8000/release"]}
     depends_on: {migrate: {condition: service_completed_successfully}}
   report:
     <<: *app
@@ -56,13 +57,13 @@ services:
     deploy:
       mode: replicated-job
       labels: {skep.schedule: "*/2 * * * *", skep.schedule.run-at-creation: "false"}
-  # Its month is half a year away, so it runs only when a person asks.
+  # `project::install` makes its month half a year away, so it runs only when a person asks.
   invoices:
     <<: *app
     command: /app/job invoices
     deploy:
       mode: replicated-job
-      labels: {skep.schedule: "0 6 15 ${MONTH} *", skep.schedule.run-at-creation: "false"}
+      labels: {skep.schedule: "0 6 15 MONTH *", skep.schedule.run-at-creation: "false"}
 
 volumes:
   db:

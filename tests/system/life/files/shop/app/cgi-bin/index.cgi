@@ -1,4 +1,9 @@
 #!/bin/sh
-# httpd runs this for /, which the entry nodes probe. It writes nothing.
+# httpd runs this for /, which the entry nodes probe. It writes nothing, but `web` needs its stores for every page.
 . ../cgi.sh
+if [ "$SERVICE" = web ]; then
+    for store in db queue; do
+        text=$(ask $store version) || fail "cannot use $store: $text"
+    done
+fi
 answer shop
