@@ -245,7 +245,8 @@ fn options(project: &Project, fields: &mut Fields) -> Result<Vec<BuildOption>, S
         // An argument without a value gets the value of the project's variable with the same name. If no such variable
         // is set, the argument is left out, and the Dockerfile's default applies (the Compose Build Specification,
         // `args`).
-        let value = if node.is_null() { project.variables.at(node).get(name) } else { Some(node.text()?) };
+        let value =
+            if node.is_null() { project.variables.at(node).use_at(name, &node.location) } else { Some(node.text()?) };
         if let Some(value) = value {
             add("args", "--build-arg", Some(format!("{name}={value}")));
         }

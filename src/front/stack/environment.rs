@@ -8,12 +8,13 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::budget::Budget;
 use super::expand::pair;
-use super::node::{Map, Node, Value, Warnings};
+use super::inputs::Provider;
+use super::node::{Location, Map, Node, Value, Warnings};
 use super::variables::{Values, Variables};
 use super::{Dialect, Files, Source, fields};
 use crate::syntax::values::choice;
@@ -30,6 +31,9 @@ pub struct EnvFiles<'a> {
     /// The text of the files in Compose's format, by path. A text is parsed again for each service, because the text
     /// can refer to that service's variables.
     texts: BTreeMap<String, Source>,
+    /// The path of the project's `.env`, if the swarm has variables for the stack. A service that lists this file gets
+    /// those variables too, and the file need not exist.
+    pub overlaid_dotenv: Option<PathBuf>,
 }
 
 /// An item of `env_file`.
@@ -44,7 +48,7 @@ struct EnvFile<'n> {
 
 impl<'a> EnvFiles<'a> {
     pub fn new(files: &'a dyn Files, dialect: Dialect, budget: Budget) -> Self {
-        Self { files, dialect, budget, raw: BTreeMap::new(), texts: BTreeMap::new() }
+        Self { files, dialect, budget, raw: BTreeMap::new(), texts: BTreeMap::new(), overlaid_dotenv: None }
     }
 
     /// Merges the variables from a service's `env_file` into its `environment`. If both set a variable, `environment`
@@ -76,7 +80,8 @@ impl<'a> EnvFiles<'a> {
             (None, _) => Map::new(),
             (Some(_), Dialect::Stack) => self.read_as_stack(&env_files, warnings)?,
             (Some(at), Dialect::Compose) => {
-                let file_values = self.read_as_compose(env_files, &inline_variables, variables, warnings)?;
+                let file_values =
+                    self.read_as_compose(&at.location, env_files, &inline_variables, variables, warnings)?;
                 file_values.into_iter().map(|(name, value)| (name, at.with_text(value))).collect()
             }
         };
@@ -104,7 +109,7 @@ impl<'a> EnvFiles<'a> {
                 }
             };
             let path = fields.require("path")?.text()?;
-            let is_required = fields.flag_or("required", true)?;
+            let is_required = fields.flag_or("required", true)? && !self.is_overlaid(path);
             Ok(EnvFile { at, path, is_required, is_raw })
         })
     }
@@ -132,11 +137,12 @@ impl<'a> EnvFiles<'a> {
     }
 
     /// Reads the env files of a service in Compose's dialect. The files can refer to `inline_variables`, which are the
-    /// entries of the service's `environment`.
+    /// entries of the service's `environment`. `key` is the place of the service's `env_file`.
     ///
     /// A file that is listed twice is read at its first position, but with the options of its last entry.
     fn read_as_compose(
         &mut self,
+        key: &Location,
         items: Vec<EnvFile>,
         inline_variables: &Map,
         variables: &Variables,
@@ -146,19 +152,27 @@ impl<'a> EnvFiles<'a> {
         let mut values = Values::new();
         for item in without_repeated_paths(items) {
             if !self.must_read(&item) {
-                continue;
-            }
-            if item.is_raw {
-                for line in self.raw(&item, warnings)? {
-                    if let Some((name, value)) = line.split_once('=') {
-                        values.insert(name.to_owned(), value.to_owned());
-                    }
+                variables.usage.borrow_mut().absent_files.insert(item.path.to_owned());
+            } else if item.is_raw {
+                let mut usage = variables.usage.borrow_mut();
+                usage.env_files.insert(item.path.to_owned());
+                let provider = Provider::File(item.path.into());
+                for (name, value) in self.raw(&item, warnings)?.iter().filter_map(|line| line.split_once('=')) {
+                    usage.note(key, name, (!value.is_empty()).then(|| provider.clone()));
+                    values.insert(name.to_owned(), value.to_owned());
                 }
             } else {
-                values = variables.read_env_file(self.text(&item)?, &inline_values, values, warnings)?;
+                values = variables.read_env_file(self.text(&item)?, key, &inline_values, values, warnings)?;
+            }
+            if self.is_overlaid(item.path) {
+                variables.overlay_swarm(&mut values, key)?;
             }
         }
         Ok(values)
+    }
+
+    fn is_overlaid(&self, path: &str) -> bool {
+        self.overlaid_dotenv.as_deref() == Some(Path::new(path))
     }
 
     /// Returns whether the file must be read: it is required, or it is optional and exists.
@@ -204,7 +218,7 @@ impl<'a> EnvFiles<'a> {
         if !lacks_value {
             return Ok(());
         }
-        if let Some(value) = variables.get(name) {
+        if let Some(value) = variables.use_at(name, &node.location) {
             self.budget.spend(&node.location, 0, value.len())?;
             *node = node.with_text(value);
         } else if node.is_null() {

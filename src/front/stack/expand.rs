@@ -264,7 +264,8 @@ impl Expander<'_, '_> {
         }
         each(environment, self.budget, |item| {
             let name = item.text()?;
-            match self.variables.get(name) {
+            let value = if name.contains('=') { None } else { self.variables.use_at(name, &item.location) };
+            match value {
                 Some(value) => Ok(item.with_text(format!("{name}={value}"))),
                 None => Ok(item.clone()),
             }

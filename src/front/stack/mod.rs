@@ -34,6 +34,7 @@ mod exposure;
 mod fields;
 mod guards;
 pub mod images;
+mod inputs;
 mod jobs;
 mod load;
 mod merge;
@@ -67,6 +68,7 @@ use std::path::{Path, PathBuf};
 
 pub use budget::Budget;
 pub use build::{Build, BuildOption, BuildSecret, BuiltImage, Dockerfile};
+pub use inputs::ProjectInputs;
 use node::Location;
 pub use node::Warnings;
 pub use plan::{DeployPlan, keep_digest};
@@ -102,6 +104,10 @@ pub struct Input {
     /// The `.env` files that `--env-file` names.
     pub env_files: Vec<Source>,
     pub environment: BTreeMap<String, String>,
+    /// The variables that `skep env` keeps for the stack.
+    pub swarm_variables: BTreeMap<String, String>,
+    /// The working directory, if the files were searched from there. Its `.env` then overrides the project's.
+    pub searched_from: Option<PathBuf>,
     /// The active profiles. If the list is empty, `COMPOSE_PROFILES` decides.
     pub profiles: Vec<String>,
     /// The absolute directory against which relative paths are resolved.
@@ -164,6 +170,8 @@ pub struct Stack {
     pub images: Vec<BuiltImage>,
     /// Whether the command is `skep up`. See [`Project::is_up`].
     is_up: bool,
+    /// The files and variables that the stack was read from. This is `None` outside Compose's dialect.
+    pub inputs: Option<ProjectInputs>,
 }
 
 /// A network that the files declare.

@@ -55,16 +55,10 @@ impl Project {
 
     /// Returns the environment of `input` together with the variables of its `.env` files. Compose reads these
     /// variables before it looks for its Compose files.
-    pub fn early_environment(
-        input: &Input,
-        files: &dyn Files,
-        warnings: &mut Warnings,
-    ) -> Result<BTreeMap<String, String>, Status> {
+    pub fn early_environment(input: &Input, files: &dyn Files) -> Result<BTreeMap<String, String>, Status> {
         let mut variables = Variables::new(input.environment.clone(), Dialect::Compose, Budget::default());
-        read_env_files(input, Some(Naming::Compose), &mut variables, files, warnings)?;
+        read_env_files(input, Some(Naming::Compose), &mut variables, files, &mut Warnings::default())?;
         let mut all = variables.into_file_values();
-        // A `.env` file cannot choose which `.env` files are read.
-        all.retain(|name, _| ![ENV_FILES, DISABLE_ENV_FILE].contains(&name.as_str()));
         all.extend(input.environment.clone());
         Ok(all)
     }
@@ -77,11 +71,22 @@ impl Project {
 
         // The variables and the name come first, because the files can refer to both.
         let mut variables = Variables::new(input.environment.clone(), dialect, budget.clone());
-        read_env_files(&input, compose_naming, &mut variables, files, warnings)?;
+        let has_swarm = !input.swarm_variables.is_empty();
+        let mut repeated_warnings = Warnings::default();
+        let local_warnings = if has_swarm { &mut repeated_warnings } else { &mut *warnings };
+        read_env_files(&input, compose_naming, &mut variables, files, local_warnings)?;
         let own_name = match dialect {
             Dialect::Compose => resolve_name(&input, naming, &documents, &mut variables, warnings)?,
             Dialect::Stack => None,
         };
+        // The name is settled without the swarm's variables. The env files can refer to those, so they are read again.
+        if has_swarm {
+            let local = variables;
+            variables = Variables::new(input.environment.clone(), dialect, budget.clone());
+            variables.add_swarm(input.swarm_variables.clone(), &local);
+            read_env_files(&input, compose_naming, &mut variables, files, warnings)?;
+        }
+        variables.usage.borrow_mut().compose_files = input.files.iter().map(|file| file.name.clone()).collect();
 
         let mut loader = Loader::new(files, dialect, budget.clone(), warnings);
         let mut project = Self::from_documents(&input, documents, dialect, variables, &mut loader)?;
@@ -139,6 +144,9 @@ impl Project {
     /// Takes the steps that Compose takes after merging the files. It resolves `environment`, chooses a port from each
     /// range, and sets the project's name. `given` is the name from the command line.
     fn complete(&mut self, given: Option<String>, loader: &mut Loader, budget: &Budget) -> Result<(), Status> {
+        if self.variables.has_swarm() {
+            loader.env_files.overlaid_dotenv = Some(self.directory.join(".env"));
+        }
         let mut size = Size::default();
         for service in expand::entries(&mut self.root, "services") {
             loader.env_files.resolve(service, &self.variables, loader.warnings)?;
@@ -286,23 +294,41 @@ fn read_env_files(
     files: &dyn Files,
     warnings: &mut Warnings,
 ) -> Result<(), Status> {
+    if let Some(working_directory) = &input.searched_from {
+        let mut early = variables.clone();
+        read_env_files_in(working_directory, input, naming, &mut early, files, warnings)?;
+        variables.add_files_of(early);
+    }
+    read_env_files_in(&input.directory, input, naming, variables, files, warnings)
+}
+
+/// Adds the variables of the env files that apply in `directory`.
+fn read_env_files_in(
+    directory: &Path,
+    input: &Input,
+    naming: Option<Naming>,
+    variables: &mut Variables,
+    files: &dyn Files,
+    warnings: &mut Warnings,
+) -> Result<(), Status> {
     // Compose reads the files twice. So a line can use a `COMPOSE_` variable that only a later line sets.
     if naming == Some(Naming::Compose) {
         let mut first_reading = variables.clone();
-        read_each_env_file(input, naming, &mut first_reading, files, &mut Warnings::default())?;
+        read_each_env_file(directory, input, naming, &mut first_reading, files, &mut Warnings::default())?;
         variables.set_settings_of(first_reading);
     }
-    read_each_env_file(input, naming, variables, files, warnings)
+    read_each_env_file(directory, input, naming, variables, files, warnings)
 }
 
 /// Reads the `.env` files from the first of these sources that applies:
 ///
 /// 1. the files that `--env-file` names,
 /// 2. the files that `COMPOSE_ENV_FILES` lists,
-/// 3. the `.env` in the project's directory.
+/// 3. the `.env` in `directory`.
 ///
 /// If `naming` is `None`, only `--env-file` counts.
 fn read_each_env_file(
+    directory: &Path,
     input: &Input,
     naming: Option<Naming>,
     variables: &mut Variables,
@@ -311,13 +337,13 @@ fn read_each_env_file(
 ) -> Result<(), Status> {
     if naming.is_none() || !input.env_files.is_empty() {
         for source in &input.env_files {
-            variables.read_dotenv(source, warnings)?;
+            variables.read_named_dotenv(source, warnings)?;
         }
         return Ok(());
     }
     // skep 0.3.0 knew neither `COMPOSE_ENV_FILES` nor `COMPOSE_DISABLE_ENV_FILE`.
     if naming == Some(Naming::Former) {
-        return variables.read_dotenv_of(&input.directory, files, warnings);
+        return variables.read_dotenv_of(directory, files, warnings);
     }
 
     if let Some(path_list) = setting(input, ENV_FILES) {
@@ -326,7 +352,7 @@ fn read_each_env_file(
     if is_dotenv_disabled(input)? {
         return Ok(());
     }
-    variables.read_dotenv_of(&input.directory, files, warnings)
+    variables.read_dotenv_of(directory, files, warnings)
 }
 
 /// Adds the variables of each file in `path_list`, the comma-separated value of `COMPOSE_ENV_FILES`.
@@ -341,7 +367,7 @@ fn read_listed_env_files(
             let hint = "it lists files from the working directory, with commas";
             invalid_setting(ENV_FILES, &status.message).with_hint(hint)
         })?;
-        variables.read_dotenv(&source, warnings)?;
+        variables.read_named_dotenv(&source, warnings)?;
     }
     Ok(())
 }

@@ -442,6 +442,8 @@ mod tests {
         let input = Input {
             files: vec![Source { name: "1".to_owned(), text: format!("services: {{{services}}}") }],
             env_files: Vec::new(),
+            swarm_variables: BTreeMap::new(),
+            searched_from: None,
             environment: BTreeMap::new(),
             profiles: Vec::new(),
             directory: top.path().join("app"),

@@ -2,11 +2,13 @@
 //!
 //! Messages name a variable and never show a value, which may be a password.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
 use super::budget::Budget;
+use super::inputs::{Provider, Usage};
 use super::node::{Location, Node, Value, Warnings};
 use super::{Dialect, Files, Source};
 use skep_base::types::Status;
@@ -14,20 +16,42 @@ use skep_base::types::Status;
 /// Maps the names of variables to their values.
 pub type Values = BTreeMap<String, String>;
 
-/// The variables of the caller's environment and of `.env` files. The environment overrides the files.
+/// The variables of a project. The caller's environment ranks first, then the env files that the command names, then
+/// the swarm's variables, and then all other env files.
 #[derive(Clone)]
 pub struct Variables {
     /// The sets of variables that override `from_files`. An earlier set wins over a later one. The environment comes
     /// first. If other projects include this project, their variables come next.
-    outer: Vec<Rc<Values>>,
+    outer: Vec<Layer>,
     /// The variables that `.env` files have set.
-    from_files: Rc<Values>,
+    from_files: Layer,
+    /// The variables that `skep env` keeps for the stack.
+    swarm: Rc<Values>,
+    /// The notes on the project's inputs, which all its scopes share.
+    pub usage: Rc<RefCell<Usage>>,
+    /// The key `env_file` of a service, while one of its files is read. Uses of variables are noted for that key.
+    env_file_key: Option<Location>,
     /// The name of each file that `include` or `extends` has read, with the variables of that file's project.
     pub of_files: Vec<(Rc<str>, Self)>,
     dialect: Dialect,
     /// Whether a `$` outside single quotes is an error in a `.env` file, instead of a reference to a variable.
     is_literal: bool,
     pub budget: Budget,
+}
+
+/// A set of variables of one rank.
+#[derive(Clone, Default)]
+struct Layer {
+    values: Rc<Values>,
+    /// The env file that has set each variable, if a file has.
+    files: Rc<BTreeMap<String, Rc<str>>>,
+    overrides_swarm: bool,
+}
+
+impl Layer {
+    fn of_environment(values: Values) -> Self {
+        Self { values: values.into(), files: Rc::default(), overrides_swarm: true }
+    }
 }
 
 /// One `NAME=VALUE` of a `.env` file.
@@ -50,8 +74,57 @@ pub fn read_credentials(source: &Source, environment: Values, warnings: &mut War
 
 impl Variables {
     pub fn new(environment: Values, dialect: Dialect, budget: Budget) -> Self {
-        let outer = vec![environment.into()];
-        Self { outer, from_files: Rc::default(), of_files: Vec::new(), dialect, is_literal: false, budget }
+        Self {
+            outer: vec![Layer::of_environment(environment)],
+            from_files: Layer::default(),
+            swarm: Rc::default(),
+            usage: Rc::default(),
+            env_file_key: None,
+            of_files: Vec::new(),
+            dialect,
+            is_literal: false,
+            budget,
+        }
+    }
+
+    /// Adds the variables that the swarm keeps. They must not configure the client, not even through a `.env` file that
+    /// refers to them. So Compose's settings keep the values that they have in `local`, which was read without them.
+    pub fn add_swarm(&mut self, mut swarm: Values, local: &Self) {
+        swarm.retain(|name, _| !name.starts_with("COMPOSE_") && !name.starts_with("SKEP_"));
+        self.swarm = swarm.into();
+        let mut settings = Values::new();
+        for layer in local.layers() {
+            for (name, value) in layer.values.iter().filter(|(name, _)| name.starts_with("COMPOSE_")) {
+                settings.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
+        self.outer.insert(0, Layer::of_environment(settings));
+    }
+
+    pub fn has_swarm(&self) -> bool {
+        !self.swarm.is_empty()
+    }
+
+    /// Lets the swarm's variables override `values`, which the key `at` has read from the project's `.env`.
+    pub fn overlay_swarm(&self, values: &mut Values, at: &Location) -> Result<(), Status> {
+        let mut usage = self.usage.borrow_mut();
+        for (name, value) in self.swarm.iter() {
+            self.budget.spend(at, 1, value.len())?;
+            usage.note(at, name, (!value.is_empty()).then_some(Provider::Swarm));
+            if values.insert(name.clone(), value.clone()).is_some_and(|replaced| replaced != *value) {
+                usage.shadowed.insert(name.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the env files that `earlier` has read override those that are read from now on.
+    pub fn add_files_of(&mut self, earlier: Self) {
+        self.outer.push(earlier.from_files);
+    }
+
+    fn layers(&self) -> impl Iterator<Item = &Layer> {
+        self.outer.iter().chain([&self.from_files])
     }
 
     /// Returns the variables with which an included project starts. `self` belongs to the including project, and all
@@ -59,7 +132,12 @@ impl Variables {
     pub fn nested(&self) -> Self {
         let mut outer = self.outer.clone();
         outer.push(self.from_files.clone());
-        Self { outer, ..Self::new(Values::new(), self.dialect, self.budget.clone()) }
+        Self {
+            outer,
+            swarm: self.swarm.clone(),
+            usage: self.usage.clone(),
+            ..Self::new(Values::new(), self.dialect, self.budget.clone())
+        }
     }
 
     /// Returns the variables that apply to `node`. A node from an included file gets the included project's variables.
@@ -75,7 +153,7 @@ impl Variables {
 
     /// Sets a variable. The value overrides even the environment.
     pub fn set(&mut self, name: &str, value: &str) {
-        self.outer.insert(0, Values::from([(name.to_owned(), value.to_owned())]).into());
+        self.outer.insert(0, Layer::of_environment([(name.to_owned(), value.to_owned())].into()));
     }
 
     /// Copies the variables whose names begin with `COMPOSE_` from `first_reading`, which is the result of an earlier
@@ -85,40 +163,72 @@ impl Variables {
     pub fn set_settings_of(&mut self, first_reading: Self) {
         let mut settings = first_reading.into_file_values();
         settings.retain(|name, _| name.starts_with("COMPOSE_"));
-        self.outer.push(settings.into());
+        self.outer.push(Layer::of_environment(settings));
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
-        for values in &self.outer {
-            if let Some(value) = values.get(name) {
-                return Some(value.as_str());
+        self.find(name).map(|(value, _)| value)
+    }
+
+    /// Returns the value of a variable, and notes that the value at `at` depends on it.
+    pub fn use_at(&self, name: &str, at: &Location) -> Option<&str> {
+        let found = self.find(name);
+        let provider = found.clone().filter(|(value, _)| !value.is_empty()).map(|(_, provider)| provider);
+        self.usage.borrow_mut().note(self.env_file_key.as_ref().unwrap_or(at), name, provider);
+        found.map(|(value, _)| value)
+    }
+
+    /// Returns the value of a variable, and where it comes from.
+    fn find(&self, name: &str) -> Option<(&str, Provider)> {
+        let layer = self.layers().find(|layer| layer.values.contains_key(name));
+        if let Some(value) = self.swarm.get(name)
+            && layer.is_none_or(|layer| !layer.overrides_swarm)
+        {
+            if layer.is_some_and(|layer| layer.files.contains_key(name) && layer.values[name] != *value) {
+                self.usage.borrow_mut().shadowed.insert(name.to_owned());
             }
+            return Some((value.as_str(), Provider::Swarm));
         }
-        self.from_files.get(name).map(String::as_str)
+        let layer = layer?;
+        let provider = layer.files.get(name).cloned().map_or(Provider::Environment, Provider::File);
+        Some((layer.values[name].as_str(), provider))
     }
 
     /// Returns the variables that files have set, whether or not the environment overrides them.
     pub fn into_file_values(self) -> Values {
-        Rc::unwrap_or_clone(self.from_files)
+        Rc::unwrap_or_clone(self.from_files.values)
     }
 
     /// Reads one `env_file` of a service in Compose's format. `earlier` holds the variables of the service's earlier
-    /// env files. Returns those variables together with the variables of this file.
+    /// env files. Returns those variables together with the variables of this file. `key` is the place of `env_file`.
     ///
     /// A `${NAME}` in the file is looked up in this order: the project's variables, the service's `environment`, and
     /// the service's env files. That is the order of compose-go's `WithServicesEnvironmentResolved`.
     pub fn read_env_file(
         &self,
         source: &Source,
+        key: &Location,
         environment: &Rc<Values>,
         earlier: Values,
         warnings: &mut Warnings,
     ) -> Result<Values, Status> {
         let mut scope = self.nested();
-        scope.outer.push(environment.clone());
-        scope.from_files = Rc::new(earlier);
+        scope.outer.push(Layer { values: environment.clone(), ..Layer::default() });
+        scope.from_files.values = Rc::new(earlier);
+        scope.env_file_key = Some(key.clone());
         scope.read_dotenv(source, warnings)?;
+        for (name, file) in scope.from_files.files.iter() {
+            if !scope.from_files.values[name].is_empty() {
+                self.usage.borrow_mut().note(key, name, Some(Provider::File(file.clone())));
+            }
+        }
         Ok(scope.into_file_values())
+    }
+
+    /// Adds the variables of an env file that the command names. They override the swarm's variables.
+    pub fn read_named_dotenv(&mut self, source: &Source, warnings: &mut Warnings) -> Result<(), Status> {
+        self.from_files.overrides_swarm = true;
+        self.read_dotenv(source, warnings)
     }
 
     /// Adds the variables of a project's `.env`, if it has one.
@@ -139,6 +249,7 @@ impl Variables {
     /// Adds the variables of a file in Compose's `.env` format. They replace those of earlier files.
     pub fn read_dotenv(&mut self, source: &Source, warnings: &mut Warnings) -> Result<(), Status> {
         self.budget.spend_on_file(source)?;
+        self.usage.borrow_mut().env_files.insert(source.name.clone());
         let mut location = Location::in_file(&source.name, 0);
         let is_compose = self.dialect == Dialect::Compose;
         let mut numbered_lines = (1..).zip(source.text.lines());
@@ -166,7 +277,8 @@ impl Variables {
             {
                 warnings.add(&location, format!("this replaces the value of line {earlier_line_number}"));
             }
-            Rc::make_mut(&mut self.from_files).insert(assignment.name.to_owned(), assignment.value);
+            Rc::make_mut(&mut self.from_files.files).insert(assignment.name.to_owned(), location.file.clone());
+            Rc::make_mut(&mut self.from_files.values).insert(assignment.name.to_owned(), assignment.value);
         }
         Ok(())
     }
@@ -197,14 +309,14 @@ impl Variables {
         if assignment.may_refer_to_variables {
             return false;
         }
-        self.from_files.get(assignment.name) != Some(&assignment.value)
+        self.from_files.values.get(assignment.name) != Some(&assignment.value)
     }
 
     /// Records the current value of the variable `name` as if a file had set it. An unset variable stays unset.
     fn inherit(&mut self, name: &str, at: &Location) -> Result<(), Status> {
-        let Some(value) = self.get(name).map(str::to_owned) else { return Ok(()) };
+        let Some(value) = self.use_at(name, at).map(str::to_owned) else { return Ok(()) };
         self.budget.spend(at, 0, value.len())?;
-        Rc::make_mut(&mut self.from_files).insert(name.to_owned(), value);
+        Rc::make_mut(&mut self.from_files.values).insert(name.to_owned(), value);
         Ok(())
     }
 
@@ -310,8 +422,10 @@ impl Variables {
             warnings.add(at, format!("docker does not substitute ${{{name}}} inside another variable"));
         }
 
+        // A variable that only repeats its default is no input, because nothing changes without it.
+        let is_default = operator.ends_with('-') && self.get(name) == Some(argument) && !argument.is_empty();
+        let mut value = if is_default { Some(argument) } else { self.use_at(name, at) };
         // An operator with a colon treats an empty variable as unset.
-        let mut value = self.get(name);
         if operator.starts_with(':') && value == Some("") {
             value = None;
         }

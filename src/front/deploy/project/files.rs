@@ -21,6 +21,9 @@ pub struct FileOptions {
     pub is_compose: bool,
     pub env_files: Vec<PathBuf>,
     pub profiles: Vec<String>,
+    /// The variables that `skep env` keeps for the stack. They rank below the environment and `--env-file`, and above
+    /// the project's `.env`. They choose neither the files nor the stack's name.
+    pub swarm_variables: BTreeMap<String, String>,
 }
 
 impl FileOptions {
@@ -54,9 +57,9 @@ impl Reader {
         if names_no_compose_file {
             // Find the default files, and read the input again with them. `COMPOSE_FILE` may choose those files, from
             // the environment or from `.env`.
-            let environment = Project::early_environment(&input, self, warnings)?;
+            let environment = Project::early_environment(&input, self)?;
             let paths = default_files(&environment, &input.directory, warnings)?;
-            input = Input { environment, ..self.input(&paths, name)? };
+            input = Input { searched_from: Some(input.directory), ..self.input(&paths, name)? };
         }
         Ok(Project::load(input, self, warnings)?)
     }
@@ -92,6 +95,8 @@ impl Reader {
             files: paths.iter().map(read).collect::<Result<_, _>>()?,
             env_files: options.env_files.iter().map(read).collect::<Result<_, _>>()?,
             environment: process_environment(),
+            swarm_variables: options.swarm_variables.clone(),
+            searched_from: None,
             profiles: options.profiles.clone(),
             directory: first_file.parent().unwrap_or(&first_file).to_owned(),
             name: name.map(str::to_owned),

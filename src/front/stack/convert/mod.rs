@@ -220,6 +220,7 @@ impl<'a> Converter<'a> {
             image_keys: BTreeMap::new(),
             images: Vec::new(),
             is_up: self.project.is_up,
+            inputs: self.project.inputs(self.stack),
         })
     }
 

@@ -52,6 +52,8 @@ fn project(files: &[&str], profiles: &[&str], warnings: &mut Warnings) -> Result
     let input = Input {
         files: (1..).zip(files).map(source).collect(),
         env_files: Vec::new(),
+        swarm_variables: BTreeMap::new(),
+        searched_from: None,
         environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         profiles: profiles.iter().map(|name| (*name).to_owned()).collect(),
         directory: "/srv/app".into(),

@@ -205,6 +205,7 @@ impl FileArgs {
             is_compose: self.compose,
             env_files: self.env_file.clone(),
             profiles: self.profile.clone(),
+            ..FileOptions::default()
         }
     }
 }

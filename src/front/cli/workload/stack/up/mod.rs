@@ -104,6 +104,7 @@ impl UpArgs {
             is_compose: true,
             env_files: self.env_file.clone(),
             profiles: self.profile.clone(),
+            ..FileOptions::default()
         }
     }
 
