@@ -47,6 +47,7 @@ mod jobs;
 mod journal;
 mod leaderless;
 mod life;
+mod losses;
 mod mounted_files;
 mod moves;
 mod moving;

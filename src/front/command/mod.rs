@@ -26,7 +26,7 @@
 //! | `environment` | `--env` and `--env-file` |
 //! | `address` | addresses as people type them |
 //! | `question` | confirmations |
-//! | `protections` | the confirmation before a route loses a protection |
+//! | `protections` | the one question about what a change takes away |
 //! | `passphrase` | reads the passphrase of a backup |
 //! | `unlock_key` | reads the unlock key |
 //! | `several` | commands that take several names |

@@ -1,15 +1,19 @@
-//! Tells the user that a route is about to lose a protection, and has that confirmed.
+//! Shows what a change takes away, and has it confirmed with one question.
 //!
-//! A person is asked. A script only gets a warning about `auth=` and `allow=`, because scripts depend on dropping them.
-//! It cannot drop `forward-auth=` unless it says so.
+//! Scripts depend on changes that earlier versions let pass, such as dropping `auth=`. A script is therefore only
+//! warned of those, unless an admin has protected the stack. [`who_confirms`] has the rule for each kind of loss.
 
 use std::io::{IsTerminal as _, stderr, stdin};
 
-use super::escape::clean;
+use super::context::CommandContext;
 use super::output::warn;
 use super::question::ask;
-use skep_base::types::workload::https::route::protection::{Loss, describe};
-use skep_base::types::{Code, Status};
+use crate::stack::{Loss, LossKind};
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::route::protection;
+use skep_base::types::workload::protected::ProtectedStack;
+use skep_base::types::{Code, Kind, Object, Status};
+use skep_transport::client::ClientError;
 
 /// How far the command line has agreed to the losses.
 #[derive(Clone, Copy)]
@@ -18,40 +22,170 @@ pub(crate) enum Consent<'a> {
     Given,
     /// The flags name the change. A person is still asked, and a script goes on.
     Implied,
-    /// The hint tells a script how to drop a login on purpose.
+    /// The hint tells a script how to make the change on purpose. If it is empty, the kind of the loss gives one.
     Missing { hint: &'a str },
+    /// The stack is protected, and the command has no `--yes`.
+    Required,
 }
 
-impl Consent<'_> {
-    /// Returns the consent of a command that has `--yes`.
-    pub(crate) const fn of_flag(assumes_yes: bool) -> Self {
-        if assumes_yes {
-            return Self::Given;
+impl<'a> Consent<'a> {
+    /// Returns the consent to a change of `stack`, or of a service outside any stack. `otherwise` applies if the command
+    /// has no `--yes`, and the stack is not protected.
+    pub(crate) fn of(
+        context: &mut CommandContext,
+        stack: Option<&str>,
+        assumes_yes: bool,
+        otherwise: Consent<'a>,
+    ) -> Result<Self, ClientError> {
+        match stack {
+            _ if assumes_yes => Ok(Self::Given),
+            Some(stack) if is_protected(context, stack)? => Ok(Self::Required),
+            _ => Ok(otherwise),
         }
-        Self::Missing { hint: "to keep the site private, keep that option in its route; to open it, add --yes" }
     }
 }
 
-/// Warns of each loss, and returns whether the command may go on. `question` is put to a person.
-pub(crate) fn confirm(json: bool, losses: &[Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
-    if losses.is_empty() {
-        return Ok(());
+/// Returns the names of the protected stacks that the user may see. An older swarm has none.
+pub(crate) fn protected_stacks(context: &mut CommandContext) -> Result<Vec<String>, ClientError> {
+    let has_level = |object| matches!(object, Object::Cluster(it) if it.feature_level >= ProtectedStack::FEATURE_LEVEL);
+    let clusters =
+        context.client.list_as(Kind::Cluster, &Filter::default(), context.stale, context.timeout, has_level)?;
+    if !clusters.contains(&true) {
+        return Ok(Vec::new());
     }
+    let records = context.client.records::<ProtectedStack>("", context.stale, context.timeout)?;
+    Ok(records.into_iter().map(|record| record.value.stack).collect())
+}
+
+pub(crate) fn is_protected(context: &mut CommandContext, stack: &str) -> Result<bool, ClientError> {
+    Ok(protected_stacks(context)?.iter().any(|name| name == stack))
+}
+
+/// Calls [`confirm_losses`] for the protections that routes lose.
+pub(crate) fn confirm(
+    json: bool,
+    lost: &[protection::Loss],
+    question: &str,
+    consent: Consent<'_>,
+) -> Result<(), Status> {
+    let losses: Vec<Loss> = lost.iter().map(Loss::from).collect();
+    confirm_losses(json, &losses, question, consent)
+}
+
+/// Warns of the losses, and returns whether the command may go on. `question` is put to a person.
+pub(crate) fn confirm_losses(json: bool, losses: &[Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
     let is_person = !json && stdin().is_terminal() && stderr().is_terminal();
-    if let Consent::Missing { hint } = consent
-        && !is_person
-        && losses.iter().any(Loss::is_of_login)
-    {
-        return Err(unconfirmed(losses).with_hint(hint));
+    let to_confirm: Vec<&Loss> = losses.iter().filter(|loss| needs_answer(loss.kind, consent, is_person)).collect();
+    let Some(first) = to_confirm.first() else {
+        warn_of(json, losses, matches!(consent, Consent::Missing { .. }));
+        return Ok(());
+    };
+
+    // Released scripts may pipe `yes` to the question about data. No other question reads a script's input.
+    if is_person || to_confirm.iter().all(|loss| loss.kind == LossKind::Data) {
+        warn_of(json, losses, false);
+        let leaves_data = losses.iter().any(|loss| loss.kind == LossKind::Data);
+        let note = if leaves_data { "No data is copied, and no pinned data is deleted. " } else { "" };
+        if ask(&format!("{note}{question}"), false, json, stdin().lock()).is_ok() {
+            return Ok(());
+        }
     }
-    for loss in losses {
-        warn(json, &clean(&format!("with this change, {loss}")));
-    }
-    let is_assumed = !is_person || matches!(consent, Consent::Given);
-    ask(question, is_assumed, json, stdin().lock())
-        .map_err(|_| unconfirmed(losses).with_hint("nothing was changed, because the answer was not `yes`"))
+    let hint = match consent {
+        Consent::Missing { hint } if !hint.is_empty() => hint,
+        _ => hint_for(first.kind),
+    };
+    let preface = if matches!(consent, Consent::Required) { "the stack is protected, and " } else { "" };
+    let why = format!("{preface}it was not confirmed that {}", describe(losses.iter()));
+    Err(Status::new(Code::FailedPrecondition, why).with_hint(hint))
 }
 
-fn unconfirmed(losses: &[Loss]) -> Status {
-    Status::new(Code::FailedPrecondition, format!("it was not confirmed that {}", describe(losses)))
+/// Says who must confirm a loss.
+enum Confirmer {
+    Everybody,
+    /// A person is asked. A script must confirm only in a protected stack.
+    Person,
+    EverybodyIfProtected,
+    Nobody,
+}
+
+const fn who_confirms(kind: LossKind) -> Confirmer {
+    match kind {
+        LossKind::Data | LossKind::Login | LossKind::MissingEnvFile | LossKind::OtherEnvFile => Confirmer::Everybody,
+        LossKind::DataAtRisk | LossKind::Protection => Confirmer::Person,
+        LossKind::Setting => Confirmer::EverybodyIfProtected,
+        LossKind::Route => Confirmer::Nobody,
+    }
+}
+
+const fn needs_answer(kind: LossKind, consent: Consent<'_>, is_person: bool) -> bool {
+    match (who_confirms(kind), consent) {
+        (Confirmer::Nobody, _) | (_, Consent::Given) => false,
+        (_, Consent::Required) | (Confirmer::Everybody, Consent::Missing { .. }) => true,
+        (Confirmer::Everybody | Confirmer::Person, _) => is_person,
+        (Confirmer::EverybodyIfProtected, _) => false,
+    }
+}
+
+/// Prints a warning for each loss. The losses that only a protected stack asks about share one warning.
+fn warn_of(json: bool, losses: &[Loss], suggests_protection: bool) {
+    let mut settings = Vec::new();
+    for loss in losses {
+        match loss.kind {
+            LossKind::Setting => settings.push(loss),
+            LossKind::Login | LossKind::Protection => warn(json, &format!("with this change, {}", loss.text)),
+            _ => warn(json, &loss.text),
+        }
+    }
+    if !settings.is_empty() {
+        let advice = if suggests_protection { "; after `skep stack protect`, such a deploy asks first" } else { "" };
+        warn(json, &format!("{}{advice}", describe(settings.into_iter())));
+    }
+}
+
+fn describe<'a>(losses: impl Iterator<Item = &'a Loss>) -> String {
+    losses.map(|loss| loss.text.as_str()).collect::<Vec<_>>().join("; ")
+}
+
+const fn hint_for(kind: LossKind) -> &'static str {
+    match kind {
+        LossKind::Data => "if that is what you want, add --yes; to stay with the former source, write it in the file",
+        LossKind::Login | LossKind::Protection => {
+            "to keep the site private, keep that option in its route; to open it, add --yes"
+        }
+        LossKind::MissingEnvFile => {
+            "bring that file, name it with --env-file, or keep the values with `skep env`; to go without them, add --yes"
+        }
+        LossKind::OtherEnvFile => {
+            "if you mean another stack, name it, as in `skep up STACK`; to change this one, add --yes"
+        }
+        LossKind::DataAtRisk | LossKind::Setting | LossKind::Route => "if that is what you want, add --yes",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_loss_is_confirmed_by_a_script_a_person_or_only_in_a_protected_stack() {
+        let missing = Consent::Missing { hint: "" };
+        for (kind, expected) in [
+            (LossKind::Data, [true, true, true]),
+            (LossKind::Login, [true, true, true]),
+            (LossKind::MissingEnvFile, [true, true, true]),
+            (LossKind::OtherEnvFile, [true, true, true]),
+            (LossKind::Protection, [false, true, true]),
+            (LossKind::DataAtRisk, [false, true, true]),
+            (LossKind::Setting, [false, false, true]),
+            (LossKind::Route, [false, false, false]),
+        ] {
+            let callers = [(missing, false), (missing, true), (Consent::Required, false)];
+            assert_eq!(
+                callers.map(|(consent, is_person)| needs_answer(kind, consent, is_person)),
+                expected,
+                "{kind:?}"
+            );
+            assert!(!needs_answer(kind, Consent::Given, true) && !needs_answer(kind, Consent::Implied, false));
+        }
+    }
 }

@@ -44,7 +44,7 @@
 //! | `project` | finds and reads the Compose files, names the stack, and connects to its swarm |
 //! | `git` | asks Git which commit is deployed |
 //! | `images` | builds and pushes images, and pins tags to digests |
-//! | `mounts` | shows what each mount will find, and asks before data is left behind |
+//! | `mounts` | shows what each mount will find |
 //! | `backups` | warns of what a deploy means for the backups |
 //! | `options` | the options of one deploy |
 //! | `planning` | plans a deploy, and asks before it takes something away |

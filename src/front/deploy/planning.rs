@@ -1,22 +1,25 @@
 //! Plans a deploy, warns of what the plan does, and asks before it takes something away.
 
-use std::collections::BTreeSet;
-
 use super::observer::{Observer, with_warnings};
 use super::options::RolloutOptions;
 use super::queries::{read_history, swarm};
-use super::{backups, mounts};
+use super::{backups, git, mounts};
 use crate::command::context::CommandContext;
-use crate::command::output::warn;
+use crate::command::escape::clean;
+use crate::command::output::{tell, warn};
 use crate::command::port_warnings::{PortChange, warn_of_ports};
 use crate::command::protections::{self, Consent};
 use crate::command::{heartbeat, pinned};
-use crate::stack::{Action, Condition, DeployOptions, DeployPlan, Stack, Step};
+use crate::stack::{
+    Action, Condition, DeployOptions, DeployPlan, Loss, LossKind, ProjectInputs, Stack, Step, name_list,
+};
+use skep_base::types::workload::inputs::DeployInputs;
+use skep_base::types::workload::revision::StackHistory;
 use skep_base::types::{Code, Kind};
 use skep_transport::client::ClientError;
 
 /// Compares the stack with the swarm, and returns the steps that deploy it. Prints the warnings about the plan, and
-/// asks the user before a service leaves its data behind, or a route loses a protection.
+/// asks the user before it takes something away.
 pub fn make_plan(
     context: &mut CommandContext,
     stack: &mut Stack,
@@ -36,16 +39,24 @@ pub fn make_plan(
         observer.take_remarks(warnings);
         planned
     })?;
-    spare_data_of_revisions(context, &stack.name, &mut plan)?;
+    let history = match read_history(context, &stack.name) {
+        // The swarm is too old for revisions.
+        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => StackHistory::default(),
+        read => read?,
+    };
+    spare_data_of_revisions(&history, &mut plan);
 
-    // Check what happens to the data. A dry run changes nothing, so it needs no confirmation.
+    // An edit of `.env` that has no effect is explained even if nothing changes.
+    let is_quiet = json || options.wait.is_quiet;
+    if !is_quiet
+        && let Some(inputs) = &stack.inputs
+        && (options.is_dry_run || plan.has_changes() || !inputs.shadowed.is_empty())
+    {
+        tell(&clean(&describe_inputs(inputs, &plan)));
+    }
     mounts::review(json, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
     backups::warn_of_empty_volumes(context, &stack.name, &plan);
-    mounts::confirm(json, &plan.storage.losses, options.assumes_yes || options.is_dry_run)
-        .map_err(ClientError::Refused)?;
-    let consent = Consent::of_flag(options.assumes_yes || options.is_dry_run);
-    protections::confirm(json, &plan.lost_protections, "Deploy all the same?", consent)
-        .map_err(ClientError::Refused)?;
+    confirm_losses(context, stack, &plan, &history, options)?;
     warn_of_unpinned_volumes(json, &plan);
     warn_of_firewall(context, stack, &plan);
 
@@ -53,6 +64,56 @@ pub fn make_plan(
         warn(json, "with --detach, depends_on only orders the writes, and a failed service stops nothing");
     }
     Ok(plan)
+}
+
+/// Returns the inputs that the revision of this deploy records.
+pub fn inputs_of(stack: &Stack) -> Option<DeployInputs> {
+    let inputs = stack.inputs.as_ref()?;
+    DeployInputs { commit: git::dated_commit_of(&inputs.directory), ..inputs.recorded.clone() }.bounded()
+}
+
+/// Returns the line of the plan that names the files and the variables.
+fn describe_inputs(inputs: &ProjectInputs, plan: &DeployPlan) -> String {
+    let mut line = format!("read {}", name_list(inputs.recorded.compose_files.iter().chain(&inputs.env_files)));
+    if !inputs.shadowed.is_empty() {
+        line += &format!("; `skep env` overrides {} of .env", name_list(&inputs.shadowed));
+    }
+    let changed = plan.changed_variables();
+    if !changed.is_empty() {
+        line += &format!("; changed variables: {}", name_list(changed));
+    }
+    line
+}
+
+/// Shows what the plan takes away, and has it confirmed. A dry run changes nothing, so it needs no confirmation.
+fn confirm_losses(
+    context: &mut CommandContext,
+    stack: &Stack,
+    plan: &DeployPlan,
+    history: &StackHistory,
+    options: &RolloutOptions,
+) -> Result<(), ClientError> {
+    let former = history.revisions.last().and_then(|newest| newest.inputs.as_ref());
+    let mut losses = plan.losses(stack, former);
+    if plan.has_changes() {
+        losses.extend(former.and_then(|former| older_commit(stack, former)));
+    }
+    if losses.is_empty() {
+        return Ok(());
+    }
+    let assumes_yes = options.assumes_yes || options.is_dry_run;
+    let consent = Consent::of(context, Some(&stack.name), assumes_yes, Consent::Missing { hint: "" })?;
+    protections::confirm_losses(context.out.json, &losses, "Deploy all the same?", consent)
+        .map_err(ClientError::Refused)
+}
+
+/// Describes a checkout that is behind the last deploy.
+fn older_commit(stack: &Stack, former: &DeployInputs) -> Option<Loss> {
+    let directory = &stack.inputs.as_ref()?.directory;
+    let deployed = former.commit.as_ref()?;
+    let own = git::dated_commit_of(directory)?;
+    let text = format!("the commit {:.8} is older than the deployed {:.8}", own.id, deployed.id);
+    git::is_older(directory, &own, deployed).then_some(Loss { kind: LossKind::Setting, text })
 }
 
 /// Returns whether some `depends_on` of the plan requires more than that the dependency has started.
@@ -63,25 +124,12 @@ fn needs_waits_for_dependencies(plan: &DeployPlan) -> bool {
 
 /// Removes from the plan each step that would delete a secret or config of an earlier revision. A rollback to that
 /// revision would need the object.
-fn spare_data_of_revisions(
-    context: &mut CommandContext,
-    stack: &str,
-    plan: &mut DeployPlan,
-) -> Result<(), ClientError> {
+fn spare_data_of_revisions(history: &StackHistory, plan: &mut DeployPlan) {
     let removes_data = |step: &Step| step.kind != Kind::Service && step.action() == Action::Remove;
-    if !plan.steps.iter().any(removes_data) {
-        return Ok(());
-    }
-    let ids_in_revisions = match read_history(context, stack) {
-        Ok(history) => history.kept_data(),
-        // The swarm is too old for revisions.
-        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => BTreeSet::new(),
-        Err(error) => return Err(error),
-    };
+    let ids_in_revisions = history.kept_data();
     let removes_needed_data =
         |step: &Step| removes_data(step) && step.id.is_some_and(|id| ids_in_revisions.contains(&id));
     plan.steps.retain(|step| !removes_needed_data(step));
-    Ok(())
 }
 
 /// Warns of the new services whose tasks could move away from their local volumes.

@@ -65,7 +65,7 @@ pub fn deploy(
         return Ok(None);
     }
 
-    let origin = Origin { commit, inputs: None };
+    let origin = Origin { commit, inputs: super::planning::inputs_of(stack) };
     let (lease, waiter) = take_lease(context, &stack.name, options.wait, origin)?;
     // A swarm that is too old for leases keeps no revisions either.
     let swarm_keeps_revisions = lease.is_held();

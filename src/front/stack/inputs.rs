@@ -68,6 +68,10 @@ impl Usage {
         self.uses.entry(unmerged(at)).or_default().insert(name.to_owned(), provider);
     }
 
+    pub fn has_note(&self, at: &Location, name: &str) -> bool {
+        self.uses.get(&unmerged(at)).is_some_and(|names| names.contains_key(name))
+    }
+
     /// Returns the settings of the stack that each noted place has become.
     fn settings(&self, root: &Node, stack: &str) -> SettingsByPlace {
         let mut found = SettingsByPlace::new();

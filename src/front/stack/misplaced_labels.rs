@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use super::node::Warnings;
 use super::{ServiceDefinition, Stack};
 use skep_base::types::Status;
 use skep_base::types::labels::SCHEDULE;
@@ -14,15 +13,14 @@ use skep_base::types::workload::https::route::{self, HttpRoute};
 
 /// Checks for new `skep.*` keys among the container labels, where such keys have no effect.
 ///
-/// A misplaced schedule of a job is an error. Any misplaced key is an error if the service also loses a route. A lost
-/// route without a misplaced key gets only a warning.
-pub(super) fn check(stack: &Stack, existing: &[Service], warnings: &mut Warnings) -> Result<(), Status> {
+/// A misplaced schedule of a job is an error. Any misplaced key is an error if the service also loses a route.
+pub(super) fn check(stack: &Stack, existing: &[Service]) -> Result<(), Status> {
     let new_routes: BTreeSet<String> = stack.services.iter().flat_map(|service| addresses(&service.spec)).collect();
     for service in &stack.services {
         let name = &service.spec.annotations.name;
         let deployed = existing.iter().find(|deployed| deployed.spec.annotations.name == *name);
         let deployed_spec = deployed.map(|deployed| &deployed.spec);
-        check_service(service, deployed_spec, &new_routes, warnings)?;
+        check_service(service, deployed_spec, &new_routes)?;
     }
     Ok(())
 }
@@ -33,7 +31,6 @@ fn check_service(
     service: &ServiceDefinition,
     deployed_spec: Option<&ServiceSpec>,
     new_routes: &BTreeSet<String>,
-    warnings: &mut Warnings,
 ) -> Result<(), Status> {
     let spec = &service.spec;
     let declared_keys = ineffective_keys(spec);
@@ -47,13 +44,12 @@ fn check_service(
     }
 
     let deployed_routes = deployed_spec.map(addresses).unwrap_or_default();
-    for lost_route in deployed_routes.difference(new_routes) {
-        // A new ineffective key is probably a misspelling of the lost route's label.
-        if let Some(key) = added_keys.first() {
-            let why = format!("the route {lost_route} would be removed, and the new label {key:.80} has no effect");
-            return Err(service.location.error(why).with_hint("write skep.route, or remove that label"));
-        }
-        warnings.push(format!("{} loses its route {lost_route}", spec.annotations.name));
+    // A new ineffective key is probably a misspelling of the lost route's label.
+    if let Some(lost_route) = deployed_routes.difference(new_routes).next()
+        && let Some(key) = added_keys.first()
+    {
+        let why = format!("the route {lost_route} would be removed, and the new label {key:.80} has no effect");
+        return Err(service.location.error(why).with_hint("write skep.route, or remove that label"));
     }
     Ok(())
 }
@@ -78,7 +74,7 @@ mod tests {
     fn is_refused(before: &str, after: &str) -> bool {
         let read = |keys: &str| load(&[&format!("services: {{a: {{image: i, {keys}}}}}")]).unwrap().0;
         let old = Service { spec: read(before).services.remove(0).spec, ..Service::default() };
-        check(&read(after), &[old], &mut Warnings::default()).is_err()
+        check(&read(after), &[old]).is_err()
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub struct DeployPlan {
     pub storage: StoragePlan,
     /// The protections that routes lose by these steps.
     pub(crate) lost_protections: Vec<Loss>,
+    /// The specs that the stack's services have before a deploy, by name.
+    pub(super) former_specs: BTreeMap<String, ServiceSpec>,
     /// Whether the plan is that of a deployer, who may not read the state of backups.
     pub(crate) is_of_deployer: bool,
     /// The ids of the stack's networks that exist, by name.
@@ -73,6 +75,11 @@ impl DeployPlan {
         planner.services(warnings)?;
         planner.old_versions();
         planner.plan.lost_protections = super::guards::losses(&planner.plan.steps, &existing.services);
+        for Service { spec, .. } in &existing.services {
+            if planner.is_own(&spec.annotations) {
+                planner.plan.former_specs.insert(spec.annotations.name.clone(), spec.clone());
+            }
+        }
         Ok(planner.plan)
     }
 }

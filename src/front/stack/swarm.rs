@@ -100,7 +100,7 @@ impl Swarm<'_> {
         let mut existing = Existing::default();
         let completed_jobs = self.read_deployed_services(stack, &mut existing)?;
         if stack.is_up {
-            misplaced_labels::check(stack, &existing.services, warnings).map_err(ClientError::Refused)?;
+            misplaced_labels::check(stack, &existing.services).map_err(ClientError::Refused)?;
         }
 
         super::spelling::check(stack, warnings);

@@ -218,7 +218,10 @@ impl Variables {
         scope.env_file_key = Some(key.clone());
         scope.read_dotenv(source, warnings)?;
         for (name, file) in scope.from_files.files.iter() {
-            if !scope.from_files.values[name].is_empty() {
+            // A line such as `KEY=${KEY}` only passes on a value of the project, whose source is noted already.
+            let value = scope.from_files.values[name].as_str();
+            let is_passed_on = self.get(name) == Some(value) && self.usage.borrow().has_note(key, name);
+            if !value.is_empty() && !is_passed_on {
                 self.usage.borrow_mut().note(key, name, Some(Provider::File(file.clone())));
             }
         }

@@ -18,6 +18,7 @@ use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
 use skep_base::types::workload::outdated::ImageReport;
+use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
 use skep_base::types::workload::stream;
@@ -52,6 +53,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<FailoverSettings>(),
     Entry::of::<Flaps>(),
     Entry::of::<ImageReport>(),
+    Entry::of::<ProtectedStack>(),
     Entry::of::<PushedImage>(),
     Entry::of::<RevisionSpec>(),
     Entry::of::<StackData>(),
@@ -105,6 +107,23 @@ impl Rules for PushedImage {
     fn redacted(self) -> Self {
         let Self { name: _, versions: _ } = &self;
         self
+    }
+}
+
+impl Rules for ProtectedStack {
+    const NOUN: &'static str = "protected stack";
+    const LEVEL: u32 = Self::FEATURE_LEVEL;
+    const LIMIT: Limit = Limit { count: 2000, bytes: 4 << 10, hint: "`skep stack protect --off` ends a protection" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { stack: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
     }
 }
 

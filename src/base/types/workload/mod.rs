@@ -40,6 +40,7 @@ pub mod outdated;
 pub mod overview;
 pub mod path_test;
 pub mod process;
+pub mod protected;
 pub mod pull;
 pub mod pushed;
 pub mod readiness;

@@ -8,7 +8,7 @@ use super::{bridge, host_cidr, sequence};
 use crate::docker_model::error::{ApiError, Result};
 use crate::docker_model::service::{Service, ServiceSpec, ServiceStatus};
 use crate::docker_model::task::{CONTAINER_RUNTIME, runtime_name};
-use crate::stack::keep_digest;
+use crate::stack::{Loss, LossKind, Swarm, keep_digest};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::types::api::Filter;
 use skep_base::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
@@ -72,8 +72,15 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let current = find(call)?.service;
     let id = current.id.to_string();
     let version = sequence::check(call, &current)?;
-    let mut warnings = None;
+    let mut warnings = Vec::new();
     let rollback = call.query.get("rollback").unwrap_or_default().to_owned();
+    if rollback == "previous"
+        && !was_left_unchanged(&current)
+        && let Some(previous) = current.previous_spec.as_deref()
+    {
+        let losses = Swarm { client: call.manager()?, timeout: TIMEOUT }.losses_of_rollback(&current.spec, previous)?;
+        check_losses(losses, "`skep service rollback`", &mut warnings)?;
+    }
     match rollback.as_str() {
         // `PreviousSpec` shows the present spec, and a client expects to get what it was shown.
         "previous" if was_left_unchanged(&current) => {
@@ -90,8 +97,8 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             version,
         })?,
         "" | "none" => {
-            let mut spec;
-            (spec, warnings) = read_spec(call)?;
+            let (mut spec, of_spec) = read_spec(call)?;
+            warnings.extend(of_spec.unwrap_or_default());
             if spec.annotations.name.is_empty() {
                 spec.annotations.name.clone_from(&current.spec.annotations.name);
             }
@@ -103,9 +110,10 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             }
             // `docker stack deploy` sends the bare tag if its look-up of the digest has failed.
             keep_digest(&current.spec, &mut spec);
-            if let Some(warning) = login::warning(&current.spec, &spec) {
-                warnings.get_or_insert_default().push(warning);
-            }
+            warnings.extend(login::warning(&current.spec, &spec));
+            let mut swarm = Swarm { client: call.manager()?, timeout: TIMEOUT };
+            let losses = swarm.losses_of_update(&current.spec, &spec, &mut warnings)?;
+            check_losses(losses, "`skep stack deploy` or `skep service update`", &mut warnings)?;
             sequence::write(call, &id, version, |version| WorkloadWrite::UpdateService {
                 service: id.clone(),
                 spec: spec.clone().into(),
@@ -114,7 +122,19 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
     };
-    Ok(Reply::json(200, &json!({ "Warnings": warnings })))
+    Ok(Reply::json(200, &json!({ "Warnings": (!warnings.is_empty()).then_some(warnings) })))
+}
+
+/// Refuses to leave pinned data behind, because Docker's clients cannot confirm that. Other losses become warnings.
+fn check_losses(losses: Vec<Loss>, own_command: &str, warnings: &mut Vec<String>) -> Result<()> {
+    for Loss { kind, text } in losses {
+        if kind == LossKind::Data {
+            let hint = format!("if that is what you want, use {own_command}");
+            return Err(ApiError::invalid(format!("this would leave pinned data behind: {text}\nhint: {hint}")));
+        }
+        warnings.push(text);
+    }
+    Ok(())
 }
 
 pub fn remove(call: &mut Call<'_>) -> Result<Reply> {

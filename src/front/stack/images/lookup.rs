@@ -34,8 +34,26 @@ impl Swarm<'_> {
         asks_registries: bool,
         known: &mut KnownImages,
     ) -> Result<Vec<String>, ClientError> {
+        self.read_from_sources(containers, |name| asks_registries && is_pinned(name), known)
+    }
+
+    /// Works like [`Self::read_images`], for a caller that has resolved no tags. Registries are asked about tags too.
+    pub(in crate::stack) fn read_images_by_tag(
+        &mut self,
+        containers: &[ContainerSpec],
+        known: &mut KnownImages,
+    ) -> Result<Vec<String>, ClientError> {
+        self.read_from_sources(containers, |_| true, known)
+    }
+
+    fn read_from_sources(
+        &mut self,
+        containers: &[ContainerSpec],
+        asks_registry: impl Fn(&str) -> bool,
+        known: &mut KnownImages,
+    ) -> Result<Vec<String>, ClientError> {
         let mut warnings = Vec::new();
-        let sources = self.find_sources(logins_of_unread(containers, known), asks_registries)?;
+        let sources = self.find_sources(logins_of_unread(containers, known), asks_registry)?;
         for (name, answer) in ask_at_once(sources, TIMEOUT, read_image) {
             match answer {
                 Ok(declared) => {
@@ -52,11 +70,11 @@ impl Swarm<'_> {
     /// Decides from where to read each image. `logins` has the registry login of each image, by the image's name.
     ///
     /// An image that was pushed to the swarm is read from the managers. Any other image is read from its registry if
-    /// `asks_registries` is true and the image has a digest. The remaining images are left out.
+    /// `asks_registry` is true for its name. The remaining images are left out.
     fn find_sources(
         &mut self,
         logins: BTreeMap<String, Sensitive>,
-        asks_registries: bool,
+        asks_registry: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, ImageSource>, ClientError> {
         // Ask the managers which images were pushed to the swarm. The answers are in the same order as `logins`.
         let names: Vec<String> = logins.keys().cloned().collect();
@@ -69,10 +87,9 @@ impl Swarm<'_> {
         manager.set(self.client.dialer());
         let mut sources = BTreeMap::new();
         for ((name, login), pushed_image) in logins.into_iter().zip(pushed_images) {
-            let has_registry_digest = is_pinned(&name) && !name.starts_with("sha256:");
             if let Some(image) = pushed_image {
                 sources.insert(name, ImageSource::Managers { image, manager: manager.clone() });
-            } else if asks_registries && has_registry_digest {
+            } else if asks_registry(&name) && !name.starts_with("sha256:") {
                 sources.insert(name, ImageSource::Registry { login });
             }
         }

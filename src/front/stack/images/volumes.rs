@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::{KnownImages, image_of};
+use crate::stack::losses::environment;
 use crate::stack::storage::name_volume;
 use skep_base::types::object::{Mount, MountKind, Runtime, ServiceSpec, VolumeOptions};
 use skep_base::types::workload::image::without_digest;
@@ -43,8 +44,9 @@ impl Difference {
 
     /// Returns the reason for refusing the spec `new`. `left` is one of the mounts whose data would be left behind.
     pub fn reason(&self, new: &ServiceSpec, left: &Mount) -> String {
+        let verb = if variable_within(new, Path::new(&left.target)).is_some() { "may" } else { "would" };
         format!(
-            "{} would start without its data: that is in {} at {}, and the new image {} has its VOLUME at {:.200}",
+            "{} {verb} start without its data: that is in {} at {}, and the new image {} has its VOLUME at {:.200}",
             new.annotations.name,
             left.source,
             left.target,
@@ -99,6 +101,12 @@ fn is_left_behind(mount: &Mount, former: Option<&[String]>, next: &[String]) -> 
     let Some(former) = former else { return !has_path(next, &mount.target) };
     let mut dropped_paths = former.iter().filter(|path| !has_path(next, path));
     dropped_paths.any(|path| Path::new(&mount.target).starts_with(path))
+}
+
+/// Returns a variable of `spec` whose value is a path in `directory`. Such a variable, like PostgreSQL's `PGDATA`, may
+/// keep a program's data there whatever its image declares.
+pub fn variable_within<'a>(spec: &'a ServiceSpec, directory: &Path) -> Option<&'a str> {
+    environment(spec).into_iter().find(|(_, value)| Path::new(value).starts_with(directory)).map(|(name, _)| name)
 }
 
 /// Returns whether skep protects the data of this service when its image changes. The volumes of any other service

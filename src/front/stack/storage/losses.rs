@@ -7,7 +7,7 @@ use super::Facts;
 use super::past::{EarlierDeploys, joined};
 use super::places::Places;
 use crate::stack::images::volumes::{self as images, has_given_name};
-use crate::stack::{ServiceDefinition, Stack};
+use crate::stack::{Loss, LossKind, ServiceDefinition, Stack};
 use skep_base::types::labels::DISPOSABLE_VOLUMES;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::volumes::path_of;
@@ -16,10 +16,10 @@ use skep_manager::volumes::stacks::{data_mounts, written_mounts};
 
 /// Describes each pinned volume or path whose data the deploy would leave behind. Call it only after the last change to
 /// the mounts of `stack`.
-pub(super) fn losses(stack: &Stack, past: &EarlierDeploys, places: &Places, facts: &Facts) -> Vec<String> {
+pub(super) fn losses(stack: &Stack, past: &EarlierDeploys, places: &Places, facts: &Facts) -> Vec<Loss> {
     // Start with the paths that move. A move has no description if it loses nothing.
     let move_descriptions = places.moves.values().flatten();
-    let mut losses: Vec<String> = move_descriptions.cloned().collect();
+    let mut losses: Vec<Loss> = move_descriptions.cloned().map(of_data).collect();
 
     let new_mounts = stack.services.iter().flat_map(|service| written_mounts(&service.spec));
     let written_sources: BTreeSet<String> = new_mounts.map(|mount| mount.name).collect();
@@ -28,12 +28,12 @@ pub(super) fn losses(stack: &Stack, past: &EarlierDeploys, places: &Places, fact
         // A service that is not deployed might have been deployed and removed earlier.
         let is_deployed = past.services.contains(&service.spec.annotations.name);
         if !is_deployed && let Some(loss) = of_removed_service(&service.spec, past, facts) {
-            losses.push(loss);
+            losses.push(of_data(loss));
         }
     }
     let has_no_known_past = past.services.is_empty() && past.mounts.is_empty();
     if has_no_known_past {
-        losses.extend(of_forgotten_stack(stack, places, &written_sources, facts));
+        losses.extend(of_forgotten_stack(stack, places, &written_sources, facts).into_iter().map(of_data));
     }
     losses.dedup();
     losses
@@ -48,51 +48,67 @@ fn of_service(
     places: &Places,
     written: &BTreeSet<String>,
     facts: &Facts,
-) -> Vec<String> {
+) -> Vec<Loss> {
     let name = &service.spec.annotations.name;
     let mounts = data_mounts(&service.spec, |_| true);
+    let image_paths = images::declared(&stack.known_images, &service.spec).unwrap_or_default();
 
     let mut losses = Vec::new();
     for old in &past.mounts {
         let Some(claim) = facts.claim(&old.name).filter(|claim| claim.exists) else { continue };
-        let is_affected = if old.service == *name {
-            may_lose_own_mount(service, old, &mounts, stack, written)
-        } else {
-            may_lose_by_renaming(name, old, &mounts, stack, past, written)
-        };
-        if !is_affected || is_exempt(old, service, places) || is_still_reached(old, &mounts) {
-            continue;
+        let is_own = old.service == *name || may_lose_by_renaming(name, old, &mounts, stack, past, written);
+        // `places` already reports a path that has moved.
+        let has_moved = old.path.as_ref().is_some_and(|path| places.moves.keys().any(|moved| path.starts_with(moved)));
+        if is_own && !has_moved {
+            losses.extend(loss_of_mount(old, facts.hostname(claim.node), &service.spec, image_paths, written));
         }
-        losses.push(describe_loss(name, old, facts.hostname(claim.node), &mounts));
     }
     losses
 }
 
-/// Returns whether `service` might lose the data of its earlier mount `old`. `written` has the names of all volumes
-/// and paths to which the new stack writes.
-fn may_lose_own_mount(
-    service: &ServiceDefinition,
+/// Describes how a service with the new `spec` loses its earlier mount `old`, whose data is on the node `hostname`.
+/// `image_paths` has the `VOLUME`s of the new image, and `still_used` the volumes and paths that other services keep.
+pub fn loss_of_mount(
     old: &DataMount,
-    new_mounts: &[DataMount],
-    stack: &Stack,
-    written: &BTreeSet<String>,
-) -> bool {
-    // A mount at the same target might show other files. The caller checks that.
-    if new_mounts.iter().any(|new| new.target == old.target) {
-        return true;
+    hostname: &str,
+    spec: &ServiceSpec,
+    image_paths: &[String],
+    still_used: &BTreeSet<String>,
+) -> Option<Loss> {
+    let mounts = data_mounts(spec, |_| true);
+    let disposable = DISPOSABLE_VOLUMES.of(&spec.annotations.labels);
+    let is_given_up = disposable.iter().any(|entry| *entry == old.name || Path::new(entry) == old.target);
+    if is_given_up || is_code(old) || is_still_reached(old, &mounts) {
+        return None;
     }
 
-    // The same volume or path is now mounted at another target. That is fine if the new image has moved its `VOLUME` to
-    // that target. Otherwise the new target could be a typing error, and the program would not find its data.
-    if let Some(new) = new_mounts.iter().find(|new| new.name == old.name) {
-        let image_paths = images::declared(&stack.known_images, &service.spec).unwrap_or_default();
+    let name = &spec.annotations.name;
+    let data = format!("{} on {hostname}", describe(old));
+    let target = old.target.display();
+    if let Some(new) = mounts.iter().find(|new| new.target == old.target) {
+        return Some(of_data(format!(
+            "{name} gets {} at {target}, and its data stays behind in {data}",
+            describe(new)
+        )));
+    }
+    if let Some(new) = mounts.iter().find(|new| new.name == old.name) {
+        let text = format!("{name} gets {data} at {}, and no longer at {target}", new.target.display());
+        if let Some(variable) = images::variable_within(spec, &old.target) {
+            return Some(of_data(format!("{text}, where {variable:.80} points")));
+        }
+        // A mount that follows the image's `VOLUME` is usually right. Any other target could be a typing error.
         let is_at_image_path = |mount: &DataMount| image_paths.iter().any(|path| Path::new(path) == mount.target);
         let follows_image = is_at_image_path(new) && !is_at_image_path(old);
-        return !follows_image;
+        return Some(Loss { kind: if follows_image { LossKind::DataAtRisk } else { LossKind::Data }, text });
     }
+    if still_used.contains(&old.name) {
+        return None;
+    }
+    Some(of_data(format!("{name} no longer mounts {target}, and its data stays behind in {data}")))
+}
 
-    // The mount is gone. The data is left behind unless another service writes to it.
-    !written.contains(&old.name)
+const fn of_data(text: String) -> Loss {
+    Loss { kind: LossKind::Data, text }
 }
 
 /// Returns whether the service `name` might lose data because it was renamed. `old` is an earlier mount of another
@@ -119,37 +135,9 @@ fn may_lose_by_renaming(
     mounts_same_target && may_be_renamed(stack, past, &old.service)
 }
 
-/// Returns whether the earlier mount `old` is left out of the losses of `service`. There are three such cases:
-///
-/// - The mount's path has moved. `places` already reports that loss.
-/// - The user has marked the data as disposable, with a label.
-/// - The mount holds the project's code.
-fn is_exempt(old: &DataMount, service: &ServiceDefinition, places: &Places) -> bool {
-    let has_moved = match &old.path {
-        Some(path) => places.moves.keys().any(|moved| path.starts_with(moved)),
-        None => false,
-    };
-    let disposable = DISPOSABLE_VOLUMES.of(&service.spec.annotations.labels);
-    let is_given_up = disposable.iter().any(|entry| *entry == old.name || Path::new(entry) == old.target);
-    has_moved || is_given_up || is_code(old)
-}
-
-/// Describes how the service `name` loses the mount `old`, whose data is on the node `hostname`.
-fn describe_loss(name: &str, old: &DataMount, hostname: &str, new_mounts: &[DataMount]) -> String {
-    let data = format!("{} on {hostname}", describe(old));
-    let target = old.target.display();
-    if let Some(new) = new_mounts.iter().find(|new| new.target == old.target) {
-        return format!("{name} gets {} at {target}, and its data stays behind in {data}", describe(new));
-    }
-    if let Some(new) = new_mounts.iter().find(|new| new.name == old.name) {
-        return format!("{name} gets {data} at {}, and no longer at {target}", new.target.display());
-    }
-    format!("{name} no longer mounts {target}, and its data stays behind in {data}")
-}
-
 /// Describes each anonymous volume of a running task that the deploy replaces by an existing volume or path. The
 /// anonymous volume's data is lost, because the volume is deleted with its task.
-pub(super) fn of_anonymous_volumes(stack: &Stack, facts: &Facts) -> BTreeSet<String> {
+pub(super) fn of_anonymous_volumes(stack: &Stack, facts: &Facts) -> Vec<Loss> {
     let mut losses = BTreeSet::new();
     for new in stack.services.iter().flat_map(|service| written_mounts(&service.spec)) {
         let replaces_anonymous = has_anonymous_volume_at(&new, facts);
@@ -164,7 +152,7 @@ pub(super) fn of_anonymous_volumes(stack: &Stack, facts: &Facts) -> BTreeSet<Str
             ));
         }
     }
-    losses
+    losses.into_iter().map(of_data).collect()
 }
 
 /// Returns whether a task of the mount's service has an anonymous volume at the mount's target.

@@ -39,6 +39,7 @@ mod versions;
 
 pub(super) use facts::Facts;
 pub(super) use keeping::{KeptData, Origin};
+pub(super) use losses::loss_of_mount;
 pub(super) use owners::DIRECTORY_LABEL;
 pub use rows::{MountRow, MountState};
 pub(super) use unnamed::{ImageFindings, name_image_volumes, name_volume};
@@ -48,7 +49,7 @@ use std::collections::BTreeMap;
 
 use self::sources::Group;
 use super::node::{Location, Warnings};
-use super::{ServiceDefinition, Stack};
+use super::{Loss, ServiceDefinition, Stack};
 use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::workload::survey::{self, Adoption};
 use skep_base::types::workload::volumes::paths::StackData;
@@ -63,8 +64,8 @@ pub struct StoragePlan {
     pub is_notable: bool,
     /// The reasons to refuse the deploy. If there is any, nothing may be written.
     pub refusals: Vec<Status>,
-    /// The pinned data that services would no longer get, each described in a phrase. The user must confirm the losses.
-    pub losses: Vec<String>,
+    /// The pinned data that services would no longer get.
+    pub losses: Vec<Loss>,
     /// The stack's record of its paths, if it must be written.
     pub(super) record: Option<StackData>,
     /// The services as they were before this deploy. This is set only if the volumes of some new image are unknown.

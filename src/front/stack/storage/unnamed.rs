@@ -291,6 +291,11 @@ fn hint(stack: &str, service: &ServiceDefinition, left: &Mount, added: &[String]
     } else {
         format!("mount another volume at {}", added.join(" and "))
     };
+    if let Some(variable) = volumes::variable_within(&service.spec, Path::new(target)) {
+        return format!(
+            "if {variable:.80} keeps the data in {target}, leave that mount, and {to_leave}; otherwise {to_keep}"
+        );
+    }
     format!("if the new version can read that data, {to_keep}; to start empty, {to_leave}")
 }
 

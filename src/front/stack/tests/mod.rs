@@ -2,6 +2,7 @@ mod compose;
 mod existing;
 mod files;
 mod gaps;
+mod losses;
 mod plans;
 mod rollbacks;
 mod up;

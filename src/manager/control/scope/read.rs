@@ -21,6 +21,7 @@ use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::PrivateRoot;
 use skep_base::types::workload::https::status::RouteStatus;
+use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
 use skep_base::types::workload::volumes::Claim;
@@ -241,6 +242,7 @@ impl Scope {
                 let has_claim = self.claims(state);
                 Ok(retain(page, |claim: Claim| has_claim(&claim.name)))
             }
+            ProtectedStack::KIND => Ok(retain(page, |protected: ProtectedStack| self.has_stack(&protected.stack))),
             PushedImage::KIND => Ok(retain(page, |image: PushedImage| self.owns_image(&image.name))),
             Preview::KIND => {
                 self.check_stack_key(state, &read.keys)?;

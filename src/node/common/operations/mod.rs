@@ -28,6 +28,7 @@ use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
 use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::one_off;
+use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::revision::{DeniedDeploy, DeployStep, LeaseAction};
 use skep_base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
 use skep_base::types::workload::survey::Adoption;
@@ -310,6 +311,10 @@ fn workload_write(write: WorkloadWrite) -> Rule {
                 Edit::Remove => "removes",
             };
             named(write_permission(&kind), verb, "alert receiver", key)
+        }
+        WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == ProtectedStack::KIND => {
+            let verb = if edit == Edit::Remove { "ends the protection of" } else { "protects" };
+            named(write_permission(&kind), verb, "stack", key)
         }
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Silence::KIND => {
             named(write_permission(&kind), if edit == Edit::Remove { "ends" } else { "begins" }, "alert silence", key)

@@ -57,6 +57,9 @@ pub enum ServiceCommand {
         service: ServiceArg,
         #[command(flatten)]
         change: ChangeArgs,
+        /// Do not ask before pinned data is left behind or put at risk, or a route loses a protection
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Even out a service's tasks over the nodes, in its update order
     Rebalance {
@@ -143,6 +146,9 @@ pub struct UpdateArgs {
     /// Return to the previous spec, as `skep service rollback` does
     #[arg(long)]
     pub rollback: bool,
+    /// Do not ask before pinned data is left behind or put at risk, or a route loses a protection
+    #[arg(short, long)]
+    pub yes: bool,
     #[command(flatten)]
     pub flags: UpdateFlags,
 }
@@ -150,7 +156,7 @@ pub struct UpdateArgs {
 /// A rollback takes the previous spec as it is, so `--rollback` goes with no flag that changes a spec.
 fn exclude_rollback(arg: clap::Arg) -> clap::Arg {
     match arg.get_id().as_str() {
-        "service" | "detach" | "quiet" | "fail_fast" | "change_id" | "rollback" => arg,
+        "service" | "detach" | "quiet" | "fail_fast" | "change_id" | "rollback" | "yes" => arg,
         _ => arg.conflicts_with("rollback"),
     }
 }

@@ -17,7 +17,9 @@ use crate::command::port_warnings::{PortChange, warn_of_ports};
 use crate::command::protections::{self, Consent};
 use crate::deploy::images::pin;
 use crate::deploy::logins::LoginCheck;
+use crate::deploy::queries::swarm;
 use crate::deploy::wait::{Goal, Target, Waiter};
+use crate::stack::{Loss, LossKind, NAMESPACE_LABEL};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
 use skep_base::types::labels::{CONCURRENT_VOLUMES, FIREWALL};
@@ -29,8 +31,6 @@ use skep_base::types::{Code, Kind, Object, ObjectId, Revision};
 use skep_manager::control::workload::login;
 use skep_manager::settings::gaps::Gaps;
 use skep_transport::client::Written;
-
-const HOW_TO_DROP_LOGIN: &str = "to open the site, run this on a terminal, or replace the route with `skep service update --route-rm ADDRESS --route-add ROUTE`";
 
 /// Completes `spec` from the swarm and from its image, creates the service, and waits for its tasks. `warnings` are
 /// those about the flags.
@@ -141,10 +141,10 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
         let read = service.spec.clone();
         let warnings = edit_spec(context, args, edit, &read, &mut service.spec)?;
-        let losses = protection::losses(&[&read], &[&service.spec]);
+        let of_data = swarm(context).losses_of_mounts(&read, &service.spec)?;
         let replaces_route = !args.flags.removals.route_rm.is_empty() && !args.flags.additions.route.is_empty();
-        let consent = if replaces_route { Consent::Implied } else { Consent::Missing { hint: HOW_TO_DROP_LOGIN } };
-        protections::confirm(context.out.json, &losses, "Update all the same?", consent)?;
+        let consent = if replaces_route { Consent::Implied } else { Consent::Missing { hint: "" } };
+        confirm(context, [&read, &service.spec], of_data, args.yes, consent)?;
 
         let is_firewall_changed =
             FIREWALL.of(&read.annotations.labels) != FIREWALL.of(&service.spec.annotations.labels);
@@ -220,8 +220,13 @@ pub fn scale(context: &mut CommandContext, targets: &[(String, u64)], args: &Cha
 }
 
 /// Returns a service to its previous spec, and waits for that update.
-pub fn rollback(context: &mut CommandContext, service: &str, args: &ChangeArgs) -> Result<(), CommandError> {
-    confirm_rollback(context, service).map_err(cannot("roll back service", service))?;
+pub fn rollback(
+    context: &mut CommandContext,
+    service: &str,
+    args: &ChangeArgs,
+    assumes_yes: bool,
+) -> Result<(), CommandError> {
+    confirm_rollback(context, service, assumes_yes).map_err(cannot("roll back service", service))?;
     let writes = vec![(service, WorkloadWrite::RollbackService { service: service.to_owned() })];
     let logins = begin_login_check(context, service, args)?;
     write_and_wait(context, "roll back service", writes, &Goal::Update, args)?;
@@ -237,14 +242,32 @@ pub fn rollback(context: &mut CommandContext, service: &str, args: &ChangeArgs) 
     Ok(())
 }
 
-/// Has it confirmed if the previous spec lacks a protection that a route has now.
-fn confirm_rollback(context: &mut CommandContext, service: &str) -> Result<(), Failure> {
+/// Has it confirmed if the previous spec takes something away.
+fn confirm_rollback(context: &mut CommandContext, service: &str, assumes_yes: bool) -> Result<(), Failure> {
     let service = context.client.service(service, false, context.timeout)?.service;
     let Some(previous) = service.previous_spec.as_deref() else { return Ok(()) };
-    let losses = protection::losses(&[&service.spec], &[previous]);
-    let hint =
-        format!("to keep the site private, undo the other changes with `skep service update`; {HOW_TO_DROP_LOGIN}");
-    Ok(protections::confirm(context.out.json, &losses, "Roll back all the same?", Consent::Missing { hint: &hint })?)
+    let of_data = swarm(context).losses_of_rollback(&service.spec, previous)?;
+    let hint = "`skep service update` undoes single changes; to roll back all the same, add --yes";
+    confirm(context, [&service.spec, previous], of_data, assumes_yes, Consent::Missing { hint })
+}
+
+/// Has it confirmed if the spec `new` takes something away from `old`. `of_data` lists what happens to pinned data.
+fn confirm(
+    context: &mut CommandContext,
+    [old, new]: [&ServiceSpec; 2],
+    of_data: Vec<Loss>,
+    assumes_yes: bool,
+    consent: Consent<'_>,
+) -> Result<(), Failure> {
+    // Scripts change mounts with these commands, so outside a protected stack they are only warned.
+    let mut losses: Vec<Loss> = of_data.into_iter().map(|loss| Loss { kind: LossKind::DataAtRisk, ..loss }).collect();
+    losses.extend(protection::losses(&[old], &[new]).iter().map(Loss::from));
+    if losses.is_empty() {
+        return Ok(());
+    }
+    let stack = old.annotations.labels.get(NAMESPACE_LABEL).map(String::as_str);
+    let consent = Consent::of(context, stack, assumes_yes, consent)?;
+    Ok(protections::confirm_losses(context.out.json, &losses, "Change the service all the same?", consent)?)
 }
 
 /// Moves tasks of a service so that they are spread evenly. With `dry_run` it only lists the moves.

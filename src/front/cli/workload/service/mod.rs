@@ -45,7 +45,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
             change::create(&mut open()?, spec, &warnings, args)?;
         }
         ServiceCommand::Update(args) if args.rollback => {
-            change::rollback(&mut open()?, &args.service.service, &args.change)?;
+            change::rollback(&mut open()?, &args.service.service, &args.change, args.yes)?;
         }
         ServiceCommand::Update(args) => {
             let edit = spec::Edit::new(&args.flags).map_err(cannot("update service", &args.service.service))?;
@@ -53,7 +53,9 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
         }
         ServiceCommand::Restart { services, change } => restart::run(&mut open()?, services, change)?,
         ServiceCommand::Scale { targets, change } => change::scale(&mut open()?, targets, change)?,
-        ServiceCommand::Rollback { service, change } => change::rollback(&mut open()?, &service.service, change)?,
+        ServiceCommand::Rollback { service, change, yes } => {
+            change::rollback(&mut open()?, &service.service, change, *yes)?;
+        }
         ServiceCommand::Rebalance { service, dry_run, change } => {
             change::rebalance(&mut open()?, &service.service, *dry_run, change)?;
         }

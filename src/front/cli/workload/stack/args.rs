@@ -58,8 +58,22 @@ pub enum StackCommand {
     },
     /// Return all services of a stack to an earlier revision; no job runs, and no data is restored
     Rollback(RollbackArgs),
+    /// Mark a stack as production: skep then asks before it stops or removes the stack, or takes something away from it
+    Protect {
+        #[command(flatten)]
+        stack: NameArg,
+        /// End the protection
+        #[arg(long)]
+        off: bool,
+    },
     /// Stop the tasks and schedules of a stack, and wait until the tasks have ended; the stack stays defined
-    Stop(SwitchArgs),
+    Stop {
+        #[command(flatten)]
+        args: SwitchArgs,
+        /// Do not ask if the stack is protected
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Start a stopped stack, and wait until its services have converged
     Start(SwitchArgs),
     /// Stop a stack, and start it again
@@ -76,8 +90,8 @@ pub enum StackCommand {
         /// Also delete the volumes of one stack, as `skep down --volumes` does, but without its files
         #[arg(long, conflicts_with = "detach")]
         volumes: bool,
-        /// Do not ask before the volumes are deleted
-        #[arg(short, long, requires = "volumes")]
+        /// Do not ask before volumes are deleted, or if the stack is protected
+        #[arg(short, long)]
         yes: bool,
     },
 }
@@ -135,7 +149,7 @@ pub struct DeployArgs {
     /// Pin new volumes although a node cannot be asked whether it has them
     #[arg(long)]
     pub skip_silent_nodes: bool,
-    /// Do not ask before a service leaves its pinned data behind, as after the edit of a path or a volume's name, or a route loses a protection
+    /// Do not ask before the deploy takes something away: pinned data, a route's protection, a host or a variable
     #[arg(short, long)]
     pub yes: bool,
     /// Return at once; else the command waits, for 15m unless --timeout is given

@@ -5,6 +5,7 @@
 mod args;
 mod history;
 mod project;
+mod protect;
 mod report;
 mod up;
 
@@ -23,7 +24,7 @@ use crate::command::format::{FormatArg, rows};
 use crate::command::heartbeat::Heartbeat;
 use crate::command::output::Output;
 use crate::command::parse::FilterTerm;
-use crate::command::remote;
+use crate::command::{protections, remote};
 use crate::deploy::observer::with_warnings;
 use crate::deploy::project::LoadedProject;
 use crate::deploy::project::files::{self, FileOptions};
@@ -76,12 +77,23 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
             let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("rolling back {stack}"));
             roll_back(context, stack, args)?;
         }
-        StackCommand::Stop(args) => switch(common, out, Switch::Stop, args)?,
-        StackCommand::Start(args) => switch(common, out, Switch::Start, args)?,
-        StackCommand::Restart(args) => switch(common, out, Switch::Restart, args)?,
+        StackCommand::Protect { stack, off } => {
+            let (context, stack) = &mut open(common, out, stack)?;
+            protect::set(context, stack, !off).map_err(cannot("change the protection of stack", stack))?;
+        }
+        StackCommand::Stop { args, yes } => {
+            let (mut context, stack) = open(common, out, &args.name)?;
+            protect::confirm(&mut context, "stop", &stack, *yes)?;
+            switch((context, stack), Switch::Stop, args)?;
+        }
+        StackCommand::Start(args) => switch(open(common, out, &args.name)?, Switch::Start, args)?,
+        StackCommand::Restart(args) => switch(open(common, out, &args.name)?, Switch::Restart, args)?,
         StackCommand::Rm { stacks, volumes: true, yes, .. } => remove_with_volumes(common, out, stacks, *yes)?,
-        StackCommand::Rm { stacks, detach, .. } => {
+        StackCommand::Rm { stacks, detach, yes, .. } => {
             let context = &mut open_named(common, out, stacks)?;
+            for stack in stacks {
+                protect::confirm(context, "remove", stack, *yes)?;
+            }
             let waits = *detach == Some(false);
             removal::remove(context, stacks, waits, &mut StepReport::default())?;
         }
@@ -140,8 +152,8 @@ fn roll_back(context: &mut CommandContext, stack: &str, args: &args::RollbackArg
 }
 
 /// Runs `skep stack stop`, `start` or `restart`.
-fn switch(common: &Common, out: Output, switch: Switch, args: &args::SwitchArgs) -> Result<(), CommandError> {
-    let (context, stack) = &mut open(common, out, &args.name)?;
+fn switch(mut opened: (CommandContext, String), switch: Switch, args: &args::SwitchArgs) -> Result<(), CommandError> {
+    let (context, stack) = &mut opened;
     args.wait.check(args.detach)?;
     let waits = args.detach != Some(true);
     start_stop::run(context, stack, switch, args.wait.options(), waits, &mut StepReport::default())
@@ -210,6 +222,7 @@ fn list(context: &mut CommandContext, format: &FormatArg) -> Result<(), Failure>
         let stack_rows = stacks.iter().map(|(name, services)| rows::stack(name, services.len()));
         return template.print(&mut context.out, &rows::STACK, stack_rows).map(drop);
     }
+    let protected = protections::protected_stacks(context)?;
     let mut table = Vec::new();
     for (name, services) in stacks {
         // Jobs and one-shot services are not counted, because their tasks are not meant to keep running.
@@ -217,9 +230,16 @@ fn list(context: &mut CommandContext, format: &FormatArg) -> Result<(), Failure>
             services.iter().filter(|summary| !summary.service.spec.mode.is_job() && !summary.is_done()).collect();
         let running: u64 = long_running.iter().map(|summary| summary.running).sum();
         let desired: u64 = long_running.iter().map(|summary| summary.desired).sum();
-        table.push(json!({ "name": name, "services": services.len(), "running": running, "desired": desired }));
+        let mut row = json!({ "name": name, "services": services.len(), "running": running, "desired": desired });
+        if protected.contains(name) {
+            row["protected"] = true.into();
+        }
+        table.push(row);
     }
-    let columns = [("NAME", "name"), ("SERVICES", "services"), ("RUNNING", "running"), ("DESIRED", "desired")];
+    let mut columns = vec![("NAME", "name"), ("SERVICES", "services"), ("RUNNING", "running"), ("DESIRED", "desired")];
+    if !protected.is_empty() {
+        columns.push(("PROTECTED", "protected"));
+    }
     context.out.rows(&columns, &table)?;
     context.out.flush().map(drop)
 }

@@ -4,6 +4,7 @@ use super::super::losses::losses;
 use super::super::past::EarlierDeploys;
 use super::super::places::Placer;
 use super::*;
+use crate::stack::LossKind;
 use skep_base::types::workload::volumes::paths;
 use skep_manager::volumes::mounts::host_path;
 use skep_manager::volumes::stacks::written_mounts;
@@ -45,7 +46,8 @@ impl Deploy {
         };
         places.apply(&mut stack, facts.level, &mut Warnings::default());
         let mounts = stack.services.iter().flat_map(|it| owners::mounts(&it.spec));
-        let outcome = mounts.filter_map(host_path).cloned().chain(losses(&stack, &past, &places, facts)).collect();
+        let lost = losses(&stack, &past, &places, facts).into_iter().map(|loss| loss.text);
+        let outcome = mounts.filter_map(host_path).cloned().chain(lost).collect();
         self.records.extend(places.record);
         self.swarm.stack = Some(stack);
         outcome
@@ -155,6 +157,16 @@ fn each_edit_that_leaves_pinned_data_behind_is_named() {
     assert!(Deploy::after(FILES).removed(false).check(&volume)[0].contains("s:/old/data on n2 stays behind"));
     for harmless in [app("'v:/d', 'v:/e'"), format!("{volume}, b: {{image: i, volumes: ['w:/d']}}")] {
         assert_eq!(Deploy::after(&volume).check(&harmless), [""; 0], "{harmless}");
+    }
+}
+
+#[test]
+fn a_mount_that_follows_its_image_loses_the_data_if_a_variable_keeps_the_old_path() {
+    let old = written_mounts(&stack(&app("'v:/db/data'")).services[0].spec).remove(0);
+    for (path, kind) in [("/db/data", LossKind::Data), ("/db/18", LossKind::DataAtRisk)] {
+        let new = stack(&format!("app: {{image: i, volumes: ['v:/db'], environment: [PGDATA={path}]}}"));
+        let loss = loss_of_mount(&old, "n2", &new.services[0].spec, &["/db".to_owned()], &[].into());
+        assert_eq!(loss.map(|loss| loss.kind), Some(kind));
     }
 }
 

@@ -23,8 +23,8 @@ pub struct DownArgs {
     /// Remove the stack with its history, and delete its own volumes; mounted paths stay
     #[arg(short, long)]
     pub volumes: bool,
-    /// Do not ask before the volumes are deleted
-    #[arg(short, long, requires = "volumes")]
+    /// Do not ask before volumes are deleted, or if the stack is protected
+    #[arg(short, long)]
     pub yes: bool,
     /// Show no progress
     #[arg(short, long)]

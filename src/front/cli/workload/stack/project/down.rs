@@ -18,7 +18,7 @@ use crate::command::escape::clean;
 use crate::command::exit::Failure;
 use crate::command::heartbeat::{self, Heartbeat};
 use crate::command::output::warn;
-use crate::command::question;
+use crate::command::{protections, question};
 use crate::deploy::apply;
 use crate::deploy::lease::Lease;
 use crate::deploy::queries::{is_preview, swarm, tasks_of};
@@ -91,7 +91,11 @@ fn confirm(
     if has_nothing_to_remove {
         warn(json, &format!("the stack {stack} has nothing to remove"));
     } else if !target.is_confirmed {
-        question::ask(&describe(context, stack, inventory, volumes), false, json, std::io::stdin().lock())?;
+        let mut text = describe(context, stack, inventory, volumes);
+        if protections::is_protected(context, stack)? {
+            text += "\nThe stack is PROTECTED.";
+        }
+        question::ask(&text, false, json, std::io::stdin().lock())?;
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ mod ownership;
 use std::collections::BTreeSet;
 
 use self::args::{DownArgs, ProjectArgs, PsArgs, RestartArgs};
+use super::protect;
 use super::report::StepReport;
 use crate::cli::workload::service::{ChangeArgs, logs, past, read, restart};
 use crate::command::args::{Common, WriteArgs};
@@ -95,6 +96,7 @@ fn load_project(command: &ProjectCommand) -> Result<LoadedProject, Failure> {
 fn stop(context: &mut CommandContext, stack: &str, args: &DownArgs) -> Result<(), CommandError> {
     // Fail with a helpful message if the project is not deployed. The services themselves are not needed here.
     deployed_services(context, stack)?;
+    protect::confirm(context, "stop", stack, args.yes)?;
 
     let is_silent = args.quiet || context.out.json;
     let _heartbeat = Heartbeat::start(is_silent, &format!("stopping {stack}"));

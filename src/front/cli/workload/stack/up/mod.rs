@@ -58,7 +58,7 @@ pub struct UpArgs {
     /// Pin new volumes although a node cannot be asked whether it has them
     #[arg(long)]
     skip_silent_nodes: bool,
-    /// Do not ask before a service leaves its pinned data behind, as after the edit of a path or a volume's name, or a route loses a protection
+    /// Do not ask before the deploy takes something away: pinned data, a route's protection, a host or a variable
     #[arg(short, long)]
     yes: bool,
     /// Send the registry credentials of `docker login` to the nodes

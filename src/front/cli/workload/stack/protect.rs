@@ -1,0 +1,62 @@
+//! `skep stack protect`, and the question before a protected stack is stopped or removed.
+
+use serde_json::json;
+
+use crate::command::context::CommandContext;
+use crate::command::error::{cannot, repeatable};
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::warn;
+use crate::command::protections::is_protected;
+use crate::command::question::ask;
+use crate::deploy::queries::{read_history, require};
+use skep_base::types::Code;
+use skep_base::types::record::UPGRADE_HINT;
+use skep_base::types::workload::protected::ProtectedStack;
+
+/// Turns the protection of a stack on or off. Doing that twice is no error.
+pub fn set(context: &mut CommandContext, stack: &str, protects: bool) -> Result<(), Failure> {
+    if protects {
+        turn_on(context, stack)?;
+    } else if is_protected(context, stack)? {
+        context.client.remove_record::<ProtectedStack>(stack, None, context.timeout).map_err(repeatable)?;
+    } else {
+        require(context, stack)?;
+    }
+    if context.out.json {
+        context.out.document(&json!({ "stack": stack, "protected": protects }))?;
+    } else {
+        context.out.line(&clean(&format!("{stack} is {}", if protects { "protected" } else { "not protected" })))?;
+    }
+    context.out.flush().map(drop)
+}
+
+fn turn_on(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
+    let services = require(context, stack)?;
+    if context.client.hello().feature_level < ProtectedStack::FEATURE_LEVEL {
+        let why = "this needs a newer version of skep on every manager";
+        return Err(Failure::refused(Code::Unimplemented, why).with_hint(UPGRADE_HINT));
+    }
+    let record = ProtectedStack { stack: stack.to_owned() };
+    context.client.put_record(&record, None, context.timeout).map_err(repeatable)?;
+
+    let has_inputs = read_history(context, stack)?.revisions.last().is_some_and(|newest| newest.inputs.is_some());
+    if !has_inputs && services.iter().any(|summary| summary.service.spec.is_of_compose()) {
+        let why = "the last deploy has not recorded its files and variables";
+        warn(context.out.json, &format!("{why}; deploy once, so that later deploys can be compared with it"));
+    }
+    Ok(())
+}
+
+/// Asks before a command does `verb` to a protected stack, unless the command has `--yes`.
+pub fn confirm(context: &mut CommandContext, verb: &str, stack: &str, assumes_yes: bool) -> Result<(), Failure> {
+    let action = format!("{verb} stack");
+    if assumes_yes || !is_protected(context, stack).map_err(cannot(&action, stack))? {
+        return Ok(());
+    }
+    let question = format!("The stack {stack} is protected. Do you want to {verb} it?");
+    ask(&question, false, context.out.json, std::io::stdin().lock()).map_err(|_| {
+        let refusal = Failure::refused(Code::FailedPrecondition, "it is protected, and this was not confirmed");
+        cannot(&action, stack)(refusal.with_hint("if you mean this stack, add --yes"))
+    })
+}

@@ -1,0 +1,233 @@
+//! The one list of what a change takes away. `command::protections` shows the list, and has it confirmed.
+//!
+//! `storage` finds the data that is left behind, and `guards` the protections that routes lose. This module adds the
+//! routes, and what follows from comparing a deploy's inputs with those of the last deploy. No text here has the value
+//! of a variable.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::inputs::{ProjectInputs, Setting};
+use super::step::{Action, Operation};
+use super::{DeployPlan, Stack};
+use skep_base::types::Kind;
+use skep_base::types::object::ServiceSpec;
+use skep_base::types::workload::https::route::{self, protection};
+use skep_base::types::workload::inputs::DeployInputs;
+
+/// One thing that a change takes away.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    pub kind: LossKind,
+    /// A clause for the user.
+    pub text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LossKind {
+    /// A service leaves its pinned data behind.
+    Data,
+    /// A service may no longer find or read its data, by a change that is often meant.
+    DataAtRisk,
+    /// A route loses `forward-auth=`.
+    Login,
+    /// A route loses `auth=` or `allow=`.
+    Protection,
+    /// A variable loses its value, because the env file that gave it is missing.
+    MissingEnvFile,
+    /// A host is lost while another env file is read, as when staging's settings reach production.
+    OtherEnvFile,
+    /// A host or a variable is lost, other files are read, or the commit is older.
+    Setting,
+    /// A route is lost, and nothing suggests a mistake.
+    Route,
+}
+
+impl From<&protection::Loss> for Loss {
+    fn from(lost: &protection::Loss) -> Self {
+        let kind = if lost.is_of_login() { LossKind::Login } else { LossKind::Protection };
+        Self { kind, text: lost.to_string() }
+    }
+}
+
+impl DeployPlan {
+    pub fn has_changes(&self) -> bool {
+        self.steps.iter().any(|step| step.action() != Action::Keep)
+    }
+
+    /// Returns what this deploy of `stack` takes away. `former` has the inputs of the last deploy, if they are recorded.
+    pub fn losses(&self, stack: &Stack, former: Option<&DeployInputs>) -> Vec<Loss> {
+        let mut losses = self.storage.losses.clone();
+        losses.extend(self.lost_protections.iter().map(Loss::from));
+        if !self.has_changes() {
+            return losses;
+        }
+        if let Some((inputs, former)) = stack.inputs.as_ref().zip(former) {
+            let comparison = Comparison { inputs, former, updates: self.updates() };
+            let host_kind = if comparison.replaces_env_file() { LossKind::OtherEnvFile } else { LossKind::Setting };
+            losses.extend(self.lost_routes(host_kind));
+            losses.extend(comparison.lost_variables());
+            losses.extend(comparison.other_files());
+        } else if stack.is_up {
+            losses.extend(self.lost_routes(LossKind::Route));
+        }
+        losses
+    }
+
+    /// Returns the names of the variables that are added, changed or dropped in the environments of deployed services.
+    pub fn changed_variables(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        for Environments { old, new } in self.updates().into_values() {
+            names.extend(old.keys().chain(new.keys()).copied().filter(|name| old.get(name) != new.get(name)));
+        }
+        names
+    }
+
+    /// Returns the environments of each service that is updated, by its name.
+    fn updates(&self) -> BTreeMap<&str, Environments<'_>> {
+        let mut updates = BTreeMap::new();
+        for step in &self.steps {
+            if let Operation::UpdateService(new) = &step.operation
+                && let Some(old) = self.former_specs.get(&step.name)
+            {
+                updates.insert(step.name.as_str(), Environments { old: environment(old), new: environment(&new.spec) });
+            }
+        }
+        updates
+    }
+
+    /// Describes the routes that the stack no longer has. A route gets `host_kind` if its host keeps no route at all.
+    fn lost_routes(&self, host_kind: LossKind) -> Vec<Loss> {
+        let mut specs: BTreeMap<&String, &ServiceSpec> = self.former_specs.iter().collect();
+        for step in self.steps.iter().filter(|step| step.kind == Kind::Service) {
+            if let Operation::CreateService(new) | Operation::UpdateService(new) = &step.operation {
+                specs.insert(&step.name, &new.spec);
+            } else if step.action() == Action::Remove {
+                specs.remove(&step.name);
+            }
+        }
+        let remaining: Vec<_> = specs.values().flat_map(|spec| route::of(&spec.annotations.labels)).collect();
+
+        let mut losses = Vec::new();
+        for (name, spec) in &self.former_specs {
+            for old in route::of(&spec.annotations.labels) {
+                if remaining.iter().any(|new| new.host == old.host && new.path == old.path) {
+                    continue;
+                }
+                let kind = if remaining.iter().any(|new| new.host == old.host) { LossKind::Route } else { host_kind };
+                losses.push(Loss { kind, text: format!("{name} loses its route {}", old.address()) });
+            }
+        }
+        losses
+    }
+}
+
+/// Joins names with commas. Of a long list it shows the first names, and counts the others.
+pub fn name_list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let mut names = names.into_iter();
+    let shown: Vec<String> = names.by_ref().take(MAX_NAMES).map(|name| format!("{:.120}", name.as_ref())).collect();
+    match names.count() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+/// The variables that have a value in a service, before and after its update.
+struct Environments<'a> {
+    old: BTreeMap<&'a str, &'a str>,
+    new: BTreeMap<&'a str, &'a str>,
+}
+
+/// The inputs of a deploy beside those of the last one.
+struct Comparison<'a> {
+    inputs: &'a ProjectInputs,
+    former: &'a DeployInputs,
+    updates: BTreeMap<&'a str, Environments<'a>>,
+}
+
+impl Comparison<'_> {
+    /// Describes the variables that lose their values. Those of one missing env file make one loss.
+    fn lost_variables(&self) -> Vec<Loss> {
+        let unset = self.unset_variables();
+        let mut lost = unset.clone();
+        for Environments { old, new } in self.updates.values() {
+            lost.extend(old.keys().copied().filter(|name| !new.contains_key(name)));
+        }
+
+        let mut losses = Vec::new();
+        for (file, given) in &self.former.from_files {
+            if self.inputs.env_files.contains(file) {
+                continue;
+            }
+            // A file is missed only if the project still asks for the file or for its variable.
+            let wanted = if self.inputs.absent_files.contains(file) { &lost } else { &unset };
+            let missed: Vec<&String> = given.iter().filter(|name| wanted.contains(name.as_str())).collect();
+            if !missed.is_empty() {
+                let text = format!("the stack loses the value of {}, because {file} is missing", name_list(missed));
+                losses.push(Loss { kind: LossKind::MissingEnvFile, text });
+                lost.retain(|name| !given.contains(*name));
+            }
+        }
+        if !lost.is_empty() {
+            let text = format!("the stack loses the value of {}", name_list(lost));
+            losses.push(Loss { kind: LossKind::Setting, text });
+        }
+        losses
+    }
+
+    /// Returns the variables that had a value and have none now, if a setting that refers to them changes.
+    fn unset_variables(&self) -> BTreeSet<&str> {
+        let had_value = self.former.variables();
+        let has_value = self.inputs.recorded.variables();
+        let mut names = BTreeSet::new();
+        for unset in &self.inputs.unset {
+            if unset.settings.iter().any(|setting| self.changes(setting)) {
+                let lost = unset.names.iter().filter(|name| had_value.contains(name) && !has_value.contains(name));
+                names.extend(lost.map(String::as_str));
+            }
+        }
+        names
+    }
+
+    /// Returns whether the deploy may change the deployed value of a setting.
+    fn changes(&self, setting: &Setting) -> bool {
+        match setting {
+            Setting::Environment { service, name } => {
+                let Some(Environments { old, new }) = self.updates.get(service.as_str()) else { return false };
+                old.get(name.as_str()).is_some_and(|value| new.get(name.as_str()) != Some(value))
+            }
+            Setting::Service(service) => self.updates.contains_key(service.as_str()),
+            Setting::TopLevel => true,
+        }
+    }
+
+    /// Returns the env files that give values now and gave none to the last deploy, each with its variables.
+    fn new_env_files(&self) -> impl Iterator<Item = (&String, &BTreeSet<String>)> {
+        self.inputs.recorded.from_files.iter().filter(|(file, _)| !self.former.from_files.contains_key(*file))
+    }
+
+    /// Returns whether a new env file gives a variable that the last deploy has taken from elsewhere.
+    fn replaces_env_file(&self) -> bool {
+        let had_value = self.former.variables();
+        self.new_env_files().flat_map(|(_, names)| names).any(|name| had_value.contains(name))
+    }
+
+    /// Describes a change of the files. An env file that is no longer read counts only through its variables, so that
+    /// CI or `skep env` can take its place.
+    fn other_files(&self) -> Option<Loss> {
+        let present = &self.inputs.recorded;
+        if present.compose_files == self.former.compose_files && self.new_env_files().next().is_none() {
+            return None;
+        }
+        let files = |inputs: &DeployInputs| name_list(inputs.compose_files.iter().chain(inputs.from_files.keys()));
+        let text = format!("the settings come from {} instead of {}", files(present), files(self.former));
+        Some(Loss { kind: LossKind::Setting, text })
+    }
+}
+
+/// Returns the variables of a spec that are not empty.
+pub(super) fn environment(spec: &ServiceSpec) -> BTreeMap<&str, &str> {
+    let lines = spec.task.container().into_iter().flat_map(|container| &container.env);
+    lines.filter_map(|line| line.split_once('=')).filter(|(_, value)| !value.is_empty()).collect()
+}
+
+const MAX_NAMES: usize = 12;
