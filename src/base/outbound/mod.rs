@@ -6,6 +6,7 @@
 //! Not here: following redirects, authentication, and the meaning of a status.
 
 pub mod dial;
+pub mod head;
 pub mod proxy;
 pub mod tls;
 

@@ -4,6 +4,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use skep_base::outbound::head;
 use skep_base::types::workload::https::route::Scheme;
 
 /// Describes one test of a server.
@@ -73,8 +74,7 @@ impl Probe {
     fn check_answer(&self, answer: &[u8], host: &str) -> Result<(), ProbeFailure> {
         // `HTTP/1.1 400` may come from a server that expects TLS, or from one that merely dislikes the request. A TLS
         // handshake tells the two apart.
-        let status_digits = answer.get(9..12);
-        let is_bad_request = self.scheme == Scheme::Http && status_digits == Some(b"400".as_slice());
+        let is_bad_request = self.scheme == Scheme::Http && head::status(answer) == Some(400);
         if is_bad_request && self.answers_in(Scheme::Https, host) {
             return Err(ProbeFailure::WrongScheme);
         }
@@ -121,7 +121,7 @@ impl Probe {
 }
 
 fn request(method: &str, path: &str, host: &str) -> Vec<u8> {
-    format!("{method} {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: skep\r\nconnection: close\r\n\r\n").into_bytes()
+    head::request(&format!("{method} {path} HTTP/1.1"), [("host", host), ("user-agent", "skep")])
 }
 
 /// Whether these bytes are the start of an answer in this scheme.

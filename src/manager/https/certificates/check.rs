@@ -16,7 +16,7 @@ use rustls::{ClientConnection, StreamOwned};
 use ureq::http::Uri;
 
 use super::jobs::JobFailure;
-use skep_base::outbound::{self, printable, tls};
+use skep_base::outbound::{self, head, printable, tls};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::error::describe;
 use skep_base::sys::lookup;
@@ -171,8 +171,8 @@ impl Visit<'_> {
         let agent = concat!("skep/", env!("CARGO_PKG_VERSION"));
         let host = url.authority().map_or("", |authority| authority.as_str());
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let head = format!("Host: {host}\r\nUser-Agent: {agent}\r\nAccept: */*\r\nConnection: close");
-        stream.write_all(format!("GET {}{query} HTTP/1.1\r\n{head}\r\n\r\n", url.path()).as_bytes())?;
+        let line = format!("GET {}{query} HTTP/1.1", url.path());
+        stream.write_all(&head::request(&line, [("Host", host), ("User-Agent", agent), ("Accept", "*/*")]))?;
         stream.flush()?;
 
         // Read until the answer can be judged, the buffer is full, or the connection ends.
@@ -186,16 +186,17 @@ impl Visit<'_> {
                 Ok(0) | Err(_) => break,
                 Ok(bytes_read) => length += bytes_read,
             }
-            let text = String::from_utf8_lossy(&answer[..length]);
-            let Some((head, body)) = text.split_once("\r\n\r\n") else { continue };
-            match (http_status(head), location(head)) {
+            let received = &answer[..length];
+            let Some(head_length) = head::length(received) else { continue };
+            let body = String::from_utf8_lossy(&received[head_length..]);
+            match (head::status(received), head::values(received, "location").next()) {
                 (Some(200), _) if body.contains(&self.expected) => return Ok(Reply::Expected),
                 (Some(301 | 302 | 307 | 308), Some(location)) => return Ok(Reply::Redirect(location.to_owned())),
                 _ => {}
             }
         }
 
-        let description = match http_status(&String::from_utf8_lossy(&answer[..length])) {
+        let description = match head::status(&answer[..length]) {
             Some(200) => "another page".to_owned(),
             Some(status) => format!("status {status}"),
             None => "something other than HTTP".to_owned(),
@@ -241,18 +242,6 @@ fn addresses_of(name: &str) -> Vec<IpAddr> {
     addresses.sort_unstable();
     addresses.dedup();
     addresses
-}
-
-/// Returns the status code of a response that begins like `HTTP/1.1 404`.
-fn http_status(response: &str) -> Option<u16> {
-    let mut words = response.strip_prefix("HTTP/")?.split_whitespace();
-    let _version = words.next()?;
-    words.next()?.parse().ok()
-}
-
-fn location(head: &str) -> Option<&str> {
-    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-    headers.find(|(name, _)| name.eq_ignore_ascii_case("location")).map(|(_, value)| value.trim())
 }
 
 fn is_tls(url: &Uri) -> bool {
