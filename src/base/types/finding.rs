@@ -141,6 +141,8 @@ pub enum Cause {
     NoAnswer,
     /// Nearly all requests to a site get a status of 500 or more.
     ServerErrors,
+    /// A site that had a page answers 404, or redirects in a loop.
+    NoPage,
     /// The secret with the passwords of a site is missing.
     NobodyAdmitted,
     /// A site serves only trusted proxies, and the swarm trusts none.
@@ -389,6 +391,7 @@ impl Cause {
             | Self::NoTask
             | Self::NoAnswer
             | Self::ServerErrors
+            | Self::NoPage
             | Self::NobodyAdmitted
             | Self::NoTrustedProxy
             | Self::RouteClosed
@@ -419,6 +422,7 @@ impl Cause {
             | Self::NoTask
             | Self::NoAnswer
             | Self::ServerErrors
+            | Self::NoPage
             | Self::NobodyAdmitted
             | Self::NoTrustedProxy
             | Self::RouteClosed

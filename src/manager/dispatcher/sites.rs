@@ -13,6 +13,7 @@ use crate::records;
 use skep_base::codec::digest128;
 use skep_base::types::labels::PROBE;
 use skep_base::types::object::{Availability, Node, Sensitive, Service, Task, TaskState};
+use skep_base::types::record::StoredRecord;
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Order, is_private};
 use skep_base::types::workload::https::entry::EntryConfig;
@@ -46,7 +47,7 @@ struct Stale {
     everything: bool,
     /// The entry nodes or their configuration may have changed.
     entries: bool,
-    all_backends: bool,
+    all_services: bool,
     services: BTreeSet<ObjectId>,
     /// A deploy or the stop of a task waits for the entry nodes to report the new revision.
     is_awaited: bool,
@@ -101,6 +102,11 @@ impl Sites {
                 self.stale.everything |= record.is::<HttpsSettings>() || record.is::<Standby>();
                 self.stale.entries |= record.is::<AcmeAccount>();
                 self.stale.entries |= record.is::<Order>() && old.is_some() != new.is_some();
+                if record.is::<StackLease>() {
+                    let round = |lease: Option<StackLease>| lease.map_or(0, |lease| lease.visit_round);
+                    let old_round = round(old.and_then(StoredRecord::decode));
+                    self.stale.all_services |= old_round != round(new.and_then(StoredRecord::decode));
+                }
                 // These records can end a planned gap. They cannot begin one: a change of a service or task does that.
                 if record.is::<StackLease>() || record.is::<Claim>() {
                     let changing = self.services.iter().filter(|(_, (_, routes))| routes.outlook != Outlook::Unchanged);
@@ -121,14 +127,14 @@ impl Sites {
             }
             (Changed::Node { old, new }, Some(settings)) => {
                 self.stale.entries |= old.into_iter().chain(new).any(|node| https::is_entry(settings, node));
-                self.stale.all_backends |= match (old, new) {
+                self.stale.all_services |= match (old, new) {
                     (Some(old), Some(new)) => changes_backends(old, new) || knows_routes(old) != knows_routes(new),
                     (Some(_), None) => true,
                     (None, _) => false,
                 };
             }
             // Encryption may have been turned on or off.
-            (Changed::Cluster, _) => self.stale.all_backends = true,
+            (Changed::Cluster, _) => self.stale.all_services = true,
         }
     }
 
@@ -136,8 +142,8 @@ impl Sites {
     /// services whose routes have changed, or `None` if no stream has anything to send.
     pub fn refresh(&mut self, revision: Revision, snapshot: impl FnOnce() -> State) -> Option<BTreeSet<ObjectId>> {
         self.revision = revision;
-        let Stale { everything, entries, all_backends, mut services, is_awaited } = std::mem::take(&mut self.stale);
-        if !(everything || entries || all_backends || is_awaited) && services.is_empty() {
+        let Stale { everything, entries, all_services, mut services, is_awaited } = std::mem::take(&mut self.stale);
+        if !(everything || entries || all_services || is_awaited) && services.is_empty() {
             return None;
         }
         let state = snapshot();
@@ -159,7 +165,7 @@ impl Sites {
             must_send |= now != self.entries;
             self.entries = now;
         }
-        if everything || all_backends {
+        if everything || all_services {
             services.extend(self.services.keys());
         }
         services.retain(|id| self.refresh_service(&state, *id));
@@ -194,7 +200,8 @@ impl Sites {
         }
         let outlook = outlook::of(state, service);
         let probe = PROBE.of(&service.spec.annotations.labels);
-        let now = ServiceRoutes { service: id, service_name, routes, users, outlook, backends, probe };
+        let visit_round = https::visit_round(state, service);
+        let now = ServiceRoutes { service: id, service_name, routes, users, outlook, backends, probe, visit_round };
         let has_changed = before.is_none_or(|(_, before)| before != now);
         self.services.insert(id, (service.meta.version, now));
         has_changed

@@ -16,8 +16,10 @@ mod settings;
 use crate::constraint::Constraint;
 use crate::records;
 use skep_base::types::Role;
-use skep_base::types::object::{MembershipState, Node};
+use skep_base::types::object::{MembershipState, Node, Service};
 use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_consensus::store::State;
 
 /// Returns the swarm's HTTPS settings, or `None` while HTTPS is off.
@@ -44,4 +46,11 @@ pub fn is_entry(settings: &HttpsSettings, node: &Node) -> bool {
 pub fn entry_nodes(state: &State) -> Vec<&Node> {
     let Some(settings) = settings(state) else { return Vec::new() };
     state.nodes().filter(|node| is_entry(&settings, node)).collect()
+}
+
+/// Returns the round of visits that the lease of the service's stack asks for.
+pub fn visit_round(state: &State, service: &Service) -> Option<u64> {
+    let stack = service.spec.annotations.labels.get(STACK_LABEL)?;
+    let lease = records::get::<StackLease>(state, stack)?;
+    (lease.visit_round != 0).then_some(lease.visit_round)
 }

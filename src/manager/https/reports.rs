@@ -42,6 +42,9 @@ impl Rules for EntryReport {
             lacks_compression: _,
             lacks_lua: _,
             login_faults: _,
+            visits: _,
+            omits_visits: _,
+            withheld_tasks: _,
         } = &self;
         self
     }

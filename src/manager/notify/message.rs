@@ -296,6 +296,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::NoTask
         | Cause::NoAnswer
         | Cause::ServerErrors
+        | Cause::NoPage
         | Cause::NobodyAdmitted
         | Cause::RouteClosed
         | Cause::LoginDown

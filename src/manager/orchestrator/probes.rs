@@ -2,20 +2,22 @@
 //!
 //! A task has answered when one entry node reaches it on all ports of its routes, and so does every entry node that reached the
 //! task before it. An entry node that is down or silent, has a fault or reports no probes does not count. With none, health alone decides.
+//! An entry node that withholds its visitors from the task, because only other tasks pass their visits, does not reach it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::isolation;
 use super::record::Cause;
 use super::view::{Entry, View};
 use crate::controller::Changed;
 use crate::{https, records};
-use skep_base::types::NodeId;
 use skep_base::types::object::{Node, Service, Task};
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::entry::{EntryReport, ProbeResult, Probes};
 use skep_base::types::workload::https::route;
+use skep_base::types::workload::https::visit::{VisitOutcome, Withheld};
 use skep_base::types::workload::readiness::LEVEL;
+use skep_base::types::{NodeId, ObjectId};
 use skep_consensus::store::State;
 
 /// What the entry nodes that count have found, for the routes of one service.
@@ -30,11 +32,14 @@ pub(super) struct Unanswered {
     pub result: ProbeResult,
     entry_node: String,
     port: u16,
+    /// What the visits have found, if the task has answered its probes. A failed visit has the `result` `Silent`.
+    visit: Withheld,
 }
 
 struct EntryNode<'a> {
     node: &'a Node,
     probes: Probes,
+    withheld_tasks: BTreeMap<ObjectId, Withheld>,
     /// It follows the service as it is. An earlier answer may have been in another scheme.
     is_up_to_date: bool,
 }
@@ -53,7 +58,12 @@ impl<'a> RouteProbes<'a> {
             if !serves || node.is_silent() || node.description.feature_level() < Some(LEVEL) {
                 return None;
             }
-            Some(EntryNode { node, probes: report.probes?, is_up_to_date: report.applied >= service.meta.version })
+            Some(EntryNode {
+                node,
+                probes: report.probes?,
+                withheld_tasks: report.withheld_tasks,
+                is_up_to_date: report.applied >= service.meta.version,
+            })
         };
         Self { ports, entry_nodes: records::list(state).filter_map(entry_node).collect() }
     }
@@ -85,9 +95,13 @@ impl<'a> RouteProbes<'a> {
     fn failure(&self, entry_node: &EntryNode<'_>, task: &Task) -> Option<Unanswered> {
         let results = if entry_node.is_up_to_date { entry_node.probes.get(&task.id) } else { None };
         let result_of = |port: &u16| results.and_then(|it| it.get(port)).copied().unwrap_or(ProbeResult::Pending);
-        let (result, port) = self.ports.iter().map(|port| (result_of(port), *port)).max()?;
-        let name = &entry_node.node.description.hostname;
-        (result != ProbeResult::Answered).then(|| Unanswered { result, entry_node: name.clone(), port })
+        let (mut result, port) = self.ports.iter().map(|port| (result_of(port), *port)).max()?;
+        let mut visit = Withheld::default();
+        if result == ProbeResult::Answered {
+            visit = *entry_node.withheld_tasks.get(&task.id)?;
+            result = if visit.outcome.is_some() { ProbeResult::Silent } else { ProbeResult::Pending };
+        }
+        Some(Unanswered { result, entry_node: entry_node.node.description.hostname.clone(), port, visit })
     }
 }
 
@@ -96,6 +110,11 @@ impl Unanswered {
     pub fn limit_ms(&self, view: &View<'_>, task: &Task) -> u64 {
         let deadline_ms = view.settings.update_deadline_ms;
         let has_check = task.spec.container().is_some_and(|it| it.has_health_check());
+        if let Some(outcome) = self.visit.outcome {
+            // With 503 a server says that it is not ready yet (RFC 9110, section 15.6.4).
+            let may_be_starting = !has_check && matches!(outcome.status(), None | Some(503));
+            return if self.visit.has_lasted && !may_be_starting { deadline_ms.min(REFUSAL_MS) } else { deadline_ms };
+        }
         match self.result {
             // A short deadline must not fail a task for an entry node that is about to be marked down.
             ProbeResult::Pending | ProbeResult::Answered => deadline_ms.max(LOST_NODE_MS),
@@ -108,6 +127,9 @@ impl Unanswered {
 
     /// Says what the task does, as a predicate.
     pub fn text(&self) -> String {
+        if let Some(what) = self.visit.outcome.map(VisitOutcome::text) {
+            return format!("{what} on its route");
+        }
         let Self { entry_node, port, .. } = self;
         match self.result {
             ProbeResult::Pending | ProbeResult::Answered => format!("waits for the probe of entry node {entry_node}"),
@@ -121,6 +143,9 @@ impl Unanswered {
     /// As [`Self::text`], with what to do about it.
     pub fn text_with_remedy(&self) -> String {
         let remedy = match self.result {
+            _ if self.visit.outcome.is_some() => {
+                "see its log; if the site works, name a path to probe in the label skep.probe".to_owned()
+            }
             ProbeResult::Refused => format!("it must listen on 0.0.0.0:{}, or the route must name its port", self.port),
             ProbeResult::BadResponse | ProbeResult::Silent => {
                 "check the route's port, and its scheme: http, https or h2c".to_owned()

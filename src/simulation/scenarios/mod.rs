@@ -48,6 +48,7 @@ mod tools;
 mod unplaced;
 mod updates;
 mod verdicts;
+mod visits;
 mod volumes;
 mod wording;
 

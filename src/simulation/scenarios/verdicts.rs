@@ -2,27 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use super::visits::swarm_with_entry_nodes;
 use super::*;
 use skep_base::types::record::{Record as _, ReportedRecord};
-use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::entry::ProbeResult::{self, Answered, Refused, Unreachable};
 use skep_base::types::workload::https::entry::{EntryReport, Probes};
 use skep_base::types::workload::readiness::Readiness;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{NodeId, ObjectId};
 use skep_manager::orchestrator::readiness;
-use skep_manager::records::{self, requests};
-
-/// The nodes 1 and 2 are the entry nodes.
-fn swarm() -> World {
-    let mut world = World::new(1, 3);
-    for number in 1..=3 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
-    let settings = HttpsSettings { entry_constraints: vec!["node.hostname!=n3".into()], ..HttpsSettings::default() };
-    world.commit(records::put(&world.state(), &settings).unwrap());
-    world
-}
+use skep_manager::records::requests;
 
 fn site(order: UpdateOrder) -> Spec {
     let spec = Spec::replicated("a", 2).label("skep.route", "a.test:80").constraint("node.hostname==n3");
@@ -63,7 +52,7 @@ fn probe(world: &mut World, span_ms: u64, result: impl Fn(usize, ObjectId) -> Pr
 
 /// A swarm in which both entry nodes reach the service, and its tasks.
 fn served(spec: &Spec) -> (World, BTreeSet<ObjectId>) {
-    let mut world = swarm();
+    let mut world = swarm_with_entry_nodes();
     world.create(spec);
     probe(&mut world, 5000, |_, _| Answered);
     let tasks = world.serving("a");
@@ -138,7 +127,7 @@ fn an_entry_node_counts_only_if_it_is_up_and_has_reached_the_old_task() {
 #[test]
 fn a_drain_stops_the_next_task_only_when_the_one_before_it_answers() {
     let spec = Spec::replicated("a", 2).label("skep.route", "a.test:80");
-    let mut world = swarm();
+    let mut world = swarm_with_entry_nodes();
     for node in [1, 2] {
         set_availability(&mut world, node, Availability::Pause);
     }
@@ -155,7 +144,7 @@ fn a_drain_stops_the_next_task_only_when_the_one_before_it_answers() {
 
 #[test]
 fn a_new_service_is_not_ready_until_its_route_answers() {
-    let mut world = swarm();
+    let mut world = swarm_with_entry_nodes();
     world.create(&site(UpdateOrder::StartFirst));
     for (result, is_overdue) in [(Refused, Some(false)), (Refused, Some(true)), (Answered, None)] {
         probe(&mut world, 20_000, |_, _| result);
@@ -183,7 +172,7 @@ fn a_task_is_unplaceable_only_if_no_wait_can_help() {
         (spec.clone().memory(10_000 * GIB).constraint("node.hostname!=n3"), true),
         (spec.constraint("node.hostname==n3"), false),
     ] {
-        let mut world = swarm();
+        let mut world = swarm_with_entry_nodes();
         world.cut(3);
         world.run(DOWN_AFTER_MS + 1000);
         world.create(&spec);
@@ -199,7 +188,7 @@ fn an_exit_fails_no_update_while_another_service_of_the_deploy_is_starting() {
         (Some(CRASH), UpdateState::Paused),
         (None, UpdateState::Paused),
     ] {
-        let mut world = swarm();
+        let mut world = swarm_with_entry_nodes();
         world.create(&of_project("a"));
         world.create(&of_project("db"));
         world.run(60_000);

@@ -43,11 +43,12 @@
 //! | `loops` | decides from real requests whether a proxy in front is stuck |
 //! | `log` | counts requests, and keeps the access log |
 //! | `probe` | probes a server |
+//! | `redirects` | decides which redirects a visit follows |
 //! | `visit` | requests a page of a server |
 //! | `pool` | the threads of probes and visits |
 //! | `health` | decides which servers are probed or left out, and finds their faults |
 //! | `visitors` | decides from real requests whether a route fails |
-//! | `outages` | decides which routes are visited, and which hang or answer with errors |
+//! | `outages` | decides which routes are visited, which fail, and which new servers get no visitors yet |
 //! | `logins` | decides which logins are tested, and which fail |
 //! | `gaps` | decides which routes hold their requests |
 //! | `fleet` | decides when a generation starts and ends |
@@ -81,6 +82,7 @@ mod probe;
 mod program;
 pub mod protocol;
 mod proxy;
+mod redirects;
 mod run;
 mod servers;
 mod sites;

@@ -69,6 +69,9 @@ pub struct Site {
     pub servers: Vec<Server>,
     pub outlook: Outlook,
     pub probe: ProbePath,
+    /// The round of visits that the lease of the service's stack asks for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub visit_round: Option<u64>,
 }
 
 /// A task that takes a route's requests, and the address at which HAProxy dials it.

@@ -1,6 +1,6 @@
 //! An entry node's proxy as a whole: it takes the daemon's plan, makes HAProxy follow it, and reports the result.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -22,7 +22,7 @@ use super::probe::{Probe, ProbeFailure};
 use super::program::{Program, ProgramFile};
 use super::protocol::{Plan, Request, Response, Server, Status};
 use super::sites::{self, Map, RouteConfigs};
-use super::visit::{Visit, VisitOutcome};
+use super::visit::Visit;
 use crate::linux::heap;
 use crate::linux::procfs::uptime_ms;
 use crate::network::routing::Routing;
@@ -31,6 +31,7 @@ use skep_base::sys::time::wall_ms;
 use skep_base::sys::wake::Wake;
 use skep_base::types::api::FEATURE_LEVEL;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
+use skep_base::types::workload::https::visit::VisitOutcome;
 use skep_base::types::{ObjectId, Revision, Timestamp};
 
 /// The shim's side of an entry node. The daemon's side is `tasks::entry::EntryThread`.
@@ -53,6 +54,8 @@ pub struct EntryProxy {
     /// The servers that have answered a probe. If a route has such servers, it sends requests only to them. So a new
     /// task gets no request before it has answered a probe.
     answering: BTreeSet<Server>,
+    /// The answering servers that still wait for a good visit, by the address of their route.
+    withheld: BTreeMap<String, BTreeSet<Server>>,
     probes: Pool<ProbeKey, (Probe, Result<(), ProbeFailure>)>,
     visits: Pool<VisitKey, (Visit, VisitOutcome)>,
     logins: Logins,
@@ -100,8 +103,9 @@ impl EntryProxy {
             tasks: BTreeSet::new(),
             down: BTreeSet::new(),
             answering: BTreeSet::new(),
-            probes: Pool::new(MAX_PROBES, Some(wake)),
-            visits: Pool::new(MAX_VISITS, None),
+            withheld: BTreeMap::new(),
+            probes: Pool::new(MAX_PROBES, Some(wake.clone())),
+            visits: Pool::new(MAX_VISITS, Some(wake)),
             logins: Logins::default(),
             login_tests: Pool::new(MAX_TESTS, None),
             is_behind: false,
@@ -185,6 +189,7 @@ impl EntryProxy {
         self.program = None;
         self.namespace = None;
         self.answering.clear();
+        self.withheld.clear();
         self.probes.clear();
         self.visits.clear();
         self.logins = Logins::default();
@@ -328,8 +333,7 @@ impl EntryProxy {
         for (key, (visit, outcome)) in self.visits.take() {
             self.received.outages.on_visited(&key, &visit, outcome, now_ms);
             if outcome == VisitOutcome::Closed {
-                let (server, _) = key;
-                self.health.suspect((server, visit.scheme), now_ms);
+                self.health.suspect((key.server, visit.scheme), now_ms);
             }
         }
 
@@ -359,6 +363,9 @@ impl EntryProxy {
             self.answering = answering;
             self.is_behind = true;
         }
+        let withheld = self.received.outages.withheld_servers();
+        self.is_behind |= withheld != self.withheld;
+        self.withheld = withheld;
     }
 
     /// Starts the probes and visits that are due.
@@ -376,7 +383,7 @@ impl EntryProxy {
             });
         }
         for (key, visit) in self.received.outages.due(self.visits.running(), now_ms) {
-            let address = key.0.address;
+            let address = key.server.address;
             self.visits.start(key, namespace, move || {
                 let outcome = visit.run(address);
                 (visit, outcome)
@@ -426,8 +433,11 @@ impl EntryProxy {
     /// preferred, and then servers that are not down. If all servers of a route are down, the route keeps them all.
     fn routes_with_usable_servers(&self, dial_from: DialFrom) -> RouteConfigs {
         let mut routes = self.routes.clone();
-        for route in routes.values_mut() {
+        for (address, route) in &mut routes {
             let Some(servers) = &mut route.servers else { continue };
+            if let Some(withheld) = self.withheld.get(address) {
+                servers.retain(|server| !withheld.contains(server));
+            }
             if dial_from == DialFrom::Nowhere || route.is_held {
                 // No task can be reached, or the route's requests must wait for a new task.
                 servers.clear();
@@ -460,6 +470,7 @@ impl EntryProxy {
         let haproxy_tasks = self.fleet.all().flat_map(Generation::servers).map(|(_, server)| server.task);
         let busy = haproxy_tasks.filter(|task| !self.tasks.contains(task)).collect();
         let now_ms = uptime_ms();
+        let (visits, omits_visits) = self.received.outages.rounds();
         let report = EntryReport {
             node: plan.map(|(_, plan)| plan.node).unwrap_or_default(),
             applied: self.received.applied,
@@ -477,6 +488,9 @@ impl EntryProxy {
             failing_routes: self.received.outages.failing(now_ms),
             excused_routes: self.received.outages.excused(),
             unchecked_routes: [self.received.outages.unchecked(now_ms), self.logins.unchecked(now_ms)].concat(),
+            visits,
+            omits_visits,
+            withheld_tasks: self.received.outages.withheld_tasks(),
             stuck_proxies: lock(&self.log).loops.stuck(wall_ms()),
             level: self.received.plan_level,
             lacks_lua: program.is_some_and(|program| !program.abilities.has_lua),

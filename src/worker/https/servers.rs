@@ -42,6 +42,9 @@ pub fn update(plan: &mut Plan, routing: &Routing) -> bool {
     let listed_tasks: BTreeSet<ObjectId> = routing.route_backends().map(|backend| backend.task).collect();
 
     for site in &mut plan.sites {
+        // Without a daemon, nobody would report the visits of a round, or end it.
+        site.visit_round = None;
+
         // A route that now admits only some clients must not stay open here, not even to the tasks that it has.
         let address_of_site = site.route.address();
         let has_new_restriction = missing_guards.iter().any(|guard| restricts_anew(&site.route, guard));

@@ -1,4 +1,5 @@
-//! Requests a page of a server as HAProxy would for a visitor. Only the status of the answer is parsed.
+//! Requests a page of a server as HAProxy would for a visitor. Only the status of an answer is parsed, and the
+//! location and the cookies of a redirect. All requests of a visit go to the same server.
 
 use std::io::{self, ErrorKind, Read, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -8,12 +9,14 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 use serde::{Deserialize, Serialize};
 
-use super::probe;
 use super::protocol::Site;
+use super::redirects::{Cookies, RoutePaths, path_of};
 use super::sites::{is_host, is_path};
-use skep_base::outbound::tls;
+use super::{options, probe};
+use skep_base::outbound::{head, tls};
 use skep_base::sys::time::monotonic;
 use skep_base::types::workload::https::route::{HttpRoute, Login, ProbePath, Scheme, Target};
+use skep_base::types::workload::https::visit::VisitOutcome;
 
 /// A test request for a page of a route. The entry node sends it regularly, to learn whether the route works.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,26 +32,17 @@ pub struct Visit {
     prefix: String,
     /// For a request to a login service, the path that the visitor is said to want. Otherwise it is empty.
     asked_path: String,
-}
-
-/// The result of a visit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VisitOutcome {
-    /// The server has answered, and the status is not a server error. A visit without a path has this outcome if its
-    /// connect succeeds.
-    Works,
-    ServerError,
-    /// The request for the page has timed out, although the server has answered a second, trivial request.
-    Stalled,
-    /// The server accepts connections, and answers nothing.
-    Silent,
-    /// The connection has failed, or has ended without an HTTP response. A probe must find out why.
-    Closed,
+    #[serde(skip)]
+    route_paths: RoutePaths,
+    /// The headers that the route sets on each request. An empty value removes the header.
+    #[serde(skip)]
+    headers: Vec<(String, String)>,
 }
 
 impl Visit {
     /// Returns the visit for a site. A redirect has none, and neither has a site whose host or path is invalid.
-    pub fn of(site: &Site) -> Option<Self> {
+    /// `paths_of_host` has the paths of all routes of the site's host.
+    pub fn of(site: &Site, paths_of_host: &[&str]) -> Option<Self> {
         let route = &site.route;
         let Target::Port { scheme, strips_path, .. } = route.target else { return None };
         if !is_host(&route.host) || !is_path(&route.path) {
@@ -66,7 +60,20 @@ impl Visit {
         let is_named = matches!(site.probe, ProbePath::Named(_));
         // A request cannot name a wildcard, so `*.example.com` is visited as `www.example.com`.
         let host = route.host.replace('*', "www");
-        Some(Self { scheme, is_named, host, path, prefix, ..Self::default() })
+        let route_paths = RoutePaths::new(&route.path, paths_of_host);
+        let are_headers_valid = options::request_header_rules(&route.request_headers).is_some();
+        let headers = if are_headers_valid { route.request_headers.clone() } else { Vec::new() };
+        Some(Self { scheme, is_named, host, path, prefix, route_paths, headers, ..Self::default() })
+    }
+
+    /// Whether two visits of one route request the same page, so that their outcomes can be compared.
+    pub fn is_of_same_page(&self, other: &Self) -> bool {
+        self.scheme == other.scheme && self.path == other.path && self.prefix == other.prefix
+    }
+
+    /// Whether the visit only connects.
+    pub const fn is_off(&self) -> bool {
+        self.path.is_none()
     }
 
     /// Returns the request that asks the route's login service about a visitor without credentials.
@@ -81,29 +88,58 @@ impl Visit {
 
     /// Sends the request to the server at `address`, and returns the status of its answer, if it comes in time.
     pub fn status(&self, address: SocketAddr) -> Option<u16> {
-        let mut response = self.send(address, self.path.as_deref()?).ok()?;
-        response.wait(LOGIN_TIMEOUT)?;
-        response.status()
+        let mut response = self.send(address, self.path.as_deref()?, "").ok()?;
+        response.wait(LOGIN_TIMEOUT)?.status()
     }
 
-    /// Visits the server at `address`. It blocks for up to [`LONGEST_PAGE`].
+    /// Visits the server at `address`. It blocks for up to [`LONGEST_PAGE`] for each request.
     pub fn run(&self, address: SocketAddr) -> VisitOutcome {
         // A visit without a path only connects.
         let Some(path) = &self.path else {
             return match TcpStream::connect_timeout(&address, probe::TIMEOUT) {
-                Ok(_) => VisitOutcome::Works,
+                Ok(_) => VisitOutcome::Connected,
                 Err(_) => VisitOutcome::Closed,
             };
         };
 
-        // Request the page. Most pages arrive during this first wait.
-        let Ok(mut page_response) = self.send(address, path) else { return VisitOutcome::Closed };
+        let mut cookies = Cookies::default();
+        let mut target = format!("{}{path}", self.prefix);
+        let mut requested_paths = Vec::new();
+        loop {
+            let Ok(mut response) = self.send(address, &self.strip(&target), &cookies.header()) else {
+                return VisitOutcome::Closed;
+            };
+            let outcome = self.await_page(address, &mut response);
+            let VisitOutcome::Redirect(status) = outcome else { return outcome };
+            let Some(location) = head::values(&response.received_bytes, "location").next() else { return outcome };
+            let Some(next) = self.route_paths.follow(&self.host, &target, location) else { return outcome };
+
+            // A path may come twice on the way to a page, as with a test for cookies. So a loop is judged only at the end.
+            requested_paths.push(path_of(&target).to_owned());
+            if requested_paths.len() > MAX_REDIRECTS {
+                let is_loop = requested_paths.iter().any(|path| path == path_of(&next));
+                return if is_loop { VisitOutcome::Loop(status) } else { outcome };
+            }
+            cookies.store(&response.received_bytes);
+            target = next;
+        }
+    }
+
+    /// Returns the path and query that the server gets for a visitor's request.
+    fn strip(&self, target: &str) -> String {
+        let rest = target.strip_prefix(self.prefix.as_str()).unwrap_or(target);
+        if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") }
+    }
+
+    /// Waits for the answer to one request.
+    fn await_page(&self, address: SocketAddr, page_response: &mut PendingResponse) -> VisitOutcome {
+        // Most pages arrive during this first wait.
         if let Some(outcome) = page_response.wait(SLOW_PAGE) {
             return outcome;
         }
 
         // Either the page is slow, or the whole server hangs. Send a trivial request to find out, and go on waiting.
-        let trivial_response = self.send(address, probe::PATH);
+        let trivial_response = self.send(address, probe::PATH, "");
         if let Some(outcome) = page_response.wait(SILENCE - SLOW_PAGE) {
             return outcome;
         }
@@ -117,14 +153,14 @@ impl Visit {
     }
 
     /// Connects, and sends the request for `path`. With `h2c` it sends only the preface of HTTP/2.
-    fn send(&self, address: SocketAddr, path: &str) -> io::Result<PendingResponse> {
+    fn send(&self, address: SocketAddr, path: &str, cookies: &str) -> io::Result<PendingResponse> {
         let mut socket = TcpStream::connect_timeout(&address, probe::TIMEOUT)?;
         socket.set_read_timeout(Some(READ_TIMEOUT))?;
         socket.set_write_timeout(Some(probe::TIMEOUT))?;
-        let request = self.request(path, socket.local_addr()?);
+        let request = self.request(path, cookies, socket.local_addr()?);
         let stream: Box<dyn Read> = match self.scheme {
             Scheme::Http => {
-                socket.write_all(request.as_bytes())?;
+                socket.write_all(&request)?;
                 Box::new(socket)
             }
             Scheme::H2c => {
@@ -137,7 +173,7 @@ impl Visit {
                 let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
                 let mut connection = ClientConnection::new(config.into(), name).map_err(io::Error::other)?;
                 // rustls keeps the request until the reads have completed the handshake.
-                connection.writer().write_all(request.as_bytes())?;
+                connection.writer().write_all(&request)?;
                 Box::new(StreamOwned::new(connection, socket))
             }
         };
@@ -146,32 +182,38 @@ impl Visit {
 
     /// Renders the request, with the `X-Forwarded-*` headers that HAProxy would add. Without those headers, many
     /// applications would only redirect to HTTPS, and the request would not test their database.
-    fn request(&self, path: &str, local_address: SocketAddr) -> String {
-        let Self { host, prefix, asked_path, .. } = self;
-        let mut ip = local_address.ip();
-        let mut more = if prefix.is_empty() { String::new() } else { format!("x-forwarded-prefix: {prefix}\r\n") };
-        if !asked_path.is_empty() {
-            // A login service may admit the node's own network without a login, so the visitor gets an address that
-            // is reserved for documentation (RFC 5737).
-            ip = [192, 0, 2, 1].into();
-            more += &format!(
-                "x-forwarded-method: GET\r\nx-forwarded-uri: {asked_path}\r\n\
-                 x-original-method: GET\r\nx-original-url: https://{host}{asked_path}\r\n"
-            );
+    fn request(&self, path: &str, cookies: &str, local_address: SocketAddr) -> Vec<u8> {
+        let host = self.host.as_str();
+        let is_for_login = !self.asked_path.is_empty();
+        // A login service may admit the node's own network without a login, so the visitor gets an address that is
+        // reserved for documentation (RFC 5737).
+        let ip = if is_for_login { "192.0.2.1".to_owned() } else { local_address.ip().to_string() };
+        let asked_url = format!("https://{host}{}", self.asked_path);
+        let mut headers = vec![
+            ("host", host),
+            ("user-agent", "skep"),
+            ("accept", "*/*"),
+            ("cookie", cookies),
+            ("x-forwarded-proto", "https"),
+            ("x-forwarded-host", host),
+            ("x-forwarded-for", ip.as_str()),
+            ("x-real-ip", ip.as_str()),
+            ("x-forwarded-prefix", self.prefix.as_str()),
+        ];
+        if is_for_login {
+            headers.extend([("x-forwarded-method", "GET"), ("x-forwarded-uri", self.asked_path.as_str())]);
+            headers.extend([("x-original-method", "GET"), ("x-original-url", asked_url.as_str())]);
         }
-        // A login service is asked in the version that `login.lua` uses, because some servers refuse that.
-        let version = if asked_path.is_empty() { "1.1" } else { "1.0" };
-        format!(
-            "GET {path} HTTP/{version}\r\nhost: {host}\r\nuser-agent: skep\r\naccept: */*\r\nconnection: close\r\n\
-             x-forwarded-proto: https\r\nx-forwarded-host: {host}\r\nx-forwarded-for: {ip}\r\nx-real-ip: {ip}\r\n{more}\r\n"
-        )
-    }
-}
+        for (name, value) in &self.headers {
+            headers.retain(|(other, _)| !other.eq_ignore_ascii_case(name));
+            headers.push((name.as_str(), value.as_str()));
+        }
+        headers.retain(|(_, value)| !value.is_empty());
 
-/// Whether the status shows a failure of the server. 501 and 505 are no failures, because a working server also uses
-/// them to refuse a method or a version (RFC 9110, section 15.6).
-pub const fn is_server_error(status: u16) -> bool {
-    matches!(status, 500 | 502..=504 | 506..=599)
+        // A login service is asked in the version that `login.lua` uses, because some servers refuse that.
+        let version = if is_for_login { "1.0" } else { "1.1" };
+        head::request(&format!("GET {path} HTTP/{version}"), headers)
+    }
 }
 
 /// A response that is being read.
@@ -204,28 +246,22 @@ impl PendingResponse {
             };
             // An h2c server was sent only the preface of HTTP/2, so any answer shows that it works.
             if self.scheme == Scheme::H2c {
-                return Some(VisitOutcome::Works);
+                return Some(VisitOutcome::Connected);
             }
             self.received_bytes.extend_from_slice(&buffer[..length]);
         }
 
         self.drain();
-        Some(match self.status() {
-            Some(status) if is_server_error(status) => VisitOutcome::ServerError,
-            Some(_) => VisitOutcome::Works,
-            // The answer is not HTTP.
-            None => VisitOutcome::Closed,
-        })
+        // An answer without a status is not HTTP.
+        Some(self.status().map_or(VisitOutcome::Closed, VisitOutcome::of_status))
     }
 
     /// Removes each complete interim response from the start of the received bytes.
     fn drop_interim_responses(&mut self) {
-        const END_OF_HEAD: &[u8] = b"\r\n\r\n";
-        while self.starts_with_interim_response() {
-            let end_position = self.received_bytes.windows(END_OF_HEAD.len()).position(|bytes| bytes == END_OF_HEAD);
-            // The rest of this interim response has not arrived yet.
-            let Some(end_position) = end_position else { return };
-            self.received_bytes.drain(..end_position + END_OF_HEAD.len());
+        while self.starts_with_interim_response()
+            && let Some(length) = head::length(&self.received_bytes)
+        {
+            self.received_bytes.drain(..length);
         }
     }
 
@@ -235,21 +271,17 @@ impl PendingResponse {
         matches!(self.status(), Some(100 | 102..200))
     }
 
-    /// Whether the caller can stop reading, because the status of the final response has arrived or will never arrive.
+    /// Whether the caller can stop reading. It needs the status of the final response, and the whole head of a redirect.
     fn has_received_enough(&self) -> bool {
-        if self.starts_with_interim_response() {
-            // Give up on an interim response that does not end.
-            return self.received_bytes.len() > MAX_HEAD_BYTES;
+        if self.starts_with_interim_response() || matches!(self.status(), Some(300..400)) {
+            // Give up on a head that does not end.
+            return head::length(&self.received_bytes).is_some() || self.received_bytes.len() > MAX_HEAD_BYTES;
         }
         self.received_bytes.len() >= "HTTP/1.1 200".len()
     }
 
-    /// Returns the status code if the received bytes start like `HTTP/1.1 200`.
     fn status(&self) -> Option<u16> {
-        let after_major_version = self.received_bytes.strip_prefix(b"HTTP/1.")?;
-        // The three digits follow the minor version and a space.
-        let digits = after_major_version.get(2..5)?;
-        str::from_utf8(digits).ok()?.parse().ok()
+        head::status(&self.received_bytes)
     }
 
     /// Reads and discards the rest of the page, because servers log an error for a client that leaves early. Gives up
@@ -277,6 +309,7 @@ const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
 const LONGEST_PAGE: Duration = Duration::from_secs(65);
 /// The longest wait for a login service. `login.lua` waits as long.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_REDIRECTS: usize = 5;
 const MAX_PAGE_BYTES: u64 = 1 << 20;
 const MAX_HEAD_BYTES: usize = 16 << 10;
 
@@ -289,6 +322,6 @@ mod tests {
         let bytes = "HTTP/1.1 103 Early Hints\r\nlink: </a.css>\r\n\r\nHTTP/1.1 500 Oops\r\n\r\n".as_bytes();
         let mut response =
             PendingResponse { stream: Box::new(bytes), scheme: Scheme::Http, received_bytes: Vec::new() };
-        assert_eq!(response.wait(LONGEST_PAGE), Some(VisitOutcome::ServerError));
+        assert_eq!(response.wait(LONGEST_PAGE), Some(VisitOutcome::ServerError(500)));
     }
 }

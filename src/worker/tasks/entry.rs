@@ -327,10 +327,13 @@ impl PlanSender {
     }
 }
 
-/// Whether the shim still awaits the first probe or visit of a task.
+/// Whether the shim still awaits the first probe or visit of a task, or the first result of a round.
 fn is_probing(report: &EntryReport) -> bool {
     let mut results = report.probes.iter().flatten().flat_map(|(_, ports)| ports.values());
-    results.any(|result| *result == ProbeResult::Pending) || !report.unchecked_routes.is_empty()
+    results.any(|result| *result == ProbeResult::Pending)
+        || !report.unchecked_routes.is_empty()
+        || report.withheld_tasks.values().any(|task| task.outcome.is_none())
+        || report.visits.values().any(|visit| visit.outcome.is_none())
 }
 
 /// Makes the site for one route of a service. A backend for which `address` returns `None` is left out.
@@ -341,6 +344,7 @@ fn site(service: &ServiceRoutes, route: &HttpRoute, address: &impl Fn(&Backend) 
         service: service.service,
         outlook: service.outlook,
         probe: service.probe.clone(),
+        visit_round: service.visit_round,
         service_name: service.service_name.clone(),
         users: route.unsealed().auth_secret.and_then(|name| service.users.get(&name)).cloned().unwrap_or_default(),
         servers: backends

@@ -103,6 +103,7 @@ const fn rule(cause: status::Cause) -> Rule {
         NoReadyTask => Rule::Site(Cause::NoTask),
         BackendPending | WrongPort | WrongScheme | BackendUnreachable | BackendSilent => Rule::Site(Cause::NoAnswer),
         ServerErrors => Rule::Site(Cause::ServerErrors),
+        PageGone | EndlessRedirects => Rule::Site(Cause::NoPage),
         NobodyAdmitted => Rule::Site(Cause::NobodyAdmitted),
         NoTrustedProxy => Rule::Site(Cause::NoTrustedProxy),
         RouteClosed => Rule::Site(Cause::RouteClosed),
@@ -268,7 +269,7 @@ fn judge_total_failure(round: &mut Round<'_>, service: &Service, stored_ms: u64,
     // During an update, the entry nodes keep requests waiting for up to `REQUEST_HOLD_MS`, so visitors see no failure
     // yet.
     let is_updating = matches!(update_state(service), Some(UpdateState::Updating | UpdateState::RollbackStarted));
-    let may_hold_requests = is_updating && finding.cause != Cause::ServerErrors;
+    let may_hold_requests = is_updating && !matches!(finding.cause, Cause::ServerErrors | Cause::NoPage);
     let holds_requests = may_hold_requests && round.wait_until(since_ms + REQUEST_HOLD_MS).is_pending();
 
     let is_excused = if round.open.contains_key(&key) {

@@ -14,6 +14,7 @@ mod mounted;
 mod options;
 #[cfg(test)]
 pub(super) mod tests;
+mod visits;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,7 @@ use skep_base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
 use skep_base::types::workload::https::status::{
     Cause, HttpsStatus, Problem, RouteStatus, Scope, ServedCertificate, Severity,
 };
+use skep_base::types::workload::https::visit;
 use skep_base::types::{NodeId, Revision, Timestamp};
 use skep_consensus::store::State;
 
@@ -147,6 +149,7 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
         }
         let judge = judge.get_or_insert_with(|| Judge::of_routes(state, now_ms));
         let backends = backends::of(state, service, &routes);
+        let round = super::visit_round(state, service);
         let mut statuses = Vec::new();
         for route in &routes {
             // A redirect has no port, and so no backends.
@@ -159,6 +162,10 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
             if let Some(problem) = login::problem(judge, state, route) {
                 status.problems.push(problem);
                 status.problems.order_by_key(|problem| Reverse(problem.severity));
+            }
+            // An older manager would not tell its entry nodes of a round.
+            if state.feature_level() >= visit::LEVEL {
+                status.visit = visits::of(judge, service, &status, round);
             }
             statuses.push(status);
         }
@@ -389,6 +396,8 @@ impl<'a> Judge<'a> {
         let some_node_gets_answers = self.serving().any(|(_, report)| gets_answers(report, service, address, port));
         let is_partial = some_node_gets_answers && !floating_ip_has_fault;
 
+        let probe_hint =
+            format!("see `skep service logs {name}`; if the site works, name a path to probe in the label skep.probe");
         let (cause, severity, text, hint) = match fault {
             // This is an error even if only one entry node reports it, because all entry nodes use the same tasks.
             RouteFault::VisitorErrors => (
@@ -401,9 +410,19 @@ impl<'a> Judge<'a> {
                 Cause::ServerErrors,
                 Severity::Error,
                 format!("the tasks of {name} answer with server errors (5xx)"),
-                format!(
-                    "see `skep service logs {name}`; if the site works, name a path to probe in the label skep.probe"
-                ),
+                probe_hint,
+            ),
+            RouteFault::NotFound => (
+                Cause::PageGone,
+                Severity::Error,
+                format!("the tasks of {name} answer 404 where they had a page"),
+                probe_hint,
+            ),
+            RouteFault::Loop => (
+                Cause::EndlessRedirects,
+                Severity::Error,
+                format!("the tasks of {name} redirect in a loop"),
+                probe_hint,
             ),
             RouteFault::Silent if is_partial => (
                 Cause::BackendSilent,

@@ -1,13 +1,15 @@
 use super::*;
 use skep_base::types::Role;
-use skep_base::types::object::Availability;
+use skep_base::types::object::{Availability, ServiceMode};
 use skep_base::types::workload::https::FloatingIp;
 use skep_base::types::workload::https::certificate::{OrderCause, OrderFailure, Source};
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState, Probes, StuckProxy};
 use skep_base::types::workload::https::status::state;
+use skep_base::types::workload::https::visit::{RoundVisit, VisitOutcome};
 
 const DAY_MS: u64 = 86_400_000;
 const NOW_MS: u64 = 1000 * DAY_MS;
+const ROUND: u64 = 5;
 const HOST: &str = "shop.example.com";
 
 /// The manager `nN` at 10.0.0.N, which can serve.
@@ -75,7 +77,10 @@ impl Swarm {
             is_behind_front: swarm.is_behind_front,
             ..HttpRoute::default()
         };
-        (judge.status.clone(), judge.route(&service, &route, swarm.route_facts))
+        service.spec.mode = ServiceMode::Replicated { replicas: 2 };
+        let mut status = judge.route(&service, &route, swarm.route_facts);
+        status.visit = visits::of(&judge, &service, &status, Some(ROUND));
+        (judge.status.clone(), status)
     }
 
     /// With a lifetime of 90 days.
@@ -276,6 +281,8 @@ fn a_route_that_hangs_or_gives_errors_is_down_unless_another_node_knows_better()
     check("Error server_errors", "5xx", |it| fail(it, RouteFault::ServerErrors, Some(Probes::new())));
     for (fault, expected) in [
         (RouteFault::NeverWorked, "ready"),
+        (RouteFault::NotFound, "Error page_gone"),
+        (RouteFault::Loop, "Error endless_redirects"),
         (RouteFault::ServerErrors, "Error server_errors"),
         (RouteFault::VisitorErrors, "Error server_errors"),
     ] {
@@ -288,6 +295,31 @@ fn a_route_that_hangs_or_gives_errors_is_down_unless_another_node_knows_better()
         fail(it, RouteFault::ServerErrors, None);
         it.route_facts.is_unanswered = true;
     });
+}
+
+#[test]
+fn an_entry_node_that_is_old_or_cut_off_fails_no_visit() {
+    fn report(swarm: &mut Swarm, index: usize, outcome: Option<VisitOutcome>) {
+        swarm.reports[index].level = Some(visit::LEVEL);
+        swarm.reports[index].visits.insert(HOST.to_owned(), RoundVisit { round: ROUND, outcome });
+    }
+    fn cut_off(swarm: &mut Swarm, index: usize) {
+        report(swarm, index, Some(VisitOutcome::Closed));
+        swarm.reports[index].backend_faults = vec![(Service::default().id, 80, BackendFault::Unreachable)];
+    }
+    // The first node is cut off, and the second is old until it reports. The result is "is fresh" and "is good".
+    let judge = |change: fn(&mut Swarm)| {
+        let (_, route) = Swarm::judge(|swarm| {
+            cut_off(swarm, 0);
+            change(swarm);
+        });
+        route.visit.map(|visit| (visit.is_fresh, visit.failure.is_none()))
+    };
+    assert_eq!(judge(|_| {}), None);
+    assert_eq!(judge(|it| report(it, 1, None)), Some((false, true)));
+    assert_eq!(judge(|it| report(it, 1, Some(VisitOutcome::NotFound))), Some((true, true)));
+    assert_eq!(judge(|it| cut_off(it, 1)), Some((true, false)));
+    assert_eq!(judge(|it| it.route_facts.ready_tasks = 0), Some((true, false)));
 }
 
 #[test]

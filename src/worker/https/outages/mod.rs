@@ -4,21 +4,28 @@
 //! The servers of a route are visited in turn. When one server's outcome changes, all are visited. The route fails only
 //! if all of its servers fail. So a faulty version stops counting as soon as one task of a new version works.
 //!
-//! Not here: servers that take no connections (`health`). No fault that this module finds changes where a request goes.
+//! A deploy asks for a *round*: all servers are visited at once, and then in turn at a short interval.
+//!
+//! Not here: servers that take no connections (`health`). A server that has had a good visit keeps its visitors.
 
+mod deploys;
+mod faults;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 
 use serde::{Deserialize, Serialize};
 
 use super::log::Sample;
 use super::protocol::{Server, Site};
-use super::visit::{SILENCE_MS, Visit, VisitOutcome, is_server_error};
+use super::visit::Visit;
 use super::visitors::Visitors;
 use skep_base::types::ObjectId;
 use skep_base::types::workload::https::entry::RouteFault;
+use skep_base::types::workload::https::route::Outlook;
+use skep_base::types::workload::https::visit::{VisitOutcome, is_server_error};
 
 /// The state of the test requests (visits) of all routes. The state of each route survives an upgrade of the shim. The
 /// state of each server is lost in an upgrade, so all servers are then visited again.
@@ -28,8 +35,15 @@ pub struct Outages {
     routes: BTreeMap<String, WatchedRoute>,
 }
 
-/// Identifies a visit by the server and the address of the route.
-pub type VisitKey = (Server, String);
+/// Identifies a running visit.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct VisitKey {
+    pub server: Server,
+    /// The address of the route.
+    address: String,
+    /// The round in which the visit has begun. A visit that hangs thus does not delay the next round.
+    round: Option<u64>,
+}
 
 /// The state of one route.
 #[derive(Default, Serialize, Deserialize)]
@@ -40,6 +54,14 @@ struct WatchedRoute {
     visitors: Visitors,
     /// Whether a test request has ever succeeded on this route, with any version of the service.
     has_worked: bool,
+    /// Whether a visit has ever ended at a page. Otherwise a loop may only mean that a visit is not a browser.
+    has_reached_page: bool,
+    page: PageHistory,
+    #[serde(skip)]
+    round: Option<u64>,
+    /// Whether a deploy or an update is under way, which may remove the page on purpose.
+    #[serde(skip)]
+    is_changing: bool,
     /// A score of how well the route works for real clients. A served page adds 1, and a server error subtracts 1.
     credit: u32,
     /// When a visitor last got a page.
@@ -50,9 +72,20 @@ struct WatchedRoute {
     due_ms: u64,
     #[serde(skip)]
     servers: BTreeMap<Server, VisitedServer>,
-    /// The fault that the route had before its servers last changed their state. It lasts for [`HANDOVER_MS`].
+    /// The fault that the route had before its servers last changed their state. It lasts for a few seconds.
     #[serde(skip)]
     former_fault: Option<ServerFault>,
+}
+
+/// Decides whether 404 is a fault of a route.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum PageHistory {
+    /// No visit has got 2xx since the last deploy.
+    #[default]
+    Unknown,
+    Found,
+    /// A visit has got 404 after 2xx. A later deploy does not excuse that.
+    Gone,
 }
 
 /// The fault of a route, with a server that has it.
@@ -68,7 +101,10 @@ struct ServerFault {
 #[derive(Default)]
 struct VisitedServer {
     outcome: Option<VisitOutcome>,
-    /// The number of consecutive visits that have had the same `outcome`.
+    /// The round in which the visit with this `outcome` has begun.
+    round: Option<u64>,
+    added_ms: u64,
+    /// The number of consecutive visits that have had the same kind of `outcome`.
     count: u32,
     has_worked: bool,
     /// When the server was last visited. Before the first visit, it is the time at which the server was added.
@@ -77,10 +113,10 @@ struct VisitedServer {
     due_ms: Option<u64>,
 }
 
-/// A visit that is due. The order of the fields makes new servers sort first, and then the most overdue visits.
+/// A visit that is due. The order of the fields puts those first that a deploy waits for, and then the most overdue.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct DueVisit<'a> {
-    was_visited_before: bool,
+    is_routine: bool,
     due_ms: u64,
     server: Server,
     /// The address of the route.
@@ -91,24 +127,33 @@ impl Outages {
     /// Updates the routes from a new plan. Only the servers in `answering` are visited. A new server is due at once.
     pub fn follow(&mut self, sites: &[Site], answering: &BTreeSet<Server>, now_ms: u64) {
         let mut route_counts = BTreeMap::<ObjectId, u64>::new();
+        let mut paths_by_host = BTreeMap::<&str, Vec<&str>>::new();
         for site in sites {
+            paths_by_host.entry(&site.route.host).or_default().push(&site.route.path);
             *route_counts.entry(site.service).or_default() += 1;
         }
         // The more routes the node or a service has, the less often each route is visited.
         let node_interval_ms = INTERVAL_MS.max(sites.len() as u64 * NODE_PAUSE_MS);
+        let routes_in_rounds = sites.iter().filter(|site| site.visit_round.is_some()).count();
+        let round_interval_ms = RETRY_MS.max(routes_in_rounds as u64 * NODE_PAUSE_MS);
 
         let mut previous_routes = std::mem::take(&mut self.routes);
         for site in sites {
-            let Some(visit) = Visit::of(site) else { continue };
+            let Some(visit) = Visit::of(site, &paths_by_host[site.route.host.as_str()]) else { continue };
             let address = site.route.address();
 
             // A route keeps its state only if its service and its test request are unchanged.
             let mut route = match previous_routes.remove(&address) {
-                Some(previous) if previous.service == site.service && previous.visit == visit => previous,
-                _ => WatchedRoute { service: site.service, visit, ..WatchedRoute::default() },
+                Some(previous) if previous.service == site.service && previous.visit.is_of_same_page(&visit) => {
+                    previous
+                }
+                _ => WatchedRoute { service: site.service, ..WatchedRoute::default() },
             };
+            route.visit = visit;
+            route.follow_deploy(site, now_ms);
             let service_interval_ms = route_counts[&site.service] * SERVICE_PAUSE_MS;
-            route.interval_ms = node_interval_ms.max(service_interval_ms);
+            route.interval_ms =
+                if route.round.is_some() { round_interval_ms } else { node_interval_ms.max(service_interval_ms) };
 
             let answering_servers = site.servers.iter().copied().filter(|server| answering.contains(server)).collect();
             route.set_servers(answering_servers, now_ms);
@@ -122,14 +167,14 @@ impl Outages {
     pub fn due(&self, running: &BTreeSet<VisitKey>, now_ms: u64) -> Vec<(VisitKey, Visit)> {
         let mut running_or_chosen = running.clone();
         let mut chosen_visits = Vec::new();
-        for DueVisit { was_visited_before, server, address, .. } in self.due_by_urgency(now_ms) {
-            // A quarter of the threads is reserved for new servers, because a deploy waits for their first visit.
-            let thread_limit = if was_visited_before { MAX_VISITS * 3 / 4 } else { MAX_VISITS };
+        for DueVisit { is_routine, server, address, .. } in self.due_by_urgency(now_ms) {
+            // A quarter of the threads is reserved for the first visits of new servers and of rounds.
+            let thread_limit = if is_routine { MAX_VISITS * 3 / 4 } else { MAX_VISITS };
             if running_or_chosen.len() >= thread_limit {
                 break;
             }
-            let key = (server, address.to_owned());
-            let visits_of_server = running_or_chosen.iter().filter(|(busy_server, _)| *busy_server == server).count();
+            let key = VisitKey { server, address: address.to_owned(), round: self.routes[address].round };
+            let visits_of_server = running_or_chosen.iter().filter(|busy| busy.server == server).count();
             if visits_of_server < MAX_VISITS_OF_SERVER && !running_or_chosen.contains(&key) {
                 running_or_chosen.insert(key.clone());
                 chosen_visits.push((key, self.routes[address].visit.clone()));
@@ -146,13 +191,14 @@ impl Outages {
             let next_in_turn = route.servers.iter().min_by_key(|(_, visited)| visited.at_ms).map(|(server, _)| *server);
             for (&server, visited) in &route.servers {
                 let due_ms = match visited.due_ms {
+                    _ if visited.lacks_visit_in(route.round) => visited.at_ms,
                     Some(extra_visit_ms) => extra_visit_ms,
                     None if next_in_turn == Some(server) => route.due_ms,
                     None => continue,
                 };
                 if due_ms <= now_ms {
-                    let was_visited_before = visited.outcome.is_some();
-                    due_visits.insert(DueVisit { was_visited_before, due_ms, server, address });
+                    let is_routine = visited.outcome.is_some() && !visited.lacks_visit_in(route.round);
+                    due_visits.insert(DueVisit { is_routine, due_ms, server, address });
                 }
             }
         }
@@ -160,34 +206,39 @@ impl Outages {
     }
 
     /// Records the outcome of a visit, unless the route has changed meanwhile, and schedules the next visits.
-    pub fn on_visited(&mut self, (server, address): &VisitKey, visit: &Visit, outcome: VisitOutcome, now_ms: u64) {
-        let Some(route) = self.routes.get_mut(address) else { return };
-        if route.visit != *visit {
+    pub fn on_visited(&mut self, key: &VisitKey, visit: &Visit, outcome: VisitOutcome, now_ms: u64) {
+        let Some(route) = self.routes.get_mut(&key.address) else { return };
+        let Some(visited) = route.servers.get(&key.server) else { return };
+        let is_overtaken = key.round != route.round && visited.round == route.round && visited.outcome.is_some();
+        if route.visit != *visit || is_overtaken {
             return;
         }
         route.remember_fault(now_ms);
-        let Some(visited) = route.servers.get_mut(server) else { return };
+        let outcome = route.compare_with_history(outcome);
+        let withholds = route.withholds();
+        let Some(visited) = route.servers.get_mut(&key.server) else { return };
 
-        // Record the outcome.
-        let has_changed = visited.outcome.is_some_and(|previous_outcome| previous_outcome != outcome);
-        visited.outcome = Some(outcome);
-        visited.count = if has_changed { 1 } else { visited.count.saturating_add(1) };
-        visited.at_ms = now_ms;
-        if outcome == VisitOutcome::Works {
-            visited.has_worked = true;
-            route.has_worked = true;
+        // The extra visits of a withheld server must not put off the regular ones of the servers that have the visitors.
+        let is_withheld = withholds && !visited.has_worked && !outcome.is_good();
+        if !is_withheld || visited.due_ms.is_none() {
+            route.due_ms = now_ms + route.interval_ms;
         }
+        let has_changed = visited.record(outcome, key.round, now_ms);
 
-        // Schedule the next regular visit. An error also gets extra visits, until enough of them have confirmed it.
-        route.due_ms = now_ms + route.interval_ms;
-        let is_error = matches!(outcome, VisitOutcome::ServerError | VisitOutcome::Closed);
-        visited.due_ms = if is_error && visited.count < FAILED_VISITS { Some(now_ms + RETRY_MS) } else { None };
+        // An error gets extra visits until enough of them have confirmed it, and so does a server that may be starting.
+        let is_error = match outcome {
+            VisitOutcome::ServerError(_) | VisitOutcome::Loop(_) | VisitOutcome::Closed => true,
+            VisitOutcome::NotFound => route.page == PageHistory::Gone,
+            _ => false,
+        };
+        let is_repeated = (is_error && visited.count < FAILED_VISITS) || (is_withheld && !visited.is_past_start());
+        visited.due_ms = is_repeated.then_some(now_ms + RETRY_MS);
 
         if !has_changed {
             return;
         }
         // If the server has recovered, forget the errors that real clients got. They most likely had the same cause.
-        if outcome == VisitOutcome::Works {
+        if outcome.is_good() {
             route.visitors.forget_errors();
         }
         // The other servers may have changed in the same way, so they get an extra visit.
@@ -244,7 +295,7 @@ impl Outages {
     /// Returns the routes that have no working server yet, and are waiting for the first visit of a new server.
     pub fn unchecked(&self, now_ms: u64) -> Vec<String> {
         self.addresses(|route| {
-            let has_working_server = route.servers.values().any(|server| server.outcome == Some(VisitOutcome::Works));
+            let has_working_server = route.servers.values().any(VisitedServer::is_good);
             let awaits_first_visit =
                 route.servers.values().any(|server| server.outcome.is_none() && now_ms < server.at_ms + FIRST_VISIT_MS);
             awaits_first_visit && !has_working_server
@@ -267,6 +318,33 @@ impl Outages {
 }
 
 impl WatchedRoute {
+    /// Notes whether the site is being deployed. Only a visit after the deploy shows whether it still has its page.
+    fn follow_deploy(&mut self, site: &Site, now_ms: u64) {
+        self.round = site.visit_round;
+        let is_changing = site.visit_round.is_some() || site.outlook == Outlook::Replacing;
+        if is_changing && self.page == PageHistory::Found {
+            self.page = PageHistory::Unknown;
+        }
+        if self.is_changing && !is_changing {
+            self.due_ms = now_ms;
+        }
+        self.is_changing = is_changing;
+    }
+
+    /// Adds an outcome to what the route has ever shown, and returns what the outcome counts as.
+    fn compare_with_history(&mut self, mut outcome: VisitOutcome) -> VisitOutcome {
+        match outcome {
+            VisitOutcome::Page(200..300) if self.is_changing => self.page = PageHistory::Unknown,
+            VisitOutcome::Page(200..300) => self.page = PageHistory::Found,
+            VisitOutcome::NotFound if self.page == PageHistory::Found => self.page = PageHistory::Gone,
+            VisitOutcome::Loop(status) if !self.has_reached_page => outcome = VisitOutcome::Redirect(status),
+            _ => {}
+        }
+        self.has_reached_page |= matches!(outcome, VisitOutcome::Page(_));
+        self.has_worked |= outcome.is_good();
+        outcome
+    }
+
     /// Replaces the set of servers that are visited. A known server keeps its state, and a new server is due at once.
     fn set_servers(&mut self, servers: BTreeSet<Server>, now_ms: u64) {
         self.remember_fault(now_ms);
@@ -279,7 +357,8 @@ impl WatchedRoute {
 
         self.servers.retain(|server, _| servers.contains(server));
         for server in servers {
-            let unvisited = VisitedServer { at_ms: now_ms, due_ms: Some(now_ms), ..VisitedServer::default() };
+            let unvisited =
+                VisitedServer { added_ms: now_ms, at_ms: now_ms, due_ms: Some(now_ms), ..VisitedServer::default() };
             self.servers.entry(server).or_insert(unvisited);
         }
     }
@@ -300,96 +379,27 @@ impl WatchedRoute {
             self.credit = self.credit.saturating_sub(1);
         }
     }
-
-    /// Whether the test request is expected to succeed, because it has succeeded before or `skep.probe` names its path.
-    /// A failure of such a request is a fault even if other pages work. WordPress, for example, still serves some pages
-    /// when its database is down.
-    const fn must_visit_succeed(&self) -> bool {
-        self.has_worked || self.visit.is_named
-    }
-
-    /// Whether to ignore failures of the test request, because it has never succeeded although real clients get pages.
-    /// The tested path is then probably not a page of the site. Some APIs, for example, answer `/` with an error.
-    const fn is_excused(&self) -> bool {
-        !self.must_visit_succeed() && self.credit >= EXCUSING_CREDIT
-    }
-
-    /// Returns how the route fails. It returns `None` if any server works, or has not been visited yet.
-    fn fault(&self, now_ms: u64) -> Option<RouteFault> {
-        if self.visitors.are_failing(now_ms) {
-            return Some(RouteFault::VisitorErrors);
-        }
-        self.fault_of_servers(now_ms).map(|found| found.fault)
-    }
-
-    /// Returns the fault that the visits show, or the former one if they say nothing just now.
-    fn fault_of_servers(&self, now_ms: u64) -> Option<ServerFault> {
-        let mut found = self.former_fault.filter(|former| now_ms < former.seen_ms + HANDOVER_MS);
-        for (&server, visited) in &self.servers {
-            match self.judge_server(visited, now_ms) {
-                ServerVerdict::MayWork => return None,
-                ServerVerdict::Fails(fault) => found = Some(ServerFault { server, fault, seen_ms: now_ms }),
-                ServerVerdict::Ignored => {}
-            }
-        }
-        found
-    }
-
-    /// Keeps the present fault. Call it before the servers or their outcomes change.
-    fn remember_fault(&mut self, now_ms: u64) {
-        self.former_fault = self.fault_of_servers(now_ms);
-    }
-
-    /// Decides what the visits of one server say about the route.
-    fn judge_server(&self, server: &VisitedServer, now_ms: u64) -> ServerVerdict {
-        let Some(outcome) = server.outcome else { return ServerVerdict::MayWork };
-        let is_confirmed = server.count >= FAILED_VISITS;
-        match outcome {
-            VisitOutcome::Works => ServerVerdict::MayWork,
-            VisitOutcome::Closed => {
-                // A closed connection counts as a server error, because clients get 502. A Go server, for example,
-                // closes the connection after a panic.
-                if self.has_worked && is_confirmed {
-                    ServerVerdict::Fails(RouteFault::ServerErrors)
-                } else {
-                    ServerVerdict::Ignored
-                }
-            }
-            VisitOutcome::Silent => {
-                let has_served_recently = self.served_ms.is_some_and(|served_ms| now_ms < served_ms + SILENCE_MS);
-                if has_served_recently { ServerVerdict::MayWork } else { ServerVerdict::Fails(RouteFault::Silent) }
-            }
-            VisitOutcome::Stalled => {
-                // A page that never comes may be a long poll. It is a fault only if the test request must succeed.
-                if self.must_visit_succeed() {
-                    ServerVerdict::Fails(RouteFault::Silent)
-                } else {
-                    ServerVerdict::MayWork
-                }
-            }
-            VisitOutcome::ServerError => {
-                if self.is_excused() {
-                    ServerVerdict::MayWork
-                } else if !self.must_visit_succeed() {
-                    ServerVerdict::Fails(RouteFault::NeverWorked)
-                } else if server.has_worked && !is_confirmed {
-                    // A server that has worked may fail a few visits before that is a fault.
-                    ServerVerdict::MayWork
-                } else {
-                    ServerVerdict::Fails(RouteFault::ServerErrors)
-                }
-            }
-        }
-    }
 }
 
-/// What the visits of one server say about its route.
-enum ServerVerdict {
-    /// The server works, or has not been shown to fail. The route then has no fault.
-    MayWork,
-    Fails(RouteFault),
-    /// The server counts neither for nor against the route.
-    Ignored,
+impl VisitedServer {
+    /// Records a visit that has begun in `round`. Returns whether its kind of outcome differs from the last one.
+    fn record(&mut self, outcome: VisitOutcome, round: Option<u64>, now_ms: u64) -> bool {
+        let has_changed = self.outcome.is_some_and(|last| discriminant(&last) != discriminant(&outcome));
+        self.outcome = Some(outcome);
+        self.round = round;
+        self.count = if has_changed { 1 } else { self.count.saturating_add(1) };
+        self.at_ms = now_ms;
+        self.has_worked |= outcome.is_good();
+        has_changed
+    }
+
+    fn is_good(&self) -> bool {
+        self.outcome.is_some_and(VisitOutcome::is_good)
+    }
+
+    fn lacks_visit_in(&self, round: Option<u64>) -> bool {
+        round.is_some() && self.round != round
+    }
 }
 
 /// The shortest time between two regular visits of a route. `health` needs another 3 s to confirm a refused connection,
@@ -403,12 +413,8 @@ const SERVICE_PAUSE_MS: u64 = 1000;
 const RETRY_MS: u64 = 1000;
 /// A server that has worked must fail this many visits in a row before that is a fault.
 const FAILED_VISITS: u32 = 3;
-/// How long a fault lasts after the visits have ceased to show it, unless a server works. A server that hangs stops taking
-/// connections once its queue is full, and `health` needs about 5 s to confirm that. The route must not seem to work meanwhile.
-const HANDOVER_MS: u64 = 10_000;
 /// How long a route counts as unchecked while the first visit of a new server has no outcome.
 const FIRST_VISIT_MS: u64 = 3000;
-const EXCUSING_CREDIT: u32 = 8;
 const MAX_CREDIT: u32 = 100;
 /// The most visits that run at once. Each has a thread.
 pub const MAX_VISITS: usize = 64;

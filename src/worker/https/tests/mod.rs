@@ -19,11 +19,12 @@ use super::program::{Program, ProgramFile};
 use super::protocol::{Server, Site};
 use super::sites::{Map, routes};
 use super::table::Table;
-use super::visit::{Visit, VisitOutcome};
+use super::visit::Visit;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::https::certificate::{Certificate, Source};
 use skep_base::types::workload::https::entry::{BackendFault, EntryConfig};
 use skep_base::types::workload::https::route::{BasicUser, HttpRoute, ProbePath, Scheme, Target};
+use skep_base::types::workload::https::visit::VisitOutcome;
 use skep_base::types::{ObjectId, Timestamp};
 
 fn server(port: u16) -> Server {
@@ -307,14 +308,41 @@ fn a_visit_has_the_headers_of_the_proxy_and_takes_only_a_server_error_for_one() 
     });
     let check = |label: &str| {
         let site = Site { probe: ProbePath::parse(label).unwrap(), ..site("a.test", &[]) };
-        Visit::of(&site).unwrap().run(address)
+        Visit::of(&site, &[]).unwrap().run(address)
     };
-    assert_eq!(["/200", "/401", "/404", "/501", "off"].map(check), [VisitOutcome::Works; 5]);
-    assert_eq!(["/500", "/503"].map(check), [VisitOutcome::ServerError; 2]);
+    assert!(["/200", "/401", "/404", "/501", "off"].map(check).into_iter().all(VisitOutcome::is_good));
+    assert_eq!(["/500", "/503"].map(check), [500, 503].map(VisitOutcome::ServerError));
     assert_eq!(check("/junk"), VisitOutcome::Closed);
     for label in ["", "health", "/a b", "/a\r\nx:y", "/a#b"] {
         assert!(ProbePath::parse(label).is_err(), "{label:?}");
     }
+}
+
+#[test]
+fn a_visit_follows_redirects_with_strip_cookies_and_the_headers_of_its_route() {
+    let address = serve(|request| {
+        let request = String::from_utf8_lossy(request);
+        let answer = match request.split(' ').nth(1).unwrap() {
+            "/" => "302 \r\nLocation: https://a.test/app/login".to_owned(),
+            "/login" => "500 ".to_owned(),
+            "/away" => "302 \r\nLocation: https://b.test/app/login".to_owned(),
+            "/cookie" if request.contains("cookie: a=1\r\n") && request.contains("x-key: k\r\n") => "200 ".to_owned(),
+            "/cookie" => "302 \r\nSet-Cookie: a=1; Secure\r\nLocation: cookie".to_owned(),
+            other => format!("307 \r\nLocation: /app{other}x"),
+        };
+        format!("HTTP/1.1 {answer}\r\n\r\n").into_bytes()
+    });
+    let check = |label: &str| {
+        let mut site = Site { probe: ProbePath::parse(label).unwrap(), ..site("a.test/app", &[]) };
+        site.route.target = Target::Port { port: 80, scheme: Scheme::Http, strips_path: true };
+        site.route.request_headers = vec![("x-key".to_owned(), "k".to_owned())];
+        Visit::of(&site, &[]).unwrap().run(address)
+    };
+    assert_eq!(check("/"), VisitOutcome::ServerError(500));
+    assert_eq!(check("/away"), VisitOutcome::Redirect(302));
+    assert_eq!(check("/cookie"), VisitOutcome::Page(200));
+    assert_eq!(check("/loop?next="), VisitOutcome::Loop(307));
+    assert_eq!(check("/chain"), VisitOutcome::Redirect(307));
 }
 
 #[test]

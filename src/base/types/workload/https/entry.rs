@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::route::Scheme;
+use super::visit::{RoundVisit, Withheld};
 use super::{Cidr, FloatingIp};
 use crate::types::record::Record;
 use crate::types::{NodeId, ObjectId, Revision};
@@ -98,6 +99,16 @@ pub struct EntryReport {
     /// The senders that seem to be proxies, and whose requests this node keeps redirecting or refusing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stuck_proxies: Vec<StuckProxy>,
+    /// The newest visits of the routes that are in a round, by the route's address. Other routes are left out, so that a
+    /// site that fails now and then causes no writes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub visits: BTreeMap<String, RoundVisit>,
+    /// Whether more routes are in a round than `visits` holds.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub omits_visits: bool,
+    /// The tasks that have answered a probe, and get no visitors until a visit to them is good.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub withheld_tasks: BTreeMap<ObjectId, Withheld>,
 }
 
 /// Says how the login of a route fails although the login service takes connections.
@@ -140,6 +151,10 @@ pub enum RouteFault {
     VisitorErrors,
     /// The node's test request has never got a status below 500. The site may still work for visitors of another node.
     NeverWorked,
+    /// The node's visit used to get a status of 2xx, and has changed to 404 without a deploy.
+    NotFound,
+    /// The node's visit used to reach a page, and is now redirected in a loop.
+    Loop,
     /// The node's test request gets a status of 500 or more. Its path has worked before, or is named in `skep.probe`.
     #[serde(other)]
     ServerErrors,

@@ -15,6 +15,7 @@ pub mod mounted;
 pub mod renewal;
 pub mod route;
 pub mod status;
+pub mod visit;
 
 use std::net::IpAddr;
 use std::str::FromStr;

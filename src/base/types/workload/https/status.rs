@@ -141,9 +141,10 @@ pub struct RouteStatus {
 pub struct SiteVisit {
     /// Whether the visits have begun after the stack's lease last asked for a round of them.
     pub is_fresh: bool,
-    /// The status of the last answer, after the redirects that were followed.
+    /// The status of the last answer, after the redirects that were followed. Only a fresh visit has one.
     pub status: Option<u16>,
-    /// Why visitors get no page, such as `it answers 502`. It is `None` if the visit was good.
+    /// Why visitors get no page, such as `it answers 502`. It is `None` if the visit was good. A result that
+    /// is not fresh has only a failure that has lasted.
     pub failure: Option<String>,
 }
 
@@ -263,6 +264,10 @@ pub enum Cause {
     BackendSilent,
     /// Nearly all requests get a status of 500 or more.
     ServerErrors,
+    /// The probed path has changed from 2xx to 404 without a deploy.
+    PageGone,
+    /// The probed path used to lead to a page, and the tasks now redirect it in a loop.
+    EndlessRedirects,
     NobodyAdmitted,
     CostlyHash,
     /// An entry node refuses all requests, because it cannot apply an option that protects the route.

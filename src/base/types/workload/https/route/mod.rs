@@ -254,6 +254,9 @@ pub struct ServiceRoutes {
     pub outlook: Outlook,
     #[serde(skip_serializing_if = "ProbePath::is_default")]
     pub probe: ProbePath,
+    /// The round of visits that the lease of the service's stack asks for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub visit_round: Option<u64>,
 }
 
 /// The path that entry nodes request regularly, to test whether a route works. The label `skep.probe` sets it.
