@@ -47,6 +47,30 @@ fn idle_sites_that_fail_are_reported_and_a_crawler_or_a_deploy_is_not() {
     assert_eq!(alerts(&receiver, "open"), expected);
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_new_task_that_answers_with_errors_gets_no_visitor_and_fails_its_update() {
+    if !needs::tool("haproxy") {
+        return;
+    }
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.host("m");
+    host.start_node("--executor process");
+    host.skep("https enable").ok();
+    host.write("site.py", include_str!("outages.py"));
+    host.sh("install -d /run/sites; install site.py /run/sites").ok();
+    let options = "--route web.lan:80 --update-order start-first --env MODE=works";
+    host.skep(&format!("service create -q --name web {options} host python3 /run/sites/site.py")).ok();
+    let curl = r"curl -sk -w '%{http_code}\n' --resolve web.lan:443:127.0.0.1 https://web.lan/login";
+    host.write("visit", format!("while sleep 0.1; do {curl} >>statuses; done"));
+    host.spawn("visitor", "sh visit");
+
+    let said = host.sh("! skep service update --env-add MODE=errors web 2>&1").ok();
+    assert!(said.contains("answers 500 on its route"), "{said}");
+    host.skep("service update -q --env-add MODE=repaired web").ok();
+    assert_eq!(host.sh("sort -u statuses").ok().trim(), "200");
+}
+
 /// Returns the kind and the service of each alert that has arrived with this status, sorted.
 fn alerts(receiver: &Receiver<'_>, status: &str) -> Vec<String> {
     let mut lines = Vec::new();
@@ -61,4 +85,4 @@ fn alerts(receiver: &Receiver<'_>, status: &str) -> Vec<String> {
 }
 
 /// Each service is named after its way to fail.
-const FAILING: [&str; 3] = ["deaf", "errors", "hangs"];
+const FAILING: [&str; 5] = ["deaf", "errors", "gone", "hangs", "loops"];
