@@ -68,10 +68,8 @@ pub struct Observations {
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
     pub task: ObjectId,
-    /// A hash of the method and the path.
+    /// A hash of the method and the path without its ids, so that `/order/1` and `/order/2` are one request.
     pub request: u64,
-    /// A hash of the method and the path without its ids, which `/order/1` and `/order/2` share.
-    pub pattern: u64,
     /// Whether the path names a file that a web server can send without its application.
     pub is_static: bool,
     pub status: u16,
@@ -79,16 +77,15 @@ pub struct Sample {
 
 impl Sample {
     pub fn new(task: ObjectId, method: &str, path: &str, status: u16) -> Self {
-        let request = xxh3_64_with_seed(path.as_bytes(), xxh3_64(method.as_bytes()));
-        let mut pattern = xxh3_64(method.as_bytes());
+        let mut request = xxh3_64(method.as_bytes());
         for segment in path.split('/') {
             let is_id = segment.bytes().any(|byte| byte.is_ascii_digit());
             let word = if is_id { "0" } else { segment };
-            pattern = xxh3_64_with_seed(word.as_bytes(), pattern);
+            request = xxh3_64_with_seed(word.as_bytes(), request);
         }
         let extension = path.rsplit_once('.').map_or("", |(_, extension)| extension);
         let is_static = STATIC_EXTENSIONS.split(' ').any(|known| known.eq_ignore_ascii_case(extension));
-        Self { task, request, pattern, is_static, status }
+        Self { task, request, is_static, status }
     }
 }
 

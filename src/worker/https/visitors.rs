@@ -1,8 +1,8 @@
 //! Decides from the responses to real clients whether a route fails. It reads no clock and does no I/O.
 //!
-//! An error counts only if the same method and path have worked before, or if the path fails with one new id after
-//! another. So a crawler that requests a few broken URLs causes no failure. skep cannot test for recovery by repeating a
-//! client's request, which might change data. A failure therefore also ends when no errors have come for a while.
+//! An error counts only if the same method and path have worked before, with any ids. So a crawler that requests broken
+//! URLs causes no failure. skep cannot test for recovery by repeating a client's request, which might change data. A
+//! failure therefore also ends when no errors have come for a while.
 
 use std::collections::VecDeque;
 
@@ -17,9 +17,6 @@ use skep_base::types::workload::https::visit::is_server_error;
 pub struct Visitors {
     /// The hashes of the requests that have worked, oldest first.
     working: VecDeque<u64>,
-    /// The latest requests that have failed without ever having worked, oldest first.
-    #[serde(skip)]
-    unknown: VecDeque<Sample>,
     #[serde(skip)]
     errors: Option<Errors>,
 }
@@ -49,10 +46,10 @@ impl Visitors {
             100..300 | 304 => self.on_success(sample.request),
             // A redirect shows that this request has worked, but is too weak a sign to outweigh errors.
             300..400 => self.remember(sample.request),
+            // An error counts only for a request that has worked before.
             status if is_server_error(status) && self.working.contains(&sample.request) => {
                 self.on_error(sample.request, now_ms)
             }
-            status if is_server_error(status) => self.on_unknown_error(sample, now_ms),
             _ => {}
         }
     }
@@ -88,20 +85,6 @@ impl Visitors {
             }
             _ => self.errors = None,
         }
-    }
-
-    /// Counts the first error of a request that has never worked, if one that differs only in its ids has failed too.
-    fn on_unknown_error(&mut self, sample: &Sample, now_ms: u64) {
-        if self.unknown.iter().any(|earlier| earlier.request == sample.request) {
-            return;
-        }
-        if self.unknown.iter().any(|earlier| earlier.pattern == sample.pattern) {
-            self.on_error(sample.pattern, now_ms);
-        }
-        if self.unknown.len() >= MAX_UNKNOWN {
-            self.unknown.pop_front();
-        }
-        self.unknown.push_back(*sample);
     }
 
     /// Adds a server error to the present series of errors, and decides whether the series has become a failure.
@@ -146,7 +129,6 @@ const MANY_ERRORS: u32 = 8;
 const SUCCESS_WEIGHT: u32 = 9;
 const MAX_SCORE: u32 = 5 * SUCCESS_WEIGHT;
 const MAX_WORKING: usize = 128;
-const MAX_UNKNOWN: usize = 32;
 const SHORTEST_FAILURE_MS: u64 = 5000;
 /// The lower and upper bound of the time for which a route still counts as failing after its last error.
 const SHORTEST_LAPSE_MS: u64 = 15_000;

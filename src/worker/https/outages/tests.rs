@@ -228,13 +228,15 @@ fn a_deploy_may_remove_the_page() {
 }
 
 #[test]
-fn a_path_that_fails_with_each_new_id_is_an_outage() {
+fn a_path_that_fails_with_each_new_id_is_an_outage_if_it_has_worked_with_another() {
     let mut node = Node::with(vec![site(0, &[1])]);
-    assert_eq!(node.run(60, |_| PAGE, &[("GET", "/order/1", 500), ("GET", "/order/2", 500)]), None);
-    for id in 3..12 {
-        node.run(1, |_| PAGE, &[("GET", format!("/order/{id}").as_str(), 500)]);
+    node.run(1, |_| PAGE, &[("GET", "/order/1", 200)]);
+    for (folder, fault) in [("archive", None), ("order", VISITOR_ERRORS)] {
+        for id in 2..12 {
+            node.run(1, |_| PAGE, &[("GET", format!("/{folder}/{id}").as_str(), 500)]);
+        }
+        assert_eq!(node.run(1, |_| PAGE, &[]), fault);
     }
-    assert_eq!(node.run(1, |_| PAGE, &[]), VISITOR_ERRORS);
 }
 
 #[test]
