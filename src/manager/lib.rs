@@ -24,7 +24,8 @@
 //! | `users` | users: whether a key works, and which fields a deployer may change |
 //! | `scheduler` | gives pending tasks to nodes |
 //! | `orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
-//! | `revisions` | the lease and the revisions of each stack |
+//! | `verdict` | whether a change of services is good or has failed, for commands and for the leader |
+//! | `revisions` | the lease and the revisions of each stack, and the plan of a rollback |
 //! | `control` | the service behind the command line: validation, changes, queries, redaction |
 //! | `alerts` | opens an alert for each failure that lasts, and ends it |
 //! | `notify` | sends alerts and heartbeats to their receivers, also without a leader |
@@ -64,4 +65,5 @@ pub mod term;
 #[cfg(test)]
 mod testing;
 pub mod users;
+pub mod verdict;
 pub mod volumes;

@@ -2,7 +2,7 @@
 //!
 //! An update is judged by the orchestrator. This also covers what is no update: a new service, and a changed route to the same tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::first_start;
 use super::view::View;
@@ -11,10 +11,10 @@ use crate::scheduler::{Needs, NodeLoad, Obstacle};
 use crate::{records, volumes};
 use skep_base::types::Selector;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::object::{NodeState, Service, Task, TaskState};
 use skep_base::types::workload::https::entry::ProbeResult;
 use skep_base::types::workload::https::mounted::is_mounted;
-use skep_base::types::workload::readiness::{Delay, Readiness};
+use skep_base::types::workload::readiness::{Delay, Outage, Readiness};
 use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_consensus::store::State;
@@ -25,13 +25,48 @@ pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
     let tasks: Vec<&Task> = state.tasks(Selector::Service(service.id)).filter(is_new).collect();
     let starting = tasks.iter().filter(|task| first_start::is_never_healthy(task) && !view.is_unreachable(task));
     let migrating = tasks.iter().filter(|task| first_start::may_be_migrating(&view, task));
+    let stack = service.spec.annotations.labels.get(STACK_LABEL);
+    let lease = stack.and_then(|stack| records::get::<StackLease>(state, stack));
     Readiness {
+        outages: match lease {
+            Some(lease) if view.probes().has_routes() => outages(state, &lease.stack),
+            _ => Vec::new(),
+        },
         unanswered: unanswered(&view, &tasks),
         never_healthy: starting.map(|task| never_healthy(&view, task)).max_by_key(|delay| delay.is_overdue),
         without_certificate: without_certificate(&view, &tasks),
         unplaceable: unplaceable(&view, &tasks),
         migrating: migrating.take(MAX_MIGRATING).map(|task| migration(&view, task)).collect(),
     }
+}
+
+/// Returns the services of a stack that are down with their node, and those of other stacks on its networks that are down.
+pub fn outages(state: &State, stack: &str) -> Vec<Outage> {
+    let is_own = |service: &Service| service.spec.annotations.labels.get(STACK_LABEL).is_some_and(|own| own == stack);
+    let own_services = state.services().filter(|service| is_own(service));
+    let networks: BTreeSet<_> =
+        own_services.flat_map(|service| &service.spec.task.networks).map(|attachment| attachment.target).collect();
+    let lost_node = |task: &Task| {
+        let node = state.node(task.node_id?)?;
+        let is_lost = node.status.state == NodeState::Down || node.is_silent();
+        (is_lost && !task.status.state.is_terminal()).then_some(node)
+    };
+
+    let mut outages = Vec::new();
+    for service in state.services().filter(|service| !service.spec.mode.is_job()) {
+        let is_near = service.spec.task.networks.iter().any(|attachment| networks.contains(&attachment.target));
+        let tasks = || state.tasks(Selector::Service(service.id));
+        if !(is_own(service) || is_near) || tasks().any(|task| task.is_serving() && lost_node(task).is_none()) {
+            continue;
+        }
+        let text = match tasks().find_map(lost_node) {
+            Some(node) => format!("node {} does not answer", node.description.hostname),
+            None if is_own(service) => continue,
+            None => "a service of another stack on the same network is down".to_owned(),
+        };
+        outages.push(Outage { service: service.id, text });
+    }
+    outages
 }
 
 /// One task that answers serves the site. The others are then given only a moment to join it.

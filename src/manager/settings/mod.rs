@@ -3,6 +3,7 @@
 //! [`limits`] bounds its size, and [`warnings`] lists what a valid spec says without effect.
 
 pub mod backup;
+pub mod dependencies;
 pub mod gaps;
 pub mod limits;
 pub mod proxy_protocol;

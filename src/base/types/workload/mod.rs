@@ -26,6 +26,7 @@ pub mod docker_socket;
 mod extensible;
 pub mod facts;
 pub mod failover;
+pub mod handover;
 pub mod host_ports;
 pub mod https;
 pub mod image;

@@ -22,6 +22,18 @@ pub struct Readiness {
     pub unplaceable: Option<String>,
     /// The tasks that write to pinned data and have never been ready. A stop could interrupt a migration.
     pub migrating: Vec<Delay>,
+    /// The failures around the service's stack. They are listed only for a service with a route, during a deploy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
+}
+
+/// A service that a stack's sites may need, and that is down for another reason than a deploy of that stack.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outage {
+    pub service: ObjectId,
+    /// A clause for people. It names no service of another stack, which a deployer may not see.
+    pub text: String,
 }
 
 /// A task that a deploy waits for.

@@ -1,0 +1,70 @@
+//! What `skep up` leaves in its lease, so that the leader can finish the deploy if the command dies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::https::route::Login;
+use crate::types::access::Principal;
+use crate::types::{ObjectId, Revision, Timestamp};
+
+/// The feature level from which entry nodes visit sites for a deploy, and the leader finishes the deploy of a dead
+/// command.
+pub const LEVEL: u32 = 7;
+
+/// What a command is about to do to its stack. It sends this before its first write.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Handover {
+    /// The revision to which a failed deploy returns. With `None` it stays as it is.
+    pub undo_to: Option<u64>,
+    /// How long the services may take. A leader counts this from the moment at which it takes the deploy over.
+    pub time_limit_ms: u64,
+    /// The services that are still to be created, updated or removed.
+    pub unwritten: BTreeSet<String>,
+    /// The services that are judged, each with the store's revision after which its failures count.
+    pub written: BTreeMap<String, Revision>,
+    /// The services whose specs have worked and do not change. They are not judged, even if the deploy restarts them.
+    pub left_alone: BTreeSet<String>,
+    /// Whether the command must still check something that the leader cannot, so that only it can report success.
+    pub has_own_check: bool,
+    pub baseline: Baseline,
+}
+
+/// A [`Handover`] as the leader keeps it in the lease.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredHandover {
+    pub work: Handover,
+    /// The caller with whose rights the leader undoes the deploy.
+    pub author: Principal,
+    /// Whether somebody else has changed a service of the stack. The leader then finishes nothing.
+    pub is_superseded: bool,
+}
+
+/// The sites as they were before a command's first write.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Baseline {
+    /// The addresses of the stack's sites that worked, each with the status of its page if that is known.
+    pub working: BTreeMap<String, Option<u16>>,
+    /// The logins that were closed or belonged to a service that the command changes, by the address of their route.
+    pub logins: BTreeMap<String, FormerLogin>,
+    /// The services around the stack that were down already. They explain no new failure of a site.
+    pub outages: BTreeSet<ObjectId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FormerLogin {
+    pub login: Login,
+    /// Whether it admitted nobody.
+    pub is_closed: bool,
+}
+
+/// Says that a command has died, and that its stack is neither deployed nor rolled back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unfinished {
+    pub began: Timestamp,
+    /// A clause for people. Viewers may read it, so it quotes no task's error.
+    pub why: String,
+}

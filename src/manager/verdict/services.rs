@@ -1,0 +1,333 @@
+//! Judges the services of one command over time: each must reach its goal, and its new tasks must keep running.
+
+use std::collections::BTreeSet;
+
+use super::goal::{self, Criterion, Goal, ServiceFacts};
+use super::{Fault, Verdict};
+use crate::orchestrator::record::Record;
+use crate::settings;
+use skep_base::types::labels::KEEPS_UNHEALTHY;
+use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::workload::readiness::Readiness;
+use skep_base::types::workload::{Convergence, TaskSummary};
+use skep_base::types::{ObjectId, Revision};
+
+/// A service that a command waits for.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// The id or the name of the service.
+    pub service: String,
+    pub goal: Goal,
+    /// The revision of the command's write to the service, if it made one.
+    pub written: Option<Revision>,
+}
+
+/// How strictly services are judged.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    pub criterion: Criterion,
+    /// Whether the first failed task fails the change.
+    pub fails_fast: bool,
+    /// Whether, with `fails_fast`, the tasks must also keep running for their monitor period.
+    pub monitors: bool,
+}
+
+impl Rules {
+    /// The rules of `skep up` and of a stack's rollback.
+    pub const UP: Self = Self { criterion: Criterion::Up, fails_fast: true, monitors: true };
+
+    /// Returns whether a slow first start is tolerated, and so is an exit while another service is starting.
+    fn is_patient(self) -> bool {
+        !self.fails_fast || self.criterion == Criterion::Up
+    }
+}
+
+/// What the verdict remembers of the services from one read to the next.
+pub struct Services {
+    rules: Rules,
+    watches: Vec<Watch>,
+}
+
+/// The result of the last read of one service.
+#[derive(Default)]
+pub struct Standing {
+    /// What the service still waits for, or `None` if it has reached its goal.
+    pub obstacle: Option<String>,
+    /// The failed tasks that count against the command.
+    pub failures: Vec<TaskSummary>,
+    /// A task that has exited while another service was starting, and gets another try.
+    pub early_exit: Option<TaskSummary>,
+}
+
+impl Services {
+    pub const fn new(rules: Rules) -> Self {
+        Self { rules, watches: Vec::new() }
+    }
+
+    /// Gives the verdict. `facts` has an entry for each of the `targets`, which are the same in each call.
+    pub fn judge(&mut self, now_ms: u64, targets: &[Target], facts: &[ServiceFacts]) -> Verdict {
+        if self.watches.is_empty() {
+            self.watches = targets.iter().zip(facts).map(|(target, facts)| Watch::new(target, facts)).collect();
+        }
+        let have_all_arrived = self.watches.iter().all(|watch| watch.has_arrived);
+        let mut verdict = Verdict::Good;
+        for (watch, facts) in self.watches.iter_mut().zip(facts) {
+            match watch.judge(now_ms, facts, self.rules, have_all_arrived) {
+                Verdict::Failed(fault) => return Verdict::Failed(fault),
+                Verdict::Good => {}
+                _ if matches!(verdict, Verdict::Waiting { .. }) => {}
+                unfinished => verdict = unfinished,
+            }
+        }
+        verdict
+    }
+
+    /// Returns the standing of each target at the last verdict.
+    pub fn standings(&self) -> impl Iterator<Item = &Standing> {
+        self.watches.iter().map(|watch| &watch.standing)
+    }
+}
+
+struct Watch {
+    target: Target,
+    /// The service at the first read. Its spec tells the command's tasks from others, also after a rollback.
+    service: Service,
+    /// Only tasks that fail after this revision of the store count against the command.
+    counts_after: Revision,
+    /// The failed tasks that have been seen, whether they count or not.
+    seen_failures: BTreeSet<ObjectId>,
+    /// Whether the service has ever reached its goal.
+    has_arrived: bool,
+    phase: Phase,
+    unplaceable_since_ms: Option<u64>,
+    standing: Standing,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Converging,
+    /// The service has reached its goal, and is watched until this time.
+    Arrived {
+        until_ms: u64,
+    },
+    /// Tasks have failed, perhaps for want of another service. All services have run since, so this one must stay up.
+    LastTry {
+        until_ms: u64,
+    },
+}
+
+impl Watch {
+    fn new(target: &Target, facts: &ServiceFacts) -> Self {
+        // Without a write, only the tasks that fail after this first read count.
+        let failed = facts.tasks.iter().filter(|listed| has_failed(&listed.task));
+        let newest_failure = failed.map(|listed| listed.task.meta.version).max();
+        Self {
+            target: target.clone(),
+            service: facts.summary.service.clone(),
+            counts_after: target.written.or(newest_failure).unwrap_or(Revision(0)),
+            seen_failures: BTreeSet::new(),
+            has_arrived: false,
+            phase: Phase::Converging,
+            unplaceable_since_ms: None,
+            standing: Standing::default(),
+        }
+    }
+
+    fn judge(&mut self, now_ms: u64, facts: &ServiceFacts, rules: Rules, have_all_arrived: bool) -> Verdict {
+        let known_failures = self.seen_failures.len();
+        self.note_failures(facts, rules);
+        let service = self.service.spec.annotations.name.clone();
+        // A service that has arrived is judged again only by `skep up`, and only if that has written it.
+        let is_judged =
+            self.phase == Phase::Converging || (rules.criterion == Criterion::Up && self.target.written.is_some());
+        self.standing.obstacle = match self.convergence(now_ms, facts, rules) {
+            Convergence::Failed { reason, task } if is_judged => {
+                return Verdict::Failed(Fault { service, reason, task, hint: None });
+            }
+            Convergence::Converging { obstacle } if self.phase == Phase::Converging => Some(obstacle),
+            _ => None,
+        };
+        if let Some(fault) = self.fatal_task(facts, rules) {
+            return Verdict::Failed(fault);
+        }
+        if let Some(obstacle) = self.standing.obstacle.clone() {
+            return Verdict::Waiting { service, obstacle };
+        }
+
+        // The counts may have been read before a task that has just failed.
+        if self.phase == Phase::Converging && self.seen_failures.len() == known_failures {
+            self.has_arrived = true;
+            self.phase = self.phase_on_arrival(now_ms, facts, rules, have_all_arrived);
+        }
+        match self.phase {
+            Phase::Arrived { until_ms } | Phase::LastTry { until_ms } if until_ms <= now_ms => Verdict::Good,
+            _ => Verdict::Watching,
+        }
+    }
+
+    /// Sorts the failed tasks into `standing`. After a new failure, the service must reach its goal again.
+    fn note_failures(&mut self, facts: &ServiceFacts, rules: Rules) {
+        self.standing = Standing::default();
+        let may_exit_early =
+            rules.is_patient() && self.service.spec.annotations.labels.contains_key(KEEPS_UNHEALTHY.key);
+        for listed in &facts.tasks {
+            let task = &listed.task;
+            if !has_failed(task) || !is_own_failure(&self.service, self.counts_after, task) {
+                continue;
+            }
+            // The leader decides whether an exit was early when it retires the task.
+            let is_undecided = may_exit_early && task.is_wanted();
+            let is_early = may_exit_early && Record::of(task).has_exited_early();
+            if is_early {
+                self.standing.early_exit = Some(listed.clone());
+            } else if !is_undecided {
+                self.standing.failures.push(listed.clone());
+            }
+
+            let is_new = self.seen_failures.insert(task.id);
+            let has_another_try = match self.phase {
+                Phase::LastTry { .. } => is_early && is_down(facts),
+                _ => is_new && (self.target.written.is_some() || is_undecided),
+            };
+            if has_another_try {
+                self.phase = Phase::Converging;
+            }
+        }
+    }
+
+    fn convergence(&mut self, now_ms: u64, facts: &ServiceFacts, rules: Rules) -> Convergence {
+        if rules.criterion == Criterion::Up
+            && let Some(reason) = &facts.readiness.unplaceable
+        {
+            if now_ms < *self.unplaceable_since_ms.get_or_insert(now_ms) + DESCRIPTION_DELAY_MS {
+                return Convergence::Converging { obstacle: String::new() };
+            }
+            return Convergence::Failed { reason: reason.clone(), task: None };
+        }
+        self.unplaceable_since_ms = None;
+        goal::convergence(&self.target.goal, facts)
+    }
+
+    /// Returns the failure of a single task that fails the whole change.
+    fn fatal_task(&self, facts: &ServiceFacts, rules: Rules) -> Option<Fault> {
+        let has_lost_last_try = matches!(self.phase, Phase::LastTry { .. }) && is_down(facts);
+        if (rules.fails_fast || has_lost_last_try)
+            && let Some(newest) = self.standing.failures.iter().max_by_key(|listed| listed.task.meta.version)
+        {
+            return Some(task_fault(newest));
+        }
+        if !rules.fails_fast {
+            return None;
+        }
+
+        // An unhealthy task of a Compose project is left running, and so never reaches the state `Failed`.
+        let written = self.target.written?;
+        let unhealthy = facts.tasks.iter().find(|listed| {
+            let task = &listed.task;
+            let is_tolerated = rules.is_patient() && may_keep_starting(task, &facts.readiness);
+            task.is_wanted()
+                && task.is_left_unhealthy()
+                && !is_tolerated
+                && is_own_failure(&self.service, written, task)
+        });
+        unhealthy.map(task_fault)
+    }
+
+    fn phase_on_arrival(&self, now_ms: u64, facts: &ServiceFacts, rules: Rules, have_all_arrived: bool) -> Phase {
+        let service = &facts.summary.service;
+        let is_written = self.target.written.is_some();
+        // An update includes the monitor period.
+        let was_updated = self.target.written.is_some_and(|version| service.meta.version > version)
+            && service.update_status.is_some();
+        let is_unproven = !was_updated && !service.spec.mode.is_job() && facts.summary.running > 0;
+        let until_ms = now_ms + settings::update_config(service.spec.update).monitor_ms.unwrap_or(0);
+
+        // A task in a crash loop runs for a moment after each restart.
+        if is_unproven && is_written && !self.seen_failures.is_empty() {
+            return if have_all_arrived { Phase::LastTry { until_ms } } else { Phase::Converging };
+        }
+        if is_unproven && rules.fails_fast && rules.monitors && (is_written || rules.criterion != Criterion::Up) {
+            return Phase::Arrived { until_ms };
+        }
+        let opens_ports = is_written && !settings::ports(&service.spec).is_empty();
+        Phase::Arrived { until_ms: if opens_ports { now_ms + PORT_REPORTS_MS } else { now_ms } }
+    }
+}
+
+/// Describes a task that has failed or is unhealthy.
+pub fn task_fault(listed: &TaskSummary) -> Fault {
+    let task = &listed.task;
+    let verb = match task.status.state {
+        TaskState::Failed => "failed",
+        TaskState::Rejected => "could not start",
+        _ => "fails its health check",
+    };
+    let is_starting = task.status.state == TaskState::Starting;
+    Fault {
+        service: task.service_annotations.name.clone(),
+        reason: format!("task {} {verb} on {}: {}", listed.name, listed.node_name, task.status.error),
+        task: Some(task.id),
+        hint: is_starting
+            .then(|| "if it needs longer to start, raise the `start_period` of its health check".to_owned()),
+    }
+}
+
+const fn has_failed(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+}
+
+const fn is_down(facts: &ServiceFacts) -> bool {
+    facts.summary.running == 0 && facts.summary.desired > 0
+}
+
+/// Returns whether a task that fails its health check is only slow to start. Its start period limits that, unless the
+/// task may be migrating data. An older manager reports no readiness, so every starting task then gets more time.
+fn may_keep_starting(task: &Task, readiness: &Readiness) -> bool {
+    let health_check = task.spec.container().and_then(|container| container.healthcheck.as_ref());
+    let has_start_period = health_check.is_some_and(|check| check.start_period_ms != 0);
+    let may_be_migrating = readiness.migrating.iter().any(|migration| migration.task == task.id);
+    task.status.state == TaskState::Starting
+        && (!has_start_period || may_be_migrating || readiness.never_healthy.is_none())
+}
+
+/// Returns whether the failure of `task` counts against the command. The parameter `after` is the revision at which the
+/// command wrote the service. A task of an earlier spec does not count, because the command may be the fix for it.
+fn is_own_failure(service: &Service, after: Revision, task: &Task) -> bool {
+    let has_failed_after_write = task.meta.version > after;
+    let has_present_spec = task.spec_version == service.spec_version || task.spec == service.spec.task;
+    let is_being_removed = task.desired_state == TaskState::Remove;
+    has_failed_after_write && has_present_spec && !is_being_removed && !task.was_lost_with_node()
+}
+
+/// A node that has just started may take this long to report what it can run.
+const DESCRIPTION_DELAY_MS: u64 = 1000;
+/// The nodes get this long to report a published port that they cannot open.
+const PORT_REPORTS_MS: u64 = 300;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skep_base::types::object::TaskStatus;
+    use skep_base::types::workload::legacy::sentences;
+
+    #[test]
+    fn only_a_new_failure_of_the_present_spec_is_the_commands_own() {
+        let service = Service { spec_version: Some(Revision(5)), ..Service::default() };
+        let is_own = |change: fn(&mut Task)| {
+            let status = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
+            let mut task = Task { status, spec_version: Some(Revision(5)), ..Task::default() };
+            task.meta.version = Revision(11);
+            change(&mut task);
+            is_own_failure(&service, Revision(10), &task)
+        };
+        assert!(is_own(|_| {}));
+        assert!(is_own(|task| task.spec_version = Some(Revision(2))), "a scale keeps the tasks");
+        assert!(!is_own(|task| {
+            task.spec_version = Some(Revision(2));
+            task.spec.force_update = 1;
+        }));
+        assert!(!is_own(|task| task.meta.version = Revision(10)));
+        assert!(!is_own(|task| task.desired_state = TaskState::Remove));
+        assert!(!is_own(|task| task.status.error = sentences::ended_by_reboot().error));
+    }
+}
