@@ -27,6 +27,7 @@
 //! | `verdict` | whether a change of services is good or has failed, for commands and for the leader |
 //! | `revisions` | the lease and the revisions of each stack, and the plan of a rollback |
 //! | `control` | the service behind the command line: validation, changes, queries, redaction |
+//! | `finisher` | judges and undoes the deploy of a command that has died |
 //! | `alerts` | opens an alert for each failure that lasts, and ends it |
 //! | `notify` | sends alerts and heartbeats to their receivers, also without a leader |
 //! | `ca` | the service that hands out the root certificate and signs nodes' requests |
@@ -49,6 +50,7 @@ pub mod control;
 pub mod controller;
 pub mod dispatcher;
 pub mod encryption;
+pub mod finisher;
 pub mod https;
 pub mod images;
 pub mod logbroker;

@@ -181,6 +181,8 @@ pub enum Cause {
     MemoryKills,
     UpdatePaused,
     RolledBack,
+    /// A command has died, and its stack is neither deployed nor rolled back.
+    DeployUnfinished,
     JobFailed,
     DiskFull,
     DiskNearlyFull,
@@ -403,7 +405,7 @@ impl Cause {
             Self::ReplicasMissing => AlertKind::ReplicasMissing,
             Self::CrashLoop => AlertKind::CrashLoop,
             Self::SiteFlaps | Self::LinkFlaps | Self::HealthFlaps | Self::MemoryKills => AlertKind::Flapping,
-            Self::UpdatePaused | Self::RolledBack => AlertKind::UpdateFailed,
+            Self::UpdatePaused | Self::RolledBack | Self::DeployUnfinished => AlertKind::UpdateFailed,
             Self::JobFailed => AlertKind::JobFailed,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
             Self::Backup | Self::SlowBackup => AlertKind::Backup,

@@ -317,7 +317,9 @@ fn describe_end(alert: &Alert) -> String {
         Cause::TunnelFault => "encrypted traffic passes between the nodes again".to_owned(),
         Cause::SiteFlaps | Cause::LinkFlaps | Cause::HealthFlaps => format!("{name} {is} stable again"),
         Cause::MemoryKills => format!("{name} no longer runs out of memory"),
-        Cause::UpdatePaused | Cause::RolledBack => format!("{name} no longer has a failed update"),
+        Cause::UpdatePaused | Cause::RolledBack | Cause::DeployUnfinished => {
+            format!("{name} no longer has a failed update")
+        }
         Cause::JobFailed => format!("a run of {name} has succeeded"),
         Cause::DiskFull | Cause::DiskNearlyFull => format!("{name} has disk space again"),
         Cause::Backup => format!("the backups of {name} work again"),

@@ -9,7 +9,10 @@ use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, SlotKey, View};
 use super::{global, restart, schedule};
+use crate::records;
 use skep_base::types::object::{JobStatus, ServiceMode, Task, TaskState};
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Expect, Kind, Operation, Timestamp};
 
 /// How far a slot is in the present iteration.
@@ -118,7 +121,10 @@ fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
     let task = entry.task;
     if !task.is_wanted() {
         let is_needed = view.is_open(slot) && !is_completed(view, slot);
-        if is_needed && let Ok(record) = restart::successor(view, entry) {
+        if is_needed
+            && !is_held(view)
+            && let Ok(record) = restart::successor(view, entry)
+        {
             // A report that completes the slot may be committed first.
             let unended = slot.entries.iter().map(|it| it.task).filter(|it| !it.status.state.is_terminal());
             let unchanged = |it: &Task| Operation::Require {
@@ -137,9 +143,20 @@ fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
     let is_needless = task.status.state < TaskState::Starting && is_completed(view, slot);
     if is_over || is_needless || must_leave || has_old_placement || global::is_evicted(view, slot, task) {
         plan.give_up(entry);
-    } else {
+    } else if task.desired_state == TaskState::Ready && !is_held(view) {
         plan.start_if_due(slot, entry);
     }
+}
+
+/// Returns whether a deploy or a rollback keeps the job from starting a retry, which its next write would cut short.
+fn is_held(view: &View<'_>) -> bool {
+    let annotations = &view.service.spec.annotations;
+    let lease = annotations.labels.get(STACK_LABEL).and_then(|stack| records::get::<StackLease>(view.state, stack));
+    let is_held = lease.is_some_and(|lease| lease.held_jobs.contains(&annotations.name));
+    if is_held {
+        view.look_again_at(view.clock.now_ms() + HELD_LOOK_MS);
+    }
+    is_held
 }
 
 /// Retires the tasks of former iterations. Returns whether one of them may still run.
@@ -172,3 +189,6 @@ fn run_again_if_due(plan: &mut Plan<'_, '_>) {
 fn is_of_this_run(view: &View<'_>, entry: &Entry<'_>) -> bool {
     entry.task.job_iteration == view.service.job_status.map(|job| job.iteration)
 }
+
+/// How often a held job looks whether it may go on.
+const HELD_LOOK_MS: u64 = 1000;

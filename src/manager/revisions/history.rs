@@ -13,6 +13,7 @@ use skep_base::image::login::holds_login;
 use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::record::{self, Record as _};
 use skep_base::types::workload::Convergence;
+use skep_base::types::workload::handover::Unfinished;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::Problem;
 use skep_base::types::workload::revision::{
@@ -22,21 +23,18 @@ use skep_base::types::workload::revision::{
 use skep_base::types::{Kind, Operation};
 use skep_consensus::store::State;
 
+/// What follows a recorded outcome.
+pub(super) enum Sequel {
+    None,
+    /// The deploy's automatic rollback is about to begin.
+    Rollback,
+    /// The command has died, and the stack needs a person for this reason.
+    Unfinished(String),
+}
+
 /// Adds a revision if the stack's services differ from the newest revision. It never fails: if the history does not fit
 /// into a record, the history is dropped.
-pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome) -> Vec<Operation> {
-    record_as(state, lease, outcome, false)
-}
-
-/// Records a failed deploy whose automatic rollback is about to begin. It works like [`record`], and also sets
-/// `StackHistory::rolled_back_at`.
-pub(super) fn record_before_rollback(state: &State, lease: &StackLease) -> Vec<Operation> {
-    record_as(state, lease, DeployOutcome::Failed, true)
-}
-
-/// Returns the operations that bring the stack's history up to date with its services. `rolls_back` is true if an
-/// automatic rollback follows.
-fn record_as(state: &State, lease: &StackLease, outcome: DeployOutcome, rolls_back: bool) -> Vec<Operation> {
+pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome, sequel: Sequel) -> Vec<Operation> {
     let stack = &lease.stack;
     let stored =
         records::get(state, stack).unwrap_or_else(|| StackHistory { stack: stack.clone(), ..Default::default() });
@@ -47,10 +45,19 @@ fn record_as(state: &State, lease: &StackLease, outcome: DeployOutcome, rolls_ba
         // The history does not fit into a record. Drop all of it, because recording a deploy must never fail.
         return forget(state, stack);
     };
-    if rolls_back {
-        updated.rolled_back_at = Some(lease.began);
-    } else if clears_rolled_back_at(lease, outcome) {
-        updated.rolled_back_at = None;
+    match sequel {
+        Sequel::Rollback => updated.rolled_back_at = Some(lease.began),
+        Sequel::Unfinished(why) => updated.unfinished = Some(Unfinished { began: lease.began, why }),
+        Sequel::None if clears_rolled_back_at(lease, outcome) => updated.rolled_back_at = None,
+        Sequel::None => {}
+    }
+    if matches!(outcome, DeployOutcome::Succeeded | DeployOutcome::Detached) {
+        updated.unfinished = None;
+    }
+    if updated.revisions.last().is_some_and(StackRevision::is_good) {
+        updated.expected_sites.clear();
+    } else if let Some(handover) = &lease.handover {
+        updated.expected_sites = handover.work.baseline.working.keys().cloned().collect();
     }
 
     let mut operations = store_specs(state, &updated, &services_by_name);
@@ -81,7 +88,9 @@ fn updated_history(
 
     // No revision is added, so `extended` is discarded. The newest revision may still get a new outcome.
     let mut corrected = stored.clone();
-    if let Some(newest) = corrected.revisions.last_mut() {
+    // The services of a half-deployed stack may all be healthy, so only a command's success clears it.
+    let stays_unfinished = stored.unfinished.is_some() && outcome == DeployOutcome::Found;
+    if !stays_unfinished && let Some(newest) = corrected.revisions.last_mut() {
         update_outcome(state, lease, newest, outcome);
     }
     Some(corrected)
@@ -262,8 +271,16 @@ fn update_outcome(state: &State, lease: &StackLease, newest: &mut StackRevision,
 }
 
 /// Returns whether all services of the stack have converged, are in no crash loop, and answer their routes.
-/// No login that the stack has or checks may be closed either.
+/// No login that the stack has or checks may be closed, and no site that used to work may fail.
 fn is_stack_healthy(state: &State, lease: &StackLease) -> bool {
+    let history = records::get::<StackHistory>(state, &lease.stack).unwrap_or_default();
+    let mut routes = services(state, &lease.stack).flat_map(https::judge::routes(state, lease.began.0));
+    let has_broken_site = routes.any(|route| {
+        history.expected_sites.contains(&route.address) && route.visit.is_some_and(|visit| visit.failure.is_some())
+    });
+    if has_broken_site {
+        return false;
+    }
     let do_services_work = services(state, &lease.stack).all(|service| {
         let summary = progress::summary(lease.began.0, state, service);
         summary.tasks == Convergence::Converged

@@ -4,11 +4,11 @@ use crate::controller::leases::{LeaseTable, StoredLease};
 use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::records;
 use skep_base::types::record::{Record as _, StoredRecord};
-use skep_base::types::workload::revision::{DeployOutcome, LEASE_MS, StackLease};
+use skep_base::types::workload::revision::{LEASE_MS, StackLease};
 use skep_base::types::{Kind, ObjectId, Revision};
 use skep_consensus::store::State;
 
-/// The controller that ends an expired stack lease, and records its deploy as interrupted.
+/// The controller that ends an expired stack lease, or passes it to the leader if its command has asked for that.
 #[derive(Debug, Default)]
 pub struct StackLeaseReaper {
     /// The leases by the id of their record. Every write of the record counts as a renewal.
@@ -36,13 +36,12 @@ impl Controller for StackLeaseReaper {
         let find_lease = |id: ObjectId| {
             let stored = state.get(Kind::Resource, id)?;
             let record = StoredRecord::of(&stored.object)?;
+            let lease = record.decode::<StackLease>().filter(|lease| !lease.is_abandoned)?;
             // Every write of the record counts as a renewal, so its version identifies the last renewal.
-            Some(StoredLease { renewal: record.version(), is_revoked: false, objects: record })
+            Some(StoredLease { renewal: record.version(), is_revoked: false, objects: lease })
         };
-        // End each lease that was not renewed for `LEASE_MS`, and record its deploy as interrupted.
-        self.leases.expire(clock.now_ms(), LEASE_MS, batch, find_lease, |expired_record, batch| {
-            let Some(lease) = expired_record.decode::<StackLease>() else { return };
-            for operation in super::end(state, &lease, DeployOutcome::Interrupted) {
+        self.leases.expire(clock.now_ms(), LEASE_MS, batch, find_lease, |lease, batch| {
+            for operation in super::handover::abandon(state, lease) {
                 batch.push(operation);
             }
         });

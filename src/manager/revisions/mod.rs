@@ -3,24 +3,35 @@
 //! A command takes the stack's lease, changes services with ordinary writes, and gives the lease back. When the lease
 //! begins and when it ends, the leader compares the stack's services with its newest revision. If they differ, it adds
 //! a revision (`history`). A difference at the beginning was made by other means, such as `skep service update`. A
-//! lease that nobody renews expires, and its deploy is recorded as interrupted (`leases`).
+//! lease that nobody renews expires, and its deploy is recorded as interrupted (`leases`). If the command has left a
+//! handover, the lease passes to the leader instead (`handover`, and `manager::finisher`).
+//!
+//! Commands and the leader share the plan of a rollback (`rollback`, `risks`), and the rule for `migrations`.
 //!
 //! Invariants: the specs and the author of a revision come from the leader's store, and never from a client. So nobody
 //! can plant a spec that another user's rollback would deploy. No record here holds a registry login.
 //!
-//! Not here: the plan of a rollback (`front::stack`). The lease only orders the commands that take it, and the leader
-//! refuses no other write because of it.
+//! The lease only orders the commands that take it, and the leader refuses no other write because of it.
 
+mod handover;
 mod history;
 mod leases;
+pub mod migrations;
+mod risks;
+pub mod rollback;
 mod rules;
 
+pub use handover::{mark_written, note_write};
 pub use leases::StackLeaseReaper;
 
+use std::collections::BTreeSet;
+
+use self::history::Sequel;
 use crate::volumes::stacks;
 use crate::{previews, records};
 use skep_base::types::access::Principal;
 use skep_base::types::object::Service;
+use skep_base::types::workload::handover::{LEVEL as HANDOVER_LEVEL, StoredHandover};
 use skep_base::types::workload::revision::{
     DeniedDeploy, DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory, StackLease,
 };
@@ -31,52 +42,56 @@ use skep_consensus::store::State;
 /// Returns the operations that carry out one request about a stack's lease. `step` is a [`DeployStep`] as JSON.
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
     record::check_protocol(state.feature_level())?;
-    let DeployStep { lease: id, action, commit, inputs } = parse_step(step)?;
-    let new_lease = |purpose| StackLease {
-        stack: stack.to_owned(),
-        id,
-        renewals: 0,
-        purpose,
-        is_restart: false,
-        author: author(state, by),
-        began: Timestamp(now_ms),
-        commit: None,
-        inputs: None,
-        visit_round: 0,
-    };
-
+    let DeployStep { lease: id, action, commit, inputs, handover, held_jobs } = parse_step(step)?;
     let mut lease = match (records::get::<StackLease>(state, stack), action) {
         // This command holds the lease.
-        (Some(stored), _) if stored.id == id => stored,
-        // This command asks for the lease, which is free.
-        (None, LeaseAction::Begin(purpose)) => {
-            let commit = commit.filter(GitCommit::is_valid);
-            return begin(state, &StackLease { commit, inputs, ..new_lease(purpose) });
-        }
+        (Some(stored), _) if stored.id == id && !stored.is_abandoned => stored,
         // This command asks for the lease, which another command holds.
-        (Some(stored), LeaseAction::Begin(_)) => return Err(held_by(&stored)),
+        (Some(stored), LeaseAction::Begin(_)) if !stored.is_abandoned => return Err(held_by(&stored)),
+        // This command asks for the lease, which is free or abandoned.
+        (abandoned, LeaseAction::Begin(purpose)) => {
+            let lease = StackLease {
+                stack: stack.to_owned(),
+                id,
+                renewals: 0,
+                purpose,
+                is_restart: false,
+                author: author(state, by),
+                began: Timestamp(now_ms),
+                commit: commit.filter(GitCommit::is_valid),
+                inputs,
+                visit_round: 0,
+                held_jobs: BTreeSet::new(),
+                handover: None,
+                is_abandoned: false,
+            };
+            return begin(state, &lease, abandoned);
+        }
         // This command has lost its lease.
         _ => return Err(expired()),
     };
 
     match action {
         // A `Begin` for a lease that the command already holds is a retry, and renews the lease.
-        LeaseAction::Begin(_) | LeaseAction::Renew => Ok(renew(state, lease)),
-        LeaseAction::Restart => {
-            lease.is_restart = true;
-            Ok(renew(state, lease))
-        }
-        LeaseAction::Visit => {
-            lease.visit_round = state.revision().0;
-            Ok(renew(state, lease))
-        }
-        LeaseAction::RollBack(to) => {
-            let rollback_lease = StackLease { renewals: lease.renewals + 1, ..new_lease(Purpose::Rollback(Some(to))) };
-            begin_rollback(state, &lease, &rollback_lease, to)
-        }
-        LeaseAction::Finish(outcome) => Ok(end(state, &lease, outcome)),
-        LeaseAction::FinishRefused => Ok(end(state, &lease, DeployOutcome::Interrupted)),
+        LeaseAction::Begin(_) | LeaseAction::Renew => {}
+        LeaseAction::Restart => lease.is_restart = true,
+        LeaseAction::Visit => lease.visit_round = state.revision().0,
+        LeaseAction::RollBack(to) => return begin_rollback(state, &lease, to, now_ms),
+        LeaseAction::Finish(DeployOutcome::Interrupted) => return Ok(handover::abandon(state, lease)),
+        LeaseAction::Finish(outcome) => return Ok(end(state, &lease, outcome)),
+        LeaseAction::FinishRefused => return Ok(end(state, &lease, DeployOutcome::Interrupted)),
     }
+    lease.renewals += 1;
+    if let Some(held_jobs) = held_jobs {
+        lease.held_jobs = held_jobs;
+    }
+    // An older manager could become the leader, and would not keep the handover up to date.
+    if let Some(work) = handover
+        && state.feature_level() >= HANDOVER_LEVEL
+    {
+        lease.handover = Some(StoredHandover { work, author: by, is_superseded: false });
+    }
+    records::put(state, &lease)
 }
 
 /// Parses a client's request about a lease, and refuses the requests that can never be carried out.
@@ -96,28 +111,35 @@ fn parse_step(json: &str) -> Result<DeployStep, Status> {
     Ok(step)
 }
 
-/// Returns the operations that store `lease` with one more renewal.
-fn renew(state: &State, mut lease: StackLease) -> Vec<Operation> {
-    lease.renewals += 1;
-    records::put_admitted(state, &lease)
-}
-
-/// Returns the operations that replace `old_lease` with `rollback_lease`, for a rollback to revision `to`.
-fn begin_rollback(
+/// Returns the operations that turn `old_lease` into the lease of a rollback to revision `to`.
+pub(crate) fn begin_rollback(
     state: &State,
     old_lease: &StackLease,
-    rollback_lease: &StackLease,
     to: u64,
+    now_ms: u64,
 ) -> Result<Vec<Operation>, Status> {
-    let stack_history = records::get::<StackHistory>(state, &rollback_lease.stack);
+    let stack_history = records::get::<StackHistory>(state, &old_lease.stack);
     let has_revision = stack_history.is_some_and(|stored| stored.revision(to).is_some());
     if !has_revision {
         return Err(Status::new(Code::NotFound, format!("the stack has no revision {to}")));
     }
-    let mut operations = records::put_admitted(state, rollback_lease);
+    let mut lease = StackLease {
+        renewals: old_lease.renewals + 1,
+        purpose: Purpose::Rollback(Some(to)),
+        began: Timestamp(now_ms),
+        commit: None,
+        inputs: None,
+        ..old_lease.clone()
+    };
+    if let Some(handover) = &mut lease.handover {
+        handover.work.written.clear();
+        handover.work.unwritten.clear();
+        handover.work.time_limit_ms = UNDO_LIMIT_MS;
+    }
+    let mut operations = records::put_admitted(state, &lease);
     // A deploy that turns into a rollback has failed, and gets a revision of its own first.
     if old_lease.purpose == Purpose::Deploy {
-        operations.extend(history::record_before_rollback(state, old_lease));
+        operations.extend(history::record(state, old_lease, DeployOutcome::Failed, Sequel::Rollback));
     }
     Ok(operations)
 }
@@ -141,26 +163,39 @@ pub fn hold_job(state: &State, old: Option<&Service>, new: &mut Service) {
 }
 
 /// Returns the operations that store a new lease. If the lease is for a deploy or a rollback, they also record a
-/// revision for any changes since the last one, such as those of `skep service update`.
-fn begin(state: &State, lease: &StackLease) -> Result<Vec<Operation>, Status> {
+/// revision for any changes since the last one, such as those of `skep service update`. If the new lease replaces an
+/// `abandoned` one, they record the changes of that lease instead.
+fn begin(state: &State, lease: &StackLease, abandoned: Option<StackLease>) -> Result<Vec<Operation>, Status> {
     let has_valid_length = (1..=MAX_NAME_BYTES).contains(&lease.stack.len());
     if !has_valid_length || lease.stack.contains('/') {
         return Err(Status::new(Code::InvalidArgument, format!("{:.80?} is not a valid stack name", lease.stack)));
     }
     let mut operations = records::put(state, lease)?;
     operations.extend(stacks::remember(state, &lease.stack));
-    if matches!(lease.purpose, Purpose::Deploy | Purpose::Rollback(_)) {
-        operations.extend(history::record(state, lease, DeployOutcome::Found));
+    if let Some(abandoned) = abandoned {
+        let sequel = Sequel::Unfinished("another command came before the leader had finished it".to_owned());
+        operations.extend(history::record(state, &abandoned, DeployOutcome::Interrupted, sequel));
+    } else if matches!(lease.purpose, Purpose::Deploy | Purpose::Rollback(_)) {
+        operations.extend(history::record(state, lease, DeployOutcome::Found, Sequel::None));
     }
     Ok(operations)
 }
 
 /// Returns the operations that end a lease. After a deploy or a rollback, they record a revision with `outcome`. After
 /// a removal that has left no service, they delete the stack's history, and what a preview has left behind.
-fn end(state: &State, lease: &StackLease, outcome: DeployOutcome) -> Vec<Operation> {
+pub(crate) fn end(state: &State, lease: &StackLease, outcome: DeployOutcome) -> Vec<Operation> {
+    end_with(state, lease, outcome, Sequel::None)
+}
+
+/// Works like [`end`] for an abandoned lease whose stack needs a person. `why` becomes part of a finding.
+pub(crate) fn end_unfinished(state: &State, lease: &StackLease, outcome: DeployOutcome, why: String) -> Vec<Operation> {
+    end_with(state, lease, outcome, Sequel::Unfinished(why))
+}
+
+fn end_with(state: &State, lease: &StackLease, outcome: DeployOutcome, sequel: Sequel) -> Vec<Operation> {
     let is_removed = lease.purpose == Purpose::Remove && services(state, &lease.stack).next().is_none();
     let mut operations = match lease.purpose {
-        Purpose::Deploy | Purpose::Rollback(_) => history::record(state, lease, outcome),
+        Purpose::Deploy | Purpose::Rollback(_) => history::record(state, lease, outcome, sequel),
         Purpose::Remove if is_removed => history::forget(state, &lease.stack),
         Purpose::Remove | Purpose::Switch => Vec::new(),
     };
@@ -174,7 +209,7 @@ fn end(state: &State, lease: &StackLease, outcome: DeployOutcome) -> Vec<Operati
 }
 
 /// Returns the services of a stack.
-fn services<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Service> {
+pub(crate) fn services<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Service> {
     state
         .services()
         .filter(move |service| service.spec.annotations.labels.get(STACK_LABEL).is_some_and(|own| own == stack))
@@ -205,3 +240,5 @@ fn expired() -> Status {
 }
 
 const MAX_NAME_BYTES: usize = 255;
+/// How long the leader waits for the services of its own rollback. It is the default of a command.
+const UNDO_LIMIT_MS: u64 = 15 * 60_000;

@@ -14,8 +14,36 @@ impl Rules for StackLease {
 
     fn redacted(self) -> Self {
         // The id is hidden, because whoever knows it can end the lease.
-        let Self { stack, id: _, renewals, purpose, is_restart, author, began, commit, inputs, visit_round } = self;
-        Self { stack, id: 0, renewals, purpose, is_restart, author, began, commit, inputs, visit_round }
+        let Self {
+            stack,
+            id: _,
+            renewals,
+            purpose,
+            is_restart,
+            author,
+            began,
+            commit,
+            inputs,
+            visit_round,
+            held_jobs,
+            handover: _,
+            is_abandoned,
+        } = self;
+        Self {
+            stack,
+            id: 0,
+            renewals,
+            purpose,
+            is_restart,
+            author,
+            began,
+            commit,
+            inputs,
+            visit_round,
+            held_jobs,
+            handover: None,
+            is_abandoned,
+        }
     }
 }
 
@@ -27,7 +55,7 @@ impl Rules for StackHistory {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { stack, revisions, specs, rolled_back_at } = self;
+        let Self { stack, revisions, specs, rolled_back_at, unfinished, expected_sites } = self;
         // Only the digest of each spec is hidden. All fields are named, so that a new field must be considered here.
         let redacted = |KeptSpec { service, first, last, digest: _, image, data }| KeptSpec {
             service,
@@ -37,7 +65,14 @@ impl Rules for StackHistory {
             image,
             data,
         };
-        Self { stack, revisions, specs: specs.into_iter().map(redacted).collect(), rolled_back_at }
+        Self {
+            stack,
+            revisions,
+            specs: specs.into_iter().map(redacted).collect(),
+            rolled_back_at,
+            unfinished,
+            expected_sites,
+        }
     }
 }
 

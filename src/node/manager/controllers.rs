@@ -34,6 +34,7 @@ use skep_manager::backup::{BackupRunner, Backups, Link};
 use skep_manager::controller::absences::AbsenceInbox;
 use skep_manager::controller::{Machine, Now, Proposal};
 use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
+use skep_manager::finisher::Finisher;
 use skep_manager::https::certificates::{CertificateRunner, Issuer};
 use skep_manager::notify::outage::{ManagerView, Trouble};
 use skep_manager::notify::{DeliveryRunner, Notifier, OutageWatch, Peers};
@@ -193,6 +194,7 @@ impl Runner {
         if leads {
             let mut controllers = orchestrator::controllers(self.surveys.clone());
             controllers.push(Box::new(revisions::StackLeaseReaper::default()));
+            controllers.push(Box::new(Finisher::default()));
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
             controllers.push(Box::new(EventLog::to_log(self.recorder.clone())));

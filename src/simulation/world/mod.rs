@@ -25,6 +25,7 @@ use skep_manager::controller::absences::{AbsenceInbox, AbsenceWatch};
 use skep_manager::controller::{Controller, Machine, Now};
 use skep_manager::dispatcher::assignments::Assignments;
 use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
+use skep_manager::finisher::Finisher;
 use skep_manager::orchestrator::{EventLog, FlapCounter, audit, controllers, progress};
 use skep_manager::revisions;
 use skep_manager::term::Ended;
@@ -204,6 +205,7 @@ impl World {
         audit::enable();
         let mut all = controllers(self.surveys.clone());
         all.push(Box::new(revisions::StackLeaseReaper::default()));
+        all.push(Box::new(Finisher::default()));
         if self.has_alerts {
             self.absence_watch = AbsenceWatch::default();
             all.push(Box::new(FlapCounter::new(self.absences.clone(), self.recorder.clone())));

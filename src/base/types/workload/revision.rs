@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::handover::{Handover, StoredHandover, Unfinished};
 use super::https::route;
 use super::inputs::DeployInputs;
 use crate::types::labels::STOPPED;
@@ -32,6 +33,12 @@ pub struct DeployStep {
     /// What the deploy was read from. The leader reads it only when the lease begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<DeployInputs>,
+    /// With a renewal, this asks the leader to finish the command's work if the command dies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Handover>,
+    /// With a renewal, this replaces [`StackLease::held_jobs`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_jobs: Option<BTreeSet<String>>,
 }
 
 /// A client's report that it has refused a change which the user's role does not allow. It is sent in place of a
@@ -123,6 +130,15 @@ pub struct StackLease {
     /// Identifies the newest [`LeaseAction::Visit`], and is 0 before the first. No two rounds of a swarm are equal.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub visit_round: u64,
+    /// The jobs that start no further attempt, because the command waits for the end of the running one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held_jobs: BTreeSet<String>,
+    /// What the leader needs if the command dies. It is `None` in the answer to a read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<StoredHandover>,
+    /// Whether the command has gone, and the leader is finishing its work. Another command may take such a lease.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_abandoned: bool,
 }
 
 /// The revisions of one stack. Of the specs it holds only names, digests and images. [`RevisionSpec`] records hold the
@@ -139,6 +155,13 @@ pub struct StackHistory {
     /// revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back_at: Option<Timestamp>,
+    /// What a dead command has left for a person. It is cleared when a deploy or a rollback succeeds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<Unfinished>,
+    /// The sites that worked before the deploys which have failed since the last success. The stack has not recovered
+    /// until they work again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub expected_sites: BTreeSet<String>,
 }
 
 /// One state of a stack's services, and how it came about.
@@ -212,7 +235,7 @@ pub struct RevisionSpec {
 
 impl DeployStep {
     pub const fn new(lease: u64, action: LeaseAction) -> Self {
-        Self { lease, action, commit: None, inputs: None }
+        Self { lease, action, commit: None, inputs: None, handover: None, held_jobs: None }
     }
 }
 

@@ -9,7 +9,7 @@ use skep_base::types::finding::{Cause, Finding, FindingKey};
 use skep_base::types::object::{Service, UpdateState};
 use skep_base::types::workload::revision::{DeployOutcome, StackHistory, StackLease};
 
-/// Adds a verdict on whether the last deploy of each stack was rolled back.
+/// Adds a verdict on whether the last deploy of each stack was rolled back, or left unfinished.
 pub(super) fn judge_stacks(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {
     for history in records::list::<StackHistory>(round.state) {
         judge_stack(round, &history, troubles);
@@ -41,19 +41,23 @@ fn judge_stack(round: &mut Round<'_>, history: &StackHistory, troubles: &Service
     let state = round.state;
     let stack = history.stack.as_str();
     let key = FindingKey::Stack(stack.to_owned());
-    let Some(rolled_back_at) = history.rolled_back_at else {
-        round.verdicts.insert(key, Verdict::Well(0));
-        return;
+    let (since, finding) = match (&history.unfinished, history.rolled_back_at) {
+        (Some(unfinished), _) => (unfinished.began, unfinished_stack(stack, &unfinished.why)),
+        (None, Some(rolled_back_at)) => (rolled_back_at, rolled_back_stack(stack)),
+        (None, None) => {
+            round.verdicts.insert(key, Verdict::Well(0));
+            return;
+        }
     };
     if state.services().filter(|service| stack_of(service) == Some(stack)).all(is_switched_off) {
         return;
     }
 
-    let mut verdict = round.track_failure(&key, Some(rolled_back_at.0), rolled_back_stack(stack));
+    let mut verdict = round.track_failure(&key, Some(since.0), finding);
     let is_deploying = records::get::<StackLease>(state, stack).is_some();
     // Report no rollback while a new deploy is running. Also report none if a service still fails after the rollback,
     // because that service gets the alert instead.
-    if is_deploying || has_unrepaired_service(history, troubles) {
+    if is_deploying || (history.unfinished.is_none() && has_unrepaired_service(history, troubles)) {
         verdict = Verdict::Unclear;
     }
     round.verdicts.insert(key, verdict);
@@ -64,6 +68,13 @@ fn has_unrepaired_service(history: &StackHistory, troubles: &ServiceTroubles<'_>
     let last_failed = history.revisions.iter().rfind(|revision| revision.outcome == DeployOutcome::Failed);
     let Some(revision) = last_failed else { return false };
     revision.changes.iter().any(|change| troubles.troubled.contains(change.service.as_str()))
+}
+
+fn unfinished_stack(stack: &str, why: &str) -> Finding {
+    let summary = format!("the deploy of stack {stack} was interrupted, and {why}");
+    let hint = format!("run `skep up` again, or go back with `skep stack rollback {stack}`");
+    let subject = Subject { stack: Some(stack.to_owned()), ..Subject::default() };
+    Finding::new(Cause::DeployUnfinished, subject, summary, hint)
 }
 
 fn rolled_back_stack(stack: &str) -> Finding {

@@ -24,7 +24,8 @@ use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use skep_base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
 use skep_base::types::{
-    Change, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp, record,
+    Change, ChangeId, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp,
+    record,
 };
 use skep_consensus::store::State;
 use skep_transport::net::requests::Step;
@@ -49,7 +50,9 @@ pub fn decide<W>(
         return Step::RefuseIfConfirmed(not_upgraded(state, &outdated()));
     }
     match operations(state, request, by, now_ms) {
-        Ok(operations) => {
+        Ok(own) => {
+            let mut operations = revisions::note_write(state, &request.write, by);
+            operations.extend(own);
             Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term: None, operations })
         }
         Err(Reject::Invalid(status)) => Step::Refuse(status),
@@ -105,6 +108,18 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
             state.resolve(Kind::Service, service).map_or(ObjectId(0), |it| it.object.id())
         }
     }
+}
+
+/// Returns the operations of a write that the leader makes for `by`, after all checks that a request would get.
+pub(crate) fn operations_for(
+    state: &State,
+    write: WorkloadWrite,
+    change: ChangeId,
+    by: Principal,
+    now_ms: u64,
+) -> Result<Vec<Operation>, Status> {
+    let request = WorkloadWriteRequest { change, after: state.revision(), write };
+    operations(state, &request, by, now_ms).map_err(|(Reject::Invalid(status) | Reject::Precondition(status))| status)
 }
 
 fn operations(

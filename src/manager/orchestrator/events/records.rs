@@ -14,7 +14,7 @@ use skep_base::types::finding::Impact;
 use skep_base::types::record::{Record, StoredRecord};
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::https::certificate::{Certificate, Order, Source};
-use skep_base::types::workload::revision::{LEASE_MS, StackLease};
+use skep_base::types::workload::revision::{LEASE_MS, StackHistory, StackLease};
 use skep_consensus::store::State;
 
 #[derive(Default)]
@@ -54,6 +54,7 @@ impl Records {
         if let Some(alert) = typed::<Alert>(new) {
             self.alert_changed(alert, report);
         } else if let Some(lease) = typed::<StackLease>(new) {
+            lease_changed(typed(old), &lease, report);
             self.renewed.insert(lease.stack);
         } else if let Some(certificate) = typed::<Certificate>(new) {
             certificate_changed(typed(old), &certificate, report);
@@ -63,6 +64,9 @@ impl Records {
             backups_changed(state, &typed(old).unwrap_or_default(), &backups, report);
         } else if let Some(alert) = typed::<Alert>(old) {
             self.alerts.remove(&alert.id);
+        } else if let Some(lease) = typed::<StackLease>(old).filter(|lease| lease.is_abandoned) {
+            self.leases.remove(&lease.stack);
+            abandoned_lease_ended(state, lease, report);
         } else {
             self.ended.extend(typed::<StackLease>(old));
         }
@@ -115,6 +119,37 @@ impl Records {
             record(Level::Info, "ended", format!("over after {span}: {}", alert.summary));
         }
     }
+}
+
+/// Tells what the leader does with the lease of a command that has gone.
+fn lease_changed(old: Option<StackLease>, new: &StackLease, report: &mut Report) {
+    let Some(old) = old else { return };
+    let StackLease { stack, author, purpose, .. } = new;
+    let (outcome, text) = match (old.is_abandoned, new.is_abandoned, purpose.restores()) {
+        (false, true, _) => {
+            let activity = purpose.activity();
+            (
+                "interrupted",
+                format!("the command of {author} has vanished while {activity} stack {stack}; the leader takes over"),
+            )
+        }
+        (true, true, Some(to)) if old.purpose != *purpose => {
+            ("failed", format!("the leader rolls stack {stack} back to revision {to}, because the deploy has failed"))
+        }
+        _ => return,
+    };
+    let event = Event { stack: stack.clone(), outcome: outcome.to_owned(), ..Event::new(Kind::Stack, text) };
+    report.record(Level::Warning, event);
+}
+
+fn abandoned_lease_ended(state: &State, lease: StackLease, report: &mut Report) {
+    let work = format!("{} stack {}", lease.purpose.activity(), lease.stack);
+    let unfinished = records::get::<StackHistory>(state, &lease.stack).and_then(|history| history.unfinished);
+    let (level, outcome, text) = match unfinished {
+        Some(unfinished) => (Level::Error, "failed", format!("the leader cannot finish {work}: {}", unfinished.why)),
+        None => (Level::Info, "succeeded", format!("the leader finishes {work}")),
+    };
+    report.record(level, Event { stack: lease.stack, outcome: outcome.to_owned(), ..Event::new(Kind::Stack, text) });
 }
 
 /// A user's own certificate has the event of the action that adds it.

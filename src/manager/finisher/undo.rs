@@ -1,0 +1,198 @@
+//! Returns a stack to its last good revision, one write at a time.
+//!
+//! The plan is made anew at each look, so it holds only what is left. An error is a clause for people, which says why
+//! the leader goes no further.
+
+use std::collections::BTreeSet;
+
+use super::{Look, facts};
+use crate::control::workload::operations_for;
+use crate::orchestrator::readiness;
+use crate::records;
+use crate::revisions::rollback::{Restore, RollbackPlan, SwarmSnapshot};
+use crate::revisions::{self, migrations, services};
+use crate::users::authentication;
+use crate::verdict::{Rules, Services, Verdict};
+use skep_base::types::access::Principal;
+use skep_base::types::labels::DEPENDS_ON;
+use skep_base::types::object::{Service, ServiceSpec};
+use skep_base::types::workload::https::route::{self, protection};
+use skep_base::types::workload::revision::{RevisionSpec, StackHistory};
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Code, ObjectId, Operation, Status};
+
+/// The wait between the failure of a deploy and the first write of its undo.
+#[derive(Default)]
+pub(super) struct Undo {
+    /// The tasks that may have been migrating their data at the first look. A service in a crash loop always has a new
+    /// task that is starting, so waiting for later tasks too would never end.
+    migrating: Option<BTreeSet<ObjectId>>,
+}
+
+impl Undo {
+    /// Returns the operations that turn the lease into a rollback, or none while a migration is awaited.
+    pub fn begin(&mut self, look: &Look<'_>, is_overdue: bool) -> Result<Vec<Operation>, String> {
+        let to = look.work().undo_to.ok_or("no earlier revision has run, or the command had --no-rollback")?;
+        let present = facts::of_swarm(look);
+        let plan = plan(look, to, &present)?;
+        check_harmless(look, &plan, &present)?;
+
+        let stack: Vec<_> = present.services.iter().map(|summary| summary.service.spec.clone()).collect();
+        let disturbed = plan.disturbed();
+        let jobs = migrations::endangered_jobs(&stack, &disturbed);
+        if jobs != look.lease.held_jobs {
+            return Ok(look.edit_lease(|lease| lease.held_jobs = jobs));
+        }
+        for task in present.tasks.iter().filter(|task| migrations::is_running(task)) {
+            let job = &task.service_annotations.name;
+            if jobs.contains(job) {
+                return if is_overdue { Err(format!("the job {job} was still running")) } else { Ok(Vec::new()) };
+            }
+        }
+
+        let mut delays = Vec::new();
+        for service in services(look.state, &look.lease.stack) {
+            if disturbed.contains(&service.spec.annotations.name) {
+                delays.extend(readiness::of(look.clock.wall_ms(), look.state, service).migrating);
+            }
+        }
+        let awaited = self.migrating.get_or_insert_with(|| delays.iter().map(|delay| delay.task).collect());
+        if let Some(delay) = delays.into_iter().find(|delay| awaited.contains(&delay.task)) {
+            return if is_overdue || delay.is_overdue { Err(delay.text) } else { Ok(Vec::new()) };
+        }
+        revisions::begin_rollback(look.state, look.lease, to, look.clock.wall_ms()).map_err(|status| status.message)
+    }
+}
+
+/// Returns the operations of the next write, which are empty while that must wait. Returns `None` if no write is left.
+pub(super) fn restore_next(look: &Look<'_>, to: u64, is_overdue: bool) -> Result<Option<Vec<Operation>>, String> {
+    let present = facts::of_swarm(look);
+    let plan = plan(look, to, &present)?;
+    let is_left = |restore: &&Restore<'_>| restore.is_write() && !look.work().written.contains_key(restore.name());
+    let left: Vec<_> = plan.restores.iter().filter(is_left).collect();
+    if left.is_empty() && plan.removed_first.is_empty() && plan.removed_last.is_empty() {
+        return Ok(None);
+    }
+    if is_overdue {
+        return Err("the time was up".to_owned());
+    }
+
+    let starting = starting_services(look)?;
+    let mut candidates: Vec<_> = plan.removed_first.iter().map(|service| removal(service)).collect();
+    if candidates.is_empty() {
+        for restore in &left {
+            let must_wait =
+                DEPENDS_ON.of(&restore.spec.annotations.labels).iter().any(|(dependency, must_be_ready)| {
+                    left.iter().any(|other| other.name() == dependency)
+                        || (*must_be_ready && starting.contains(dependency))
+                });
+            if !must_wait {
+                candidates.push(restoration(restore));
+            }
+        }
+    }
+    if left.is_empty() && starting.is_empty() {
+        candidates.extend(plan.removed_last.iter().map(|service| removal(service)));
+    }
+
+    // A write is refused while a service that is still to be restored holds its port or its route.
+    let mut refused = None;
+    for (name, write) in candidates {
+        let Ok(mut operations) = attempt(look, write) else {
+            refused = Some(name);
+            continue;
+        };
+        operations.extend(look.edit_lease(|lease| {
+            if let Some(handover) = &mut lease.handover {
+                revisions::mark_written(look.state, &mut handover.work, name);
+            }
+        }));
+        return Ok(Some(operations));
+    }
+    match refused {
+        Some(name) if starting.is_empty() => Err(format!("the swarm has refused the change of {name}")),
+        _ => Ok(Some(Vec::new())),
+    }
+}
+
+fn plan<'a>(look: &Look<'_>, to: u64, present: &'a SwarmSnapshot) -> Result<RollbackPlan<'a>, String> {
+    let history = records::get::<StackHistory>(look.state, &look.lease.stack).unwrap_or_default();
+    let keys = history.specs_of(to).map(|kept| RevisionSpec::key_of(&history.stack, &kept.service, kept.first));
+    let specs: Option<Vec<RevisionSpec>> = keys.map(|key| records::get(look.state, &key)).collect();
+    let specs = specs.filter(|specs| !specs.is_empty()).ok_or_else(|| format!("revision {to} was not kept"))?;
+    RollbackPlan::new(&history, to, specs, present).map_err(|status| status.message)
+}
+
+/// Refuses a rollback that a person would have to confirm, or that its author could carry out only in part.
+fn check_harmless(look: &Look<'_>, plan: &RollbackPlan<'_>, present: &SwarmSnapshot) -> Result<(), String> {
+    if let Some(risk) = plan.risks.first() {
+        return Err(risk.clone());
+    }
+    let before: Vec<&ServiceSpec> = present.services.iter().map(|summary| &summary.service.spec).collect();
+    let after: Vec<&ServiceSpec> = plan.restores.iter().map(|restore| &restore.spec).collect();
+    if !protection::losses(&before, &after).is_empty() || moves_protected_route(&before, &after) {
+        return Err("a route could lose a protection".to_owned());
+    }
+
+    let mut writes: Vec<_> = plan.restores.iter().filter(|restore| restore.is_write()).map(restoration).collect();
+    writes.extend(plan.removed_first.iter().chain(&plan.removed_last).map(|service| removal(service)));
+    if writes.is_empty() {
+        return Err("it has changed no spec".to_owned());
+    }
+    for (name, write) in writes {
+        let refusal = attempt(look, write).err().map(|status| status.code);
+        if matches!(refusal, Some(Code::PermissionDenied | Code::Unauthenticated)) {
+            return Err(format!("{} may not restore {name}", look.lease.author));
+        }
+    }
+    Ok(())
+}
+
+/// Between the two writes that move a route to another service, an open route could get its requests.
+fn moves_protected_route(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> bool {
+    let protected = |spec: &ServiceSpec| -> BTreeSet<String> {
+        let routes = route::of(&spec.annotations.labels);
+        routes.iter().filter(|route| route.is_protected()).map(|route| route.address()).collect()
+    };
+    after.iter().any(|new| {
+        let mut others = before.iter().filter(|old| old.annotations.name != new.annotations.name);
+        others.any(|old| !protected(old).is_disjoint(&protected(new)))
+    })
+}
+
+/// Returns the restored services that have not converged yet.
+fn starting_services(look: &Look<'_>) -> Result<BTreeSet<String>, String> {
+    let (targets, facts) = facts::of_services(look);
+    let mut judged = Services::new(Rules::UP);
+    if let Verdict::Failed(fault) = judged.judge(look.clock.now_ms(), &targets, &facts) {
+        return Err(format!("{} has failed", fault.service));
+    }
+    let starting = targets.into_iter().zip(judged.standings()).filter(|(_, standing)| standing.obstacle.is_some());
+    Ok(starting.map(|(target, _)| target.service).collect())
+}
+
+/// Returns the operations of `write`, as if the deploy's author asked for it now.
+fn attempt(look: &Look<'_>, write: WorkloadWrite) -> Result<Vec<Operation>, Status> {
+    let now_ms = look.clock.wall_ms();
+    let author = look.handover.author;
+    if let Principal::User(user) = &author {
+        authentication::check(look.state, user, now_ms)?;
+    }
+    operations_for(look.state, write, look.change, author, now_ms)
+}
+
+fn restoration<'a>(restore: &'a Restore<'_>) -> (&'a str, WorkloadWrite) {
+    let spec = Box::new(restore.spec.clone());
+    let write = match restore.deployed {
+        Some(deployed) => {
+            WorkloadWrite::UpdateService { service: deployed.service.id.to_string(), spec, if_version: None }
+        }
+        None => WorkloadWrite::CreateService(spec),
+    };
+    (restore.name(), write)
+}
+
+fn removal(service: &Service) -> (&str, WorkloadWrite) {
+    let write = WorkloadWrite::RemoveService { service: service.id.to_string(), if_version: None };
+    (&service.spec.annotations.name, write)
+}

@@ -1,0 +1,73 @@
+//! Keeps a lease's handover up to date, and passes the lease to the leader when its command has gone.
+
+use super::{end, end_unfinished};
+use crate::records;
+use skep_base::types::access::Principal;
+use skep_base::types::object::ServiceSpec;
+use skep_base::types::workload::handover::Handover;
+use skep_base::types::workload::revision::{DeployOutcome, StackLease};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::{Kind, Operation};
+use skep_consensus::store::State;
+
+/// Returns the operations for a lease whose command was interrupted or has vanished.
+pub(super) fn abandon(state: &State, mut lease: StackLease) -> Vec<Operation> {
+    let has_work = lease.handover.as_ref().is_some_and(|handover| {
+        let is_undoing = lease.purpose.restores().is_some();
+        !handover.is_superseded && (is_undoing || !handover.work.written.is_empty())
+    });
+    if !has_work {
+        return end(state, &lease, DeployOutcome::Interrupted);
+    }
+    lease.is_abandoned = true;
+    records::put_admitted(state, &lease)
+}
+
+/// Returns the operations that note a client's write of a service in the lease of its stack. They belong into the same
+/// change as the write, so that the leader knows exactly what a dead command has done.
+pub fn note_write(state: &State, write: &WorkloadWrite, by: Principal) -> Vec<Operation> {
+    let Some(spec) = written_service(state, write) else { return Vec::new() };
+    let stack = spec.annotations.labels.get(STACK_LABEL);
+    let Some(mut lease) = stack.and_then(|stack| records::get::<StackLease>(state, stack)) else { return Vec::new() };
+    let name = &spec.annotations.name;
+    if lease.is_abandoned {
+        return end_unfinished(state, &lease, DeployOutcome::Interrupted, format!("somebody has changed {name} since"));
+    }
+    let Some(handover) = &mut lease.handover else { return Vec::new() };
+    if is_same_caller(handover.author, by) && handover.work.unwritten.contains(name) {
+        mark_written(state, &mut handover.work, name);
+    } else {
+        handover.is_superseded = true;
+    }
+    records::put_admitted(state, &lease)
+}
+
+/// Notes that the change which is made from `state` writes `service`.
+pub fn mark_written(state: &State, work: &mut Handover, service: &str) {
+    work.unwritten.remove(service);
+    work.written.insert(service.to_owned(), state.revision());
+}
+
+/// Returns the spec of the service that `write` creates, changes or removes.
+fn written_service<'a>(state: &'a State, write: &'a WorkloadWrite) -> Option<&'a ServiceSpec> {
+    let reference = match write {
+        WorkloadWrite::CreateService(spec) => return Some(spec),
+        WorkloadWrite::UpdateService { service, .. }
+        | WorkloadWrite::ScaleService { service, .. }
+        | WorkloadWrite::RollbackService { service }
+        | WorkloadWrite::RollbackVersion { service, .. }
+        | WorkloadWrite::RemoveService { service, .. } => service,
+        _ => return None,
+    };
+    let id = state.resolve(Kind::Service, reference).ok()?.object.id();
+    Some(&state.service(id)?.spec)
+}
+
+/// A command may come through another manager after an election, so the node of a local caller is not compared.
+fn is_same_caller(one: Principal, other: Principal) -> bool {
+    match (one, other) {
+        (Principal::Local { caller: one, .. }, Principal::Local { caller: other, .. }) => one == other,
+        _ => one == other,
+    }
+}

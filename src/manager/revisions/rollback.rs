@@ -1,0 +1,279 @@
+//! Plans the writes that return a stack to one of its revisions. A command and the leader use the same plan.
+//!
+//! Not here: reading the swarm, and the order of the restores, which depends on their ports and routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::risks::shares_data;
+use crate::settings::{self, TaskTemplate, changed_fields};
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{
+    Annotations, Network, RestartCondition, Secret, Service, ServiceSpec, Task, TaskState, UpdateState,
+};
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::revision::{RevisionSpec, StackHistory, comparable, route_secrets};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_base::types::{Code, Kind, ObjectId, Status};
+
+/// The label that marks a secret which was made from a mount. Its value is the mount's path within the project.
+pub const MOUNTED_FROM_LABEL: &str = "skep.stack.mounted-from";
+
+pub struct RollbackPlan<'a> {
+    /// The services that the revision lacks, and that hold a port, a route or data which a restored service needs.
+    pub removed_first: Vec<&'a Service>,
+    pub restores: Vec<Restore<'a>>,
+    /// The other services that the revision lacks. Services that are not yet rolled back might still use them.
+    pub removed_last: Vec<&'a Service>,
+    /// The ways in which the rollback could do harm, each described in a phrase for the user.
+    pub risks: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// One service of the revision.
+pub struct Restore<'a> {
+    pub spec: ServiceSpec,
+    /// The name of each network in `spec.task.networks`.
+    pub networks: Vec<String>,
+    pub deployed: Option<&'a ServiceSummary>,
+    /// The names of the fields in which `spec` differs from the deployed spec.
+    pub fields: Vec<String>,
+}
+
+/// The present state of the swarm.
+#[derive(Default)]
+pub struct SwarmSnapshot {
+    pub services: Vec<ServiceSummary>,
+    pub networks: Vec<Network>,
+    pub secrets: Vec<Secret>,
+    pub configs: BTreeMap<ObjectId, Annotations>,
+    /// The stack's tasks, also those that have ended.
+    pub tasks: Vec<Task>,
+    /// The volumes that skep has added for the image of a failed deploy, and that the restored image does not use.
+    pub unneeded_volumes: BTreeSet<String>,
+}
+
+impl SwarmSnapshot {
+    /// Returns the tasks of a service whose programs have ever started.
+    pub(super) fn started_tasks(&self, service: &str) -> impl Iterator<Item = &Task> {
+        self.tasks.iter().filter(move |task| {
+            let state = task.status.state;
+            task.service_annotations.name == service && state >= TaskState::Starting && state != TaskState::Rejected
+        })
+    }
+}
+
+impl<'a> RollbackPlan<'a> {
+    /// Plans the rollback to the revision `to`, whose services have the given `specs`.
+    pub fn new(
+        history: &StackHistory,
+        to: u64,
+        specs: Vec<RevisionSpec>,
+        present: &'a SwarmSnapshot,
+    ) -> Result<Self, Status> {
+        let planner = RollbackPlanner { history, to, present };
+        let mut restores = Vec::new();
+        let mut warnings = Vec::new();
+        for stored in specs {
+            let is_namesake =
+                |summary: &&ServiceSummary| name(&summary.service.spec).eq_ignore_ascii_case(name(&stored.spec));
+            let deployed = present.services.iter().find(is_namesake);
+            restores.push(planner.restore(stored, deployed, &mut warnings)?);
+        }
+
+        let mut leaving: Vec<&Service> = present.services.iter().map(|summary| &summary.service).collect();
+        leaving.retain(|old| planner.is_own(old) && !restores.iter().any(|new| new.name() == name(&old.spec)));
+        let mut risks = Vec::new();
+        for restore in restores.iter().filter(|restore| restore.is_write()) {
+            risks.extend(planner.risks(&restore.spec, restore.deployed.map(|summary| &summary.service.spec), &leaving));
+        }
+        let (removed_first, removed_last) =
+            leaving.into_iter().partition(|old| restores.iter().any(|new| is_in_the_way(&old.spec, &new.spec)));
+        Ok(Self { removed_first, restores, removed_last, risks, warnings })
+    }
+
+    /// Returns the names of the services whose tasks the rollback stops.
+    pub fn disturbed(&self) -> BTreeSet<String> {
+        let removed = self.removed_first.iter().chain(&self.removed_last).map(|service| name(&service.spec));
+        let replaced = self.restores.iter().filter(|restore| restore.stops_tasks()).map(Restore::name);
+        removed.chain(replaced).map(str::to_owned).collect()
+    }
+}
+
+impl Restore<'_> {
+    pub fn name(&self) -> &str {
+        name(&self.spec)
+    }
+
+    /// Returns whether the service must be created or updated.
+    pub fn is_write(&self) -> bool {
+        !self.fields.is_empty() || self.deployed.is_none_or(|deployed| has_failed_update(&deployed.service))
+    }
+
+    pub fn stops_tasks(&self) -> bool {
+        let keeps_tasks =
+            |old: &ServiceSummary| TaskTemplate::of(&self.spec).is_met_by(&TaskTemplate::of(&old.service.spec));
+        self.is_write() && !self.deployed.is_none_or(keeps_tasks)
+    }
+}
+
+/// Compares the specs of one revision with the present state of the swarm.
+pub(super) struct RollbackPlanner<'a> {
+    pub history: &'a StackHistory,
+    /// The number of the revision to return to.
+    pub to: u64,
+    pub present: &'a SwarmSnapshot,
+}
+
+impl RollbackPlanner<'_> {
+    fn is_own(&self, service: &Service) -> bool {
+        service.spec.annotations.labels.get(STACK_LABEL) == Some(&self.history.stack)
+    }
+
+    /// Turns a stored spec into a service to write. It fails if a network, secret or config of the spec was removed.
+    fn restore<'s>(
+        &self,
+        stored: RevisionSpec,
+        deployed: Option<&'s ServiceSummary>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Restore<'s>, Status> {
+        let RevisionSpec { mut spec, networks, had_login, .. } = stored;
+        let service_name = name(&spec).to_owned();
+
+        // A network may have been created anew since the revision, so its present id is looked up by its name.
+        for (attachment, network_name) in spec.task.networks.iter_mut().zip(&networks) {
+            let Some(network) = self.present.networks.iter().find(|network| network.name() == network_name) else {
+                return Err(self.removed_error(&service_name, Kind::Network, network_name));
+            };
+            attachment.target = network.id;
+        }
+        self.check_secrets_and_configs(&spec)?;
+
+        let Some(summary) = deployed else {
+            // A revision stores no registry login. Only a service that still exists can keep its login.
+            if had_login {
+                warnings.push(format!(
+                    "{service_name} comes back without its registry login; `skep service update --with-registry-auth \
+                     {service_name}` adds it"
+                ));
+            }
+            return Ok(Restore { spec, networks, deployed, fields: Vec::new() });
+        };
+        let old = &summary.service;
+        if !self.is_own(old) || old.spec.mode.name() != spec.mode.name() {
+            let why = format!("the service {service_name} exists with another mode, or in another stack");
+            let hint = format!("remove it first: `skep service rm {service_name}`");
+            return Err(Status::new(Code::AlreadyExists, why).with_hint(hint));
+        }
+
+        let mut fields = changed_fields(&comparable(&old.spec), &spec);
+        let is_one_shot = self.is_one_shot(&spec, summary);
+        // The counter of forced updates is not rolled back, because changing the counter would replace the tasks.
+        spec.task.force_update = old.spec.task.force_update;
+        // A failed service is restarted even if its spec is unchanged. The bad revision might have caused the failure,
+        // and nothing else would start the service again.
+        if fields.is_empty() && !has_failed_update(old) && !is_one_shot && is_failed_service(summary) {
+            spec.task.force_update += 1;
+            fields.push("force_update".to_owned());
+        }
+
+        let mut restore = Restore { spec, networks, deployed, fields };
+        if let Some(text) = old.spec.annotations.labels.get(STOPPED.key) {
+            restore.spec.annotations.labels.insert(STOPPED.key.to_owned(), text.clone());
+        } else if is_one_shot && restore.is_write() {
+            restore.spec.annotations.labels.insert(STOPPED.key.to_owned(), true.to_string());
+            warnings.push(format!("{service_name} has run once already, and stays stopped until the next deploy"));
+        }
+        Ok(restore)
+    }
+
+    /// Returns whether the `restored` spec is of a service that runs once and exits, such as one that seeds a database.
+    /// Compose has no setting for that, so only the service's former tasks can tell.
+    fn is_one_shot(&self, restored: &ServiceSpec, deployed: &ServiceSummary) -> bool {
+        let always_restarts = settings::restart_policy(restored).condition == RestartCondition::Any;
+        if !restored.is_of_compose() || restored.mode.is_job() || always_restarts || deployed.service.is_server() {
+            return false;
+        }
+        let tasks: Vec<&Task> = self.present.started_tasks(name(restored)).collect();
+        // A program that had to be stopped was meant to keep running, even if a broken version of it exits with 0.
+        let was_stopped = tasks.iter().any(|task| task.status.state == TaskState::Shutdown);
+        let has_completed = tasks.iter().any(|task| {
+            let as_service = ServiceSpec { task: task.spec.clone(), ..ServiceSpec::default() };
+            task.status.state == TaskState::Complete && comparable(&as_service).task == restored.task
+        });
+        has_completed || (deployed.is_done() && !was_stopped)
+    }
+
+    /// Checks that all secrets and configs of `spec` still exist, including the secrets of its routes.
+    fn check_secrets_and_configs(&self, spec: &ServiceSpec) -> Result<(), Status> {
+        if let Some(container) = spec.task.container() {
+            for reference in &container.secrets {
+                if self.secret(reference.secret_id).is_none() {
+                    return Err(self.removed_error(name(spec), Kind::Secret, &reference.secret_name));
+                }
+            }
+            for reference in &container.configs {
+                if !self.present.configs.contains_key(&reference.config_id) {
+                    return Err(self.removed_error(name(spec), Kind::Config, &reference.config_name));
+                }
+            }
+        }
+        for secret_name in route_secrets(spec) {
+            if self.secret_named(&secret_name).is_none() {
+                return Err(self.removed_error(name(spec), Kind::Secret, &secret_name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the error for a service of the revision that needs an `object` which no longer exists.
+    fn removed_error(&self, service: &str, kind: Kind, object: &str) -> Status {
+        unusable(format!("{service} has the {kind} {object} in revision {}, and that was removed", self.to))
+    }
+}
+
+/// Returns whether the service's last update was paused or rolled back. Any write clears that status.
+pub fn has_failed_update(service: &Service) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
+}
+
+/// Returns whether a service has failed and has no running task. For a job it returns false.
+fn is_failed_service(summary: &ServiceSummary) -> bool {
+    let is_down = summary.running == 0 && matches!(summary.tasks, Convergence::Failed { .. });
+    is_down && !summary.service.spec.mode.is_job()
+}
+
+/// Returns whether `old` has a port, a route or data that `new` needs.
+fn is_in_the_way(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    holds_port(old, new) || holds_route(old, new) || shares_data(old, new)
+}
+
+/// Returns whether `old` publishes, or might publish, a port number that `new` needs.
+fn holds_port(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let old_ports: BTreeSet<_> = settings::ports(old).iter().map(|port| port.published_port).collect();
+    let new_ports: BTreeSet<_> = settings::ports(new).iter().map(|port| port.published_port).collect();
+    // The published port 0 means that the manager has chosen the number, which could be any number that `new` needs.
+    let might_hold_port = old_ports.contains(&0) && !new_ports.is_empty();
+    might_hold_port || !old_ports.is_disjoint(&new_ports)
+}
+
+/// Returns whether `old` has a route with the same host and path as a route of `new`.
+fn holds_route(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let new_routes = route::of(&new.annotations.labels);
+    for old_route in route::of(&old.annotations.labels) {
+        if new_routes.iter().any(|new_route| new_route.host == old_route.host && new_route.path == old_route.path) {
+            return true;
+        }
+    }
+    false
+}
+
+pub(super) fn name(spec: &ServiceSpec) -> &str {
+    &spec.annotations.name
+}
+
+/// Returns the error for a revision to which the stack cannot return.
+pub fn unusable(why: String) -> Status {
+    Status::new(Code::FailedPrecondition, why).with_hint("choose another revision with --to, or deploy the older files")
+}
