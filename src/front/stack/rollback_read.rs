@@ -3,14 +3,15 @@
 use super::images::volumes;
 use super::node::Warnings;
 use super::plan::Existing;
-use super::rollback_plan::{Rollback, SwarmSnapshot, data_of, name, unusable};
+use super::rollback_plan::Rollback;
 use super::versions::StoredData;
 use super::{Swarm, role, stack_labels};
 use skep_base::types::api::Filter;
-use skep_base::types::object::{ServiceSpec, TaskState};
+use skep_base::types::object::{Mount, ServiceSpec};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory};
 use skep_base::types::{Kind, Object};
+use skep_manager::revisions::rollback::{SwarmSnapshot, unusable};
 use skep_transport::client::ClientError;
 
 impl Swarm<'_> {
@@ -23,25 +24,16 @@ impl Swarm<'_> {
     ) -> Result<Rollback, ClientError> {
         let timeout = self.timeout;
         let specs = self.read_revision_specs(history, to)?;
-        let mut present = self.read_present(history, to, &specs)?;
+        let mut present = self.read_present(history, to)?;
         if history.last_good() == Some(to) {
-            // A failed deploy might have added a volume to a service since the revision. The service's image in the
-            // revision tells whether the restored service needs that volume.
-            let mut containers = Vec::new();
-            for stored in &specs {
-                let Some(container) = stored.spec.task.container() else { continue };
-                if present.has_added_volume(&stored.spec) {
-                    containers.push(container.clone());
-                }
-            }
-            present.images = self.read_former_images(&history.stack, &containers)?;
+            self.find_unneeded_volumes(&history.stack, &specs, &mut present)?;
         }
 
         let mut rollback = Rollback::new(history, to, specs, &present, warnings).map_err(ClientError::Refused)?;
         // A deployer's plan is checked in advance. The leader would refuse a forbidden step too, but by then the
         // rollback would be half done.
         if let Some(user) = self.client.restricted_user(timeout)? {
-            role::check_steps(&user, &history.stack, None, &present.into_existing(), &mut rollback.plan)
+            role::check_steps(&user, &history.stack, None, &into_existing(present), &mut rollback.plan)
                 .map_err(|denial| role::report(self.client, &history.stack, denial, timeout))?;
         }
         Ok(rollback)
@@ -61,13 +53,8 @@ impl Swarm<'_> {
         Ok(specs)
     }
 
-    /// Reads the swarm's present state, as far as the `specs` of the revision `to` need it. It reads no images.
-    fn read_present(
-        &mut self,
-        history: &StackHistory,
-        to: u64,
-        specs: &[RevisionSpec],
-    ) -> Result<SwarmSnapshot, ClientError> {
+    /// Reads the swarm's present state, as far as the revision `to` needs it. It reads no images.
+    fn read_present(&mut self, history: &StackHistory, to: u64) -> Result<SwarmSnapshot, ClientError> {
         let all = &Filter::default();
         let mut present = SwarmSnapshot {
             services: self.client.services(all, false, self.timeout)?,
@@ -80,11 +67,9 @@ impl Swarm<'_> {
             self.read_secrets_and_configs(&mut present)?;
         }
 
-        // The tasks that have started show which images have opened the stack's data.
-        let writes_data = specs.iter().any(|stored| !data_of(&stored.spec).is_empty());
-        if writes_data {
-            self.read_started_tasks(&history.stack, &mut present)?;
-        }
+        let filter = TaskFilter::default().with_labels(stack_labels(Some(&history.stack)));
+        present.tasks =
+            self.client.tasks(&filter, false, self.timeout)?.into_iter().map(|listed| listed.task).collect();
         Ok(present)
     }
 
@@ -104,55 +89,51 @@ impl Swarm<'_> {
         Ok(())
     }
 
-    /// Adds the tasks of `stack` that have ever started to `present`.
-    fn read_started_tasks(&mut self, stack: &str, present: &mut SwarmSnapshot) -> Result<(), ClientError> {
-        let is_started = |state: &TaskState| *state >= TaskState::Starting && *state != TaskState::Rejected;
-        let states = TaskState::ALL.into_iter().filter(is_started).collect();
-        let filter = TaskFilter::default().with_labels(stack_labels(Some(stack))).with_states(states);
-        let started_tasks = self.client.tasks_as(&filter, false, self.timeout, |summary| {
-            let task = &summary.task;
-            let image = task.spec.container().map(|container| container.image.clone()).unwrap_or_default();
-            let is_running = task.status.state == TaskState::Running;
-            (task.service_annotations.name.clone(), image, is_running)
-        })?;
-        present.started.extend(started_tasks);
+    /// Finds the volumes that only the images of a failed deploy need. `specs` are those of the last good revision.
+    fn find_unneeded_volumes(
+        &mut self,
+        stack: &str,
+        specs: &[RevisionSpec],
+        present: &mut SwarmSnapshot,
+    ) -> Result<(), ClientError> {
+        for RevisionSpec { spec, .. } in specs {
+            let Some(container) = spec.task.container() else { continue };
+            let added = added_volumes(present, spec);
+            if added.is_empty() {
+                continue;
+            }
+            let images = self.read_former_images(stack, std::slice::from_ref(container))?;
+            let Some(used_paths) = volumes::declared(&images, spec) else { continue };
+            let unneeded = added.into_iter().filter(|mount| !volumes::has_path(used_paths, &mount.target));
+            present.unneeded_volumes.extend(unneeded.map(|mount| mount.source));
+        }
         Ok(())
     }
 }
 
-impl SwarmSnapshot {
-    /// Returns whether skep has added a volume to a service since the service had the spec `former`. Only volumes whose
-    /// names skep has generated count.
-    fn has_added_volume(&self, former: &ServiceSpec) -> bool {
-        for summary in &self.services {
-            let deployed = &summary.service.spec;
-            if name(deployed) != name(former) {
-                continue;
-            }
-            for mount in volumes::mounts(deployed) {
-                let has_generated_name = volumes::has_given_name(former, mount);
-                if has_generated_name && !volumes::mounts(former).contains(mount) {
-                    return true;
-                }
-            }
-        }
-        false
-    }
+/// Returns the volumes that skep has named and added to a service, at paths where its `former` spec has no mount.
+fn added_volumes(present: &SwarmSnapshot, former: &ServiceSpec) -> Vec<Mount> {
+    let mut specs = present.services.iter().map(|summary| &summary.service.spec);
+    let Some(deployed) = specs.find(|spec| spec.annotations.name == former.annotations.name) else { return Vec::new() };
+    let is_added = |mount: &&Mount| {
+        volumes::has_given_name(former, mount) && !volumes::mounts(former).iter().any(|old| old.target == mount.target)
+    };
+    volumes::mounts(deployed).iter().filter(is_added).cloned().collect()
+}
 
-    fn into_existing(self) -> Existing {
-        let mut data = Vec::new();
-        for secret in &self.secrets {
-            let annotations = secret.spec.annotations.clone();
-            data.push(StoredData { kind: Kind::Secret, id: secret.id, annotations, is_current: false });
-        }
-        for (id, annotations) in self.configs {
-            data.push(StoredData { kind: Kind::Config, id, annotations, is_current: false });
-        }
-        Existing {
-            data,
-            services: self.services.into_iter().map(|summary| summary.service).collect(),
-            networks: self.networks,
-            ..Existing::default()
-        }
+fn into_existing(present: SwarmSnapshot) -> Existing {
+    let mut data = Vec::new();
+    for secret in &present.secrets {
+        let annotations = secret.spec.annotations.clone();
+        data.push(StoredData { kind: Kind::Secret, id: secret.id, annotations, is_current: false });
+    }
+    for (id, annotations) in present.configs {
+        data.push(StoredData { kind: Kind::Config, id, annotations, is_current: false });
+    }
+    Existing {
+        data,
+        services: present.services.into_iter().map(|summary| summary.service).collect(),
+        networks: present.networks,
+        ..Existing::default()
     }
 }

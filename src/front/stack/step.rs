@@ -9,6 +9,7 @@ use super::jobs::JobPlan;
 use super::{Condition, DataSpec, ServiceDefinition};
 use skep_base::types::object::{NetworkSpec, Service, ServiceSpec, UpdateState};
 use skep_base::types::{Kind, ObjectId};
+use skep_manager::revisions::rollback::has_failed_update;
 use skep_manager::settings::gaps::GapCause;
 
 /// What a plan does with one service, network, secret or config.
@@ -44,9 +45,7 @@ impl Change {
     /// paused update and clears the status of a rollback, even if the spec is unchanged.
     pub(super) fn of_update_status(service: &Service) -> Option<Self> {
         let state = service.update_status.as_ref()?.state;
-        let needs_write =
-            matches!(state, UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted);
-        needs_write.then_some(Self::UpdateStatus(state))
+        has_failed_update(service).then_some(Self::UpdateStatus(state))
     }
 
     fn field(&self) -> &str {
@@ -131,6 +130,11 @@ impl Step {
     /// Returns the spec of the service that this step creates, if it creates one.
     pub fn created(&self) -> Option<&ServiceSpec> {
         if let Operation::CreateService(service) = &self.operation { Some(&service.spec) } else { None }
+    }
+
+    /// Returns whether the step creates, updates or removes a service.
+    pub fn writes_service(&self) -> bool {
+        self.kind == Kind::Service && self.action() != Action::Keep
     }
 
     pub const fn action(&self) -> Action {

@@ -397,7 +397,7 @@ fn secret_name(stack: &str, relative: &Path, owner: Option<Owner>, part: usize) 
 }
 
 /// The label that marks a secret which was made from a mount. Its value is the mount's path within the project.
-pub(super) const SOURCE_LABEL: &str = "skep.stack.mounted-from";
+const SOURCE_LABEL: &str = skep_manager::revisions::rollback::MOUNTED_FROM_LABEL;
 
 #[cfg(test)]
 mod tests {

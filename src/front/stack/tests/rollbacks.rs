@@ -1,13 +1,14 @@
 //! The plan of a rollback, and what it asks.
 
-use super::super::rollback_plan::SwarmSnapshot;
 use super::*;
 use skep_base::types::object::{
-    ContainerSpec, EndpointSpec, FileTarget, MountKind, PortConfig, Runtime, Secret, SecretReference, Service,
+    ContainerSpec, EndpointSpec, FileTarget, MountKind, PortConfig, RestartCondition, RestartPolicy, Runtime, Secret,
+    SecretReference, Service, Task, TaskState,
 };
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory};
 use skep_base::types::workload::{Convergence, ServiceSummary};
 use skep_base::types::{ObjectId, Timestamp};
+use skep_manager::revisions::rollback::SwarmSnapshot;
 
 fn spec(name: &str, image: &str, change: impl FnOnce(&mut ContainerSpec)) -> ServiceSpec {
     let mut spec = ServiceSpec::default();
@@ -44,6 +45,12 @@ fn running(specs: Vec<ServiceSpec>) -> SwarmSnapshot {
         .with_up_to_date(1)
     };
     SwarmSnapshot { services: specs.into_iter().zip(1..).map(summary).collect(), ..SwarmSnapshot::default() }
+}
+
+fn task(spec: &ServiceSpec, state: TaskState) -> Task {
+    let mut task = Task { spec: spec.task.clone(), service_annotations: spec.annotations.clone(), ..Task::default() };
+    task.status.state = state;
+    task
 }
 
 fn check(present: &SwarmSnapshot, revision: Vec<ServiceSpec>) -> Result<Rollback, Status> {
@@ -88,10 +95,10 @@ fn an_older_image_on_data_is_a_risk_unless_the_project_builds_it_or_a_label_deci
         let risks = check(&running(vec![present.clone()]), vec![revision]).unwrap().risks;
         assert_eq!(risks.len(), usize::from(is_risk), "{present:?}: {risks:?}");
     }
-    let mut present = running(vec![new]);
-    present.started.insert(("db".to_owned(), "postgres:15".to_owned(), true));
+    let mut present = running(vec![new.clone()]);
+    present.tasks.push(task(&old, TaskState::Running));
     assert!(check(&present, vec![old.clone()]).unwrap().risks.is_empty(), "the newer image has never started");
-    present.started.insert(("db".to_owned(), "postgres:16".to_owned(), false));
+    present.tasks.push(task(&new, TaskState::Failed));
     let risks = check(&present, vec![old]).unwrap().risks;
     assert_eq!(risks, ["db would run postgres:15 on the data in data, which postgres:16 has opened"]);
 }
@@ -120,4 +127,22 @@ fn a_replaced_secret_is_a_risk_and_a_removed_one_a_refusal() {
     present.secrets.remove(0);
     let refusal = check(&present, vec![user(0)]).err().unwrap();
     assert_eq!(refusal.message, "web has the secret key in revision 1, and that was removed");
+}
+
+#[test]
+fn a_service_that_has_run_once_gets_its_former_spec_and_does_not_run() {
+    let version = |image| {
+        let mut spec = labelled(spec("seed", image, |_| {}), "skep.up", "true");
+        spec.task.restart =
+            Some(RestartPolicy { condition: RestartCondition::None, delay_ms: 0, max_attempts: 0, window_ms: 0 });
+        spec
+    };
+    for (former_end, is_stopped) in [(TaskState::Complete, true), (TaskState::Shutdown, false)] {
+        let mut present = running(vec![version("b")]);
+        present.tasks = vec![task(&version("a"), former_end), task(&version("b"), TaskState::Complete)];
+        let rollback = check(&present, vec![version("a")]).unwrap();
+        let super::super::step::Operation::UpdateService(new) = &rollback.plan.steps[0].operation else { panic!() };
+        assert_eq!(new.spec.task, version("a").task);
+        assert_eq!(new.spec.annotations.labels.contains_key("skep.stopped"), is_stopped);
+    }
 }
