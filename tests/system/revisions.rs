@@ -1,7 +1,5 @@
 //! The history of a stack, its rollbacks, and its lease.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use crate::frame::{Host, Https, IMAGE, Image, Lan, Load, run_alone};
@@ -115,6 +113,7 @@ fn deploys_take_turns_and_one_that_is_ended_or_suspended_blocks_nobody() {
     begin(1002);
     m.kill("first", "TERM");
     assert_eq!(outcomes(&m), "succeeded interrupted");
+    m.until("touch go; ! pgrep -f '[d]one # 1002'");
 
     begin(1003);
     m.sh("kill -STOP $(cat first.pid)").ok();
@@ -125,9 +124,11 @@ fn deploys_take_turns_and_one_that_is_ended_or_suspended_blocks_nobody() {
 
     begin(1004);
     m.kill("first", "KILL");
-    let rollback = m.skep("stack rollback --to 1");
-    assert!(rollback.took < Duration::from_secs(13), "{rollback:?}");
-    rollback.ok();
+    // The lease is free within 13 s, and the rollback then leaves the job alone.
+    m.skep("stack rollback --to 1 --timeout 13s").refused_with_hint(4, &["the job shop_job is still running"]);
+    m.sh("pgrep -f '[d]one # 1004'").ok();
+    m.skep("stop shop_job").ok();
+    m.skep("stack rollback --to 1").ok();
     m.until_eq(0, || m.processes(".*done # 1004"));
 }
 

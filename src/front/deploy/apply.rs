@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::lease::Lease;
-use super::logins::LoginCheck;
+use super::migrations;
 use super::observer::Observer;
+use super::sites::SiteCheck;
 use super::untouched::{self, Untouched};
-use super::wait::{Goal, Monitored, Target, Waiter};
+use super::wait::{Goal, Target, WaitOptions, Waiter};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, repeatable};
 use crate::command::escape::clean;
@@ -17,6 +18,7 @@ use crate::command::output::warn;
 use crate::stack::{Action, Condition, DeployPlan, Step, Swarm};
 use skep_base::sys::order::Order as _;
 use skep_base::types::workload::ServiceSummary;
+use skep_base::types::workload::handover::Handover;
 use skep_base::types::workload::revision::DeployOutcome;
 use skep_base::types::{Code, Kind};
 use skep_transport::client::Written;
@@ -31,6 +33,9 @@ pub struct PlanRun<'a> {
     pub stays_up: bool,
     /// In a rollback, the names of the services that need not be waited for. In a deploy, `None`.
     pub settled: Option<BTreeSet<String>>,
+    /// What the leader is told, for `skep up` and its rollback. Only such a run compares the stack's sites. The caller
+    /// sets what the plan does not show, and the run adds the sites that work before its first write.
+    pub handover: Option<Handover>,
 }
 
 /// The error that has stopped a deploy or a rollback.
@@ -62,6 +67,8 @@ struct StepsTaken {
     /// For each service name, the strongest `depends_on` condition that has already been waited for.
     reached: BTreeMap<String, Condition>,
     has_written_service: bool,
+    /// The jobs that may start no retry until their own steps are reached.
+    held_jobs: BTreeSet<String>,
 }
 
 impl StepsTaken {
@@ -71,7 +78,7 @@ impl StepsTaken {
     }
 }
 
-impl PlanRun<'_> {
+impl<'a> PlanRun<'a> {
     /// Writes the steps in order, each once its dependencies are met. Then waits until the services have converged.
     pub fn carry_out(
         &mut self,
@@ -80,22 +87,49 @@ impl PlanRun<'_> {
         untouched: &Untouched,
     ) -> Result<(), RunError> {
         self.observer.planned(context, plan);
-        let logins = self.waiter.is_some().then(|| begin_login_check(context, plan, untouched)).transpose()?;
-        let mut taken = StepsTaken::default();
+        let job_waiter = self.waiter.clone().unwrap_or_else(|| Waiter::new(context, WaitOptions::default()));
+        let held_jobs = migrations::await_jobs(context, self.lease, plan, &job_waiter)?;
+        let sites = self.begin(context, plan, untouched)?;
+        let mut taken = StepsTaken { held_jobs, ..StepsTaken::default() };
         let write_result = self.write_steps(context, plan, untouched, &mut taken);
         // The observer reports the steps that were written, even if a later step has failed.
         self.observer.applied(context)?;
         write_result?;
 
         self.await_services(context, &taken, untouched)?;
-        if let Some(logins) = logins {
-            logins.finish(context).map_err(|error| {
-                let blames_specs = matches!(error, CommandError::ServiceFailed(_));
-                RunError { error: Box::new(error), blames_specs }
-            })?;
+        if let Err(error) = sites.finish(context, self.waiter.as_ref()) {
+            return Err(self.blame(context, error));
         }
         self.report_left_alone(context, &taken, untouched);
         Ok(())
+    }
+
+    /// Notes the sites as they are before the first write, and tells the leader what the run is about to do.
+    fn begin(
+        &mut self,
+        context: &mut CommandContext,
+        plan: &DeployPlan,
+        untouched: &Untouched,
+    ) -> Result<SiteCheck<'a>, Failure> {
+        let Some(waiter) = &self.waiter else { return Ok(SiteCheck::default()) };
+        let planned: BTreeSet<_> =
+            plan.steps.iter().filter(|step| step.writes_service()).map(|step| step.name.clone()).collect();
+        let never_worked: BTreeSet<_> = untouched.never_worked.keys().cloned().collect();
+        let changed = planned.union(&never_worked).cloned().collect();
+        let Some(work) = &mut self.handover else { return SiteCheck::begin(context, None, changed, &never_worked) };
+
+        let mut sites = SiteCheck::begin(context, Some(self.lease), changed, &never_worked)?;
+        // A site that this deploy or an earlier one has broken must work again.
+        for (address, status) in &work.baseline.working {
+            sites.baseline.working.entry(address.clone()).or_insert(*status);
+        }
+        work.baseline.clone_from(&sites.baseline);
+        work.time_limit_ms = u64::try_from(waiter.time_left().as_millis()).unwrap_or(u64::MAX);
+        work.unwritten = planned;
+        work.written.clone_from(&untouched.never_worked);
+        work.left_alone = untouched.left_alone.keys().cloned().collect();
+        self.lease.hand_over(context, work.clone()).map_err(repeatable)?;
+        Ok(sites)
     }
 
     /// Waits for the services after the last step has been written. It skips those that the deploy leaves alone.
@@ -115,10 +149,10 @@ impl PlanRun<'_> {
                 pending.push(target.clone());
             }
         }
-        // Wait for the updated services first, because an update always ends. A new service may never converge, if it
-        // needs a service whose update was rolled back.
+        // Name an updated service first. A new service may fail only because it needs one whose update has failed.
         pending.order_by_key(|target| if matches!(target.goal, Goal::OwnUpdate(_)) { 0 } else { 1 });
-        self.wait(context, &pending, Monitored::Written)
+        let monitors = true;
+        self.wait(context, &pending, monitors)
     }
 
     /// Shows the services that the deploy has not changed, and warns of those that lack tasks.
@@ -167,6 +201,9 @@ impl PlanRun<'_> {
             };
 
             let step = &plan.steps[index];
+            if step.kind == Kind::Service && taken.held_jobs.remove(&step.name) {
+                self.lease.hold_jobs(context, &taken.held_jobs).map_err(repeatable)?;
+            }
             self.note_step(step, written, untouched, taken);
             self.observer.step(context, step)?;
         }
@@ -225,16 +262,18 @@ impl PlanRun<'_> {
         condition: Condition,
         untouched: &Untouched,
     ) -> Result<(), RunError> {
+        // The monitor period comes at the end, for all services together.
+        let monitors = false;
         // A dependency that must complete, such as a migration, is waited for even if an earlier deploy started it.
         if condition == Condition::Completed {
-            return self.wait(context, &[target], Monitored::None);
+            return self.wait(context, &[target], monitors);
         }
         // A dependency that this deploy leaves alone gets a short wait at most, which cannot fail the deploy.
         if let Some(before_deploy) = untouched.left_alone.get(name) {
             self.await_briefly_if_down(context, before_deploy, target);
             return Ok(());
         }
-        self.wait(context, &[target], Monitored::None)
+        self.wait(context, &[target], monitors)
     }
 
     /// Gives an unchanged dependency a short time to start, if it had no running task before the deploy.
@@ -262,11 +301,15 @@ impl PlanRun<'_> {
     }
 
     /// Waits for `targets`, unless the run is detached. The error says whether the services are at fault.
-    fn wait(&mut self, context: &mut CommandContext, targets: &[Target], monitored: Monitored) -> Result<(), RunError> {
+    fn wait(&mut self, context: &mut CommandContext, targets: &[Target], monitors: bool) -> Result<(), RunError> {
         let Some(waiter) = &self.waiter else { return Ok(()) };
-        let waiter = if self.stays_up { waiter.failing_fast(monitored) } else { waiter.judging_sites() };
+        let waiter = if self.stays_up { waiter.failing_fast(monitors) } else { waiter.judging_sites() };
         let Err(error) = self.observer.wait(context, &waiter, targets) else { return Ok(()) };
+        Err(self.blame(context, error))
+    }
 
+    /// Decides whether the new specs are at fault for the error of a wait.
+    fn blame(&self, context: &mut CommandContext, error: CommandError) -> RunError {
         let blames_specs = match &error {
             CommandError::ServiceFailed(_) => true,
             // A timeout is blamed on the services only if the leader still answers. Otherwise it may come from an
@@ -276,7 +319,7 @@ impl PlanRun<'_> {
                 is_timeout && self.lease.try_renew(context)
             }
         };
-        Err(RunError { error: Box::new(error), blames_specs })
+        RunError { error: Box::new(error), blames_specs }
     }
 
     /// Returns the service of `step` and the state that it must reach. Returns `None` if the step needs no waiting.
@@ -301,22 +344,6 @@ impl PlanRun<'_> {
         };
         Some(Target { service, goal, written: written.map(|written| written.revision) })
     }
-}
-
-/// Begins the check of the logins that `plan` may break. An unchanged service that has never worked counts as changed.
-fn begin_login_check(
-    context: &mut CommandContext,
-    plan: &DeployPlan,
-    untouched: &Untouched,
-) -> Result<LoginCheck, Failure> {
-    let written = plan.steps.iter().filter(|step| step.kind == Kind::Service && step.action() != Action::Keep);
-    let mut changed: Vec<&str> = written.map(|step| step.name.as_str()).collect();
-    changed.extend(untouched.never_worked.keys().map(String::as_str));
-    let mut check = LoginCheck::begin(context, &changed)?;
-    for name in untouched.never_worked.keys() {
-        check.judge_again(name);
-    }
-    Ok(check)
 }
 
 /// Returns whether a write was refused, for example because its spec is invalid. The loss of the lease (code `Aborted`)

@@ -2,6 +2,7 @@
 //!
 //! A thread renews the lease, and gives it back when the process gets SIGINT or SIGTERM.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -22,11 +23,13 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{monotonic, wall_ms};
-use skep_base::types::Code;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::handover::{self, Handover};
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
 };
+use skep_base::types::{Code, Kind, Object};
 use skep_transport::client::{Client, ClientError};
 
 /// The lease of one stack. The caller must always end it with [`Self::finish`], even after an error. Otherwise other
@@ -54,6 +57,9 @@ struct HeldLease {
     /// The command holds this lock during each write. After a signal, the renewing thread takes the lock before it
     /// gives the lease back. A write in progress thus finishes first, and is included in the stack's revision.
     writing: Mutex<()>,
+    /// The warning for a user who interrupts the command, once there is something to say.
+    farewell: OnceLock<String>,
+    json: bool,
 }
 
 /// The result of one attempt to renew a lease.
@@ -91,8 +97,14 @@ impl Lease {
         origin: Origin,
         waiter: &Waiter,
     ) -> Result<Self, Failure> {
-        let held =
-            Arc::new(HeldLease { stack: stack.to_owned(), origin, id: OsEntropy.next_u64(), writing: Mutex::new(()) });
+        let held = Arc::new(HeldLease {
+            stack: stack.to_owned(),
+            origin,
+            id: OsEntropy.next_u64(),
+            writing: Mutex::new(()),
+            farewell: OnceLock::new(),
+            json: context.out.json,
+        });
         heartbeat::set_activity(&format!("waiting until the stack {stack} is free"));
         let is_granted = held.acquire(context, purpose, waiter)?;
         if !is_granted {
@@ -115,6 +127,43 @@ impl Lease {
     /// Returns false if the command runs without a lease, as in a swarm that is too old for leases.
     pub const fn is_held(&self) -> bool {
         self.held.is_some()
+    }
+
+    /// Returns the name of the stack, if the lease is held.
+    pub fn stack(&self) -> Option<&str> {
+        self.held.as_ref().map(|held| held.stack.as_str())
+    }
+
+    /// Asks the leader to finish `work` if this command dies. An older leader ignores that.
+    pub fn hand_over(&self, context: &mut CommandContext, work: Handover) -> Result<(), ClientError> {
+        let Some(held) = &self.held else { return Ok(()) };
+        let stack = &held.stack;
+        let undoes = work.undo_to.is_some() && has_handovers(context);
+        let sequel = if undoes { "goes on, and is rolled back if it fails" } else { "goes on" };
+        held.farewell.get_or_init(|| {
+            format!(
+                "interrupted: no further service is changed; what has begun {sequel}; see `skep stack history {stack}`"
+            )
+        });
+        let step = DeployStep { handover: Some(work), ..DeployStep::new(held.id, LeaseAction::Renew) };
+        context.client.deploy_step(stack, &step, context.timeout)
+    }
+
+    /// Keeps exactly these jobs from starting a retry. An older leader ignores that.
+    pub fn hold_jobs(&self, context: &mut CommandContext, jobs: &BTreeSet<String>) -> Result<(), ClientError> {
+        let Some(held) = &self.held else { return Ok(()) };
+        let step = DeployStep { held_jobs: Some(jobs.clone()), ..DeployStep::new(held.id, LeaseAction::Renew) };
+        context.client.deploy_step(&held.stack, &step, context.timeout)
+    }
+
+    /// Asks for a new round of visits to the stack's sites. Returns false if the swarm is too old for that.
+    pub fn ask_for_visits(&self, context: &mut CommandContext) -> Result<bool, ClientError> {
+        match &self.held {
+            Some(held) if has_handovers(context) => {
+                held.send(&mut context.client, LeaseAction::Visit, context.timeout).map(|()| true)
+            }
+            _ => Ok(false),
+        }
     }
 
     /// Renews the lease, and then calls `write` with a timeout that runs out before the lease can expire.
@@ -304,6 +353,9 @@ impl HeldLease {
             // If this request fails, the lease expires.
             let _ = self.send(client, LeaseAction::Finish(DeployOutcome::Interrupted), REQUEST_TIMEOUT);
         }
+        if let Some(farewell) = self.farewell.get() {
+            warn(self.json, &clean(farewell));
+        }
         let _ = signal_hook::low_level::emulate_default_handler(signal);
     }
 }
@@ -334,6 +386,13 @@ impl Signals {
     }
 }
 
+/// Returns whether all managers can order visits and finish a deploy. If the level cannot be read, the next request fails too.
+fn has_handovers(context: &mut CommandContext) -> bool {
+    let is_older = |object| matches!(object, Object::Cluster(cluster) if cluster.feature_level < handover::LEVEL);
+    let clusters = context.client.list_as(Kind::Cluster, &Filter::default(), false, context.timeout, is_older);
+    !clusters.unwrap_or_default().contains(&true)
+}
+
 /// Returns whether a command may go on after the leader has refused its lease with `code`.
 fn may_go_on_without_lease(purpose: Purpose, code: Code) -> bool {
     match code {
@@ -350,10 +409,10 @@ fn may_go_on_without_lease(purpose: Purpose, code: Code) -> bool {
 fn wait_until_free(context: &mut CommandContext, stack: &str, poll: &mut Poll) -> bool {
     while poll.pause() {
         match context.client.record::<StackLease>(stack, false, poll.read_timeout()) {
-            Ok(Some(_)) => {}
+            Ok(Some(stored)) if !stored.value.is_abandoned => {}
             Err(error) if is_transient(&error) => {}
             // After any other error, the caller asks for the lease again, and reports the error of that request.
-            Ok(None) | Err(_) => return true,
+            Ok(_) | Err(_) => return true,
         }
     }
     false

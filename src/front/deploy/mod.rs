@@ -28,10 +28,11 @@
 //! - Every write of a plan goes through [`lease::Lease::write`], which first renews the lease. A command that has lost
 //!   its lease therefore writes nothing more.
 //! - Every path gives the lease back, also after SIGINT and SIGTERM. If the client dies, the leader ends the lease.
+//!   Before that it judges what `skep up` has written, and undoes it if it fails (`manager::finisher`).
 //! - A deploy is rolled back only if it has failed, and not if the command has merely lost its manager.
 //!
-//! Not here: what a Compose file means and how it differs from the swarm (`front::stack`), and flags and tables
-//! (`front::cli`).
+//! Not here: what a Compose file means and how it differs from the swarm (`front::stack`), whether a deploy is good
+//! (`manager::verdict`), and flags and tables (`front::cli`).
 //!
 //! A part may import only from parts above it.
 //!
@@ -49,7 +50,8 @@
 //! | `options` | the options of one deploy |
 //! | `planning` | plans a deploy, and asks before it takes something away |
 //! | `untouched` | finds the unchanged services, whose trouble does not fail a deploy |
-//! | `logins` | fails a command that leaves a route whose login admits nobody |
+//! | `sites` | reads the sites before and after the writes, for the verdict |
+//! | `migrations` | waits for the one-shot jobs that a plan would cut short |
 //! | `apply` | writes the steps of a plan in order, and waits for their services |
 //! | `rollback` | returns a stack to an earlier revision |
 //! | `rollout` | **one deploy**, from the lease to the outcome |
@@ -62,7 +64,7 @@ mod backups;
 pub mod git;
 pub mod images;
 pub mod lease;
-pub mod logins;
+mod migrations;
 pub mod mounts;
 pub mod observer;
 pub mod options;
@@ -73,6 +75,7 @@ pub mod queries;
 pub mod removal;
 pub mod rollback;
 pub mod rollout;
+pub mod sites;
 pub mod start_stop;
 mod untouched;
 pub mod wait;

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use super::apply::{self, PlanRun, RunError};
 use super::lease::Lease;
+use super::migrations;
 use super::observer::{Observer, with_warnings};
 use super::queries::{no_history, read_history, swarm};
 use super::untouched::Untouched;
@@ -61,7 +62,7 @@ pub fn run(
         .map_err(cannot("roll back stack", stack))?;
 
     // Errors are not returned at once from here on, because the lease must be given back first.
-    let mut run = PlanRun { lease: &lease, observer, waiter: None, stays_up: true, settled: None };
+    let mut run = PlanRun { lease: &lease, observer, waiter: None, stays_up: true, settled: None, handover: None };
     let rolled_back = plan_and_carry_out(context, &mut run, stack, options, wait);
     let outcome_for_history = run.outcome(&rolled_back);
     apply::finish_run(context, lease, outcome_for_history, &rolled_back);
@@ -105,23 +106,23 @@ fn plan_and_carry_out(
 /// for. The rollback itself gets a new deadline.
 pub fn undo(
     context: &mut CommandContext,
-    lease: &Lease,
+    run: &mut PlanRun<'_>,
     stack: &str,
     wait: WaitOptions,
     waiter: &Waiter,
-    observer: &mut dyn Observer,
     cause: &mut CommandError,
 ) -> DeployOutcome {
-    let (to, rollback) = match plan_undo(context, lease, stack, waiter) {
+    let (to, rollback) = match plan_undo(context, run.lease, stack, waiter) {
         Ok(planned) => planned,
         Err(why) => {
             add_to_hint(cause, format!("nothing was rolled back, and the services stay as they were deployed: {why}"));
             return DeployOutcome::Failed;
         }
     };
-    observer.rolling_back(context, cause, to);
-    let mut run = PlanRun { lease, observer, waiter: Some(Waiter::new(context, wait)), stays_up: true, settled: None };
-    let rolled_back = carry_out(context, &mut run, to, rollback);
+    run.observer.rolling_back(context, cause, to);
+    run.waiter = Some(Waiter::new(context, wait));
+    run.stays_up = true;
+    let rolled_back = carry_out(context, run, to, rollback);
     let rollback_note = match &rolled_back {
         Ok(()) => format!("the stack was rolled back, and all its services run revision {to} again"),
         Err(failed) => describe_failed_rollback(stack, to, &failed.error),
@@ -170,6 +171,8 @@ fn plan_undo(
         let risks = rollback.risks.join(", and ");
         return Err(format!("in revision {to}, {risks}; `skep stack rollback --to {to} {stack}` asks and rolls back"));
     }
+    migrations::await_jobs(context, lease, &rollback.plan, waiter)
+        .map_err(|failure| format!("{}; {}; `skep up` waits again", failure.message, failure.hint))?;
     let migrating =
         wait_for_migrations(context, &rollback.plan, waiter).map_err(|error| error.into_status().message)?;
     if let Some(task) = migrating {

@@ -20,6 +20,7 @@ use crate::command::heartbeat;
 use crate::command::output::warn;
 use crate::stack::{DeployPlan, Stack, Swarm, Warnings};
 use skep_base::types::object::{Runtime, Service};
+use skep_base::types::workload::handover::Handover;
 use skep_base::types::workload::revision::{GitCommit, Purpose};
 use skep_transport::client::ClientError;
 
@@ -109,17 +110,18 @@ fn deploy_under_lease(
 ) -> Result<Option<KnownGaps>, CommandError> {
     let mut run = PlanRun {
         lease: &lease,
-        observer: &mut *observer,
+        observer,
         waiter: if options.is_detached { None } else { Some(waiter.clone()) },
         stays_up: options.stays_up,
         settled: None,
+        handover: None,
     };
     let mut deployed = plan_and_carry_out(context, &mut run, stack, options);
 
     let outcome_for_history = match &mut deployed {
         // The new specs are at fault, so roll back while the lease is still held.
         Err(failed) if failed.blames_specs && options.rolls_back => {
-            rollback::undo(context, &lease, &stack.name, options.wait, waiter, observer, &mut failed.error)
+            rollback::undo(context, &mut run, &stack.name, options.wait, waiter, &mut failed.error)
         }
         _ => run.outcome(&deployed),
     };
@@ -138,6 +140,14 @@ fn plan_and_carry_out(
     let plan = make_plan(context, stack, options, run.observer)
         .map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
     let former_backup_gaps = KnownGaps::read(context, &plan);
+    if options.stays_up && run.lease.is_held() {
+        let history = read_history(context, &stack.name).map_err(repeatable)?;
+        let mut work = Handover::default();
+        work.undo_to = if options.rolls_back { history.last_good() } else { None };
+        work.has_own_check = plan.storage.before_unknown_image.is_some();
+        work.baseline.working = history.expected_sites.into_iter().map(|address| (address, None)).collect();
+        run.handover = Some(work);
+    }
     carry_out(context, run, stack, plan)?;
     Ok(former_backup_gaps)
 }

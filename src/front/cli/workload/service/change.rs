@@ -16,8 +16,8 @@ use crate::command::pinned;
 use crate::command::port_warnings::{PortChange, warn_of_ports};
 use crate::command::protections::{self, Consent};
 use crate::deploy::images::pin;
-use crate::deploy::logins::LoginCheck;
 use crate::deploy::queries::swarm;
+use crate::deploy::sites::SiteCheck;
 use crate::deploy::wait::{Goal, Target, Waiter};
 use crate::stack::{Loss, LossKind, NAMESPACE_LABEL};
 use skep_base::sys::time::monotonic;
@@ -65,10 +65,10 @@ pub fn create(
     warn_of_ports(context, &[(&spec, PortChange::Publishes)]);
     let is_routed = route::is_routed(&spec.annotations.labels);
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
-    let logins = (is_routed && args.change.waits()).then(|| LoginCheck::begin(context, &[&name])).transpose()?;
+    let logins = (is_routed && args.change.waits()).then(|| SiteCheck::of_service(context, &name)).transpose()?;
     write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)?;
     if let Some(logins) = logins {
-        logins.finish(context)?;
+        logins.finish(context, None)?;
     }
     if is_routed {
         let filter = Filter { names: vec![name], ..Filter::default() };
@@ -94,7 +94,7 @@ pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         waiter.judging_sites().wait(context, &[target])?;
     }
     if let Some(logins) = logins {
-        logins.finish(context)?;
+        logins.finish(context, None)?;
     }
     if is_routed {
         let filter = Filter { id_prefixes: vec![written.id.to_string()], ..Filter::default() };
@@ -109,12 +109,12 @@ fn begin_login_check(
     context: &mut CommandContext,
     service: &str,
     args: &ChangeArgs,
-) -> Result<Option<LoginCheck>, Failure> {
+) -> Result<Option<SiteCheck<'static>>, Failure> {
     if !args.waits() {
         return Ok(None);
     }
     let Ok(summary) = context.client.service(service, false, context.timeout) else { return Ok(None) };
-    LoginCheck::begin(context, &[&summary.service.spec.annotations.name]).map(Some)
+    SiteCheck::of_service(context, &summary.service.spec.annotations.name).map(Some)
 }
 
 /// Reads the facts about the swarm that decide whether an update of this service leaves a gap without a running task.
@@ -231,7 +231,7 @@ pub fn rollback(
     let logins = begin_login_check(context, service, args)?;
     write_and_wait(context, "roll back service", writes, &Goal::Update, args)?;
     if let Some(logins) = logins {
-        logins.finish(context)?;
+        logins.finish(context, None)?;
     }
     if let Ok(ServiceSummary { service, .. }) = context.client.service(service, true, context.timeout)
         && route::is_routed(&service.spec.annotations.labels)

@@ -74,7 +74,7 @@ fn running_row(lease: &StackLease) -> Value {
         "time": in_seconds(lease.began),
         "author": lease.author,
         "commit": lease.commit.as_ref().map(ToString::to_string),
-        "outcome": lease.purpose.activity(),
+        "outcome": format!("{}{}", lease.purpose.activity(), if lease.is_abandoned { ", by the leader" } else { "" }),
     })
 }
 

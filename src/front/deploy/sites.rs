@@ -1,0 +1,185 @@
+//! Reads the sites before and after a command's writes, so that `manager::verdict` can compare them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::lease::Lease;
+use super::wait::{Waiter, steady_ms, with_log};
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, repeatable};
+use crate::command::exit::Failure;
+use crate::command::heartbeat;
+use crate::command::output::warn;
+use crate::stack::stack_labels;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::handover::Baseline;
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::https::status::{Problem, RouteStatus, Scope, Severity, SiteVisit};
+use skep_manager::verdict::{self, Site, SiteFacts, Sites, Verdict};
+use skep_transport::client::ClientError;
+
+/// Fails a command that has broken a site, or has left a login through which nobody can get in.
+#[derive(Default)]
+pub struct SiteCheck<'a> {
+    /// The names of the services that the command changes.
+    changed: BTreeSet<String>,
+    /// The lease of the stack whose sites are compared. Without it, only the logins are.
+    lease: Option<&'a Lease>,
+    /// Whether the swarm has accepted the last request for visits. An older one makes none.
+    has_visits: bool,
+    pub baseline: Baseline,
+}
+
+impl<'a> SiteCheck<'a> {
+    /// Notes the logins before a write to one service.
+    pub fn of_service(context: &mut CommandContext, name: &str) -> Result<Self, Failure> {
+        Self::begin(context, None, [name.to_owned()].into(), &BTreeSet::new())
+    }
+
+    /// Notes the sites before the first write to the services `changed`, which include those that have `never_worked`.
+    pub fn begin(
+        context: &mut CommandContext,
+        lease: Option<&'a Lease>,
+        changed: BTreeSet<String>,
+        never_worked: &BTreeSet<String>,
+    ) -> Result<Self, Failure> {
+        let mut check = Self { changed, lease, ..Self::default() };
+        if check.changed.is_empty() {
+            return Ok(check);
+        }
+        let began = monotonic();
+        check.ask_for_visits(context)?;
+        loop {
+            let facts = check.read(context)?;
+            if facts.visited().all(|(_, visit)| visit.is_fresh) || monotonic().since(began) >= BASELINE_WAIT {
+                check.baseline = verdict::baseline(&facts, never_worked);
+                return Ok(check);
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Waits for the verdict on the sites. Call it once the services have converged. With a `waiter`, a site that still
+    /// fails at its deadline is an error.
+    pub fn finish(mut self, context: &mut CommandContext, waiter: Option<&Waiter>) -> Result<(), CommandError> {
+        if self.changed.is_empty() {
+            return Ok(());
+        }
+        if !self.baseline.working.is_empty() {
+            self.ask_for_visits(context)?;
+        }
+        let began = monotonic();
+        let mut sites = Sites::new(steady_ms(), self.baseline.clone(), self.changed.clone());
+        loop {
+            let facts = self.read(context)?;
+            match sites.judge(steady_ms(), &facts) {
+                Verdict::Good => break,
+                Verdict::Failed(fault) => return Err(CommandError::ServiceFailed(with_log(context, fault))),
+                Verdict::Watching => {}
+                Verdict::Waiting { obstacle, .. } => {
+                    // Services that have converged at the last moment still get their visit.
+                    let had_time = monotonic().since(began) >= BASELINE_WAIT;
+                    if had_time
+                        && let Some(waiter) = waiter
+                        && waiter.time_left().is_zero()
+                    {
+                        return Err(waiter.timed_out("a site does not work", &obstacle).into());
+                    }
+                    heartbeat::set_activity(&obstacle);
+                }
+            }
+            std::thread::sleep((monotonic().since(began) / 10).clamp(POLL, LONGEST_POLL));
+        }
+        for warning in &sites.warnings {
+            warn(context.out.json, warning);
+        }
+        Ok(())
+    }
+
+    fn ask_for_visits(&mut self, context: &mut CommandContext) -> Result<(), Failure> {
+        if let Some(lease) = self.lease {
+            self.has_visits = lease.ask_for_visits(context).map_err(repeatable)?;
+        }
+        Ok(())
+    }
+
+    /// Repeats a failing read for a while. To take it for "no routes" would pass a broken site.
+    fn read(&self, context: &mut CommandContext) -> Result<SiteFacts, Failure> {
+        let began = monotonic();
+        loop {
+            match self.try_read(context) {
+                Ok(facts) => return Ok(facts),
+                Err(_) if monotonic().since(began) < READ_WAIT => std::thread::sleep(POLL),
+                Err(error) => return Err(Failure::from(error).while_attempting(|| "cannot check the sites".to_owned())),
+            }
+        }
+    }
+
+    fn try_read(&self, context: &mut CommandContext) -> Result<SiteFacts, ClientError> {
+        let timeout = context.timeout;
+        let client = &mut context.client;
+        let mut facts = SiteFacts::default();
+        for mut route in if_present(client.http_routes(&Filter::default(), false, timeout))?.unwrap_or_default() {
+            if !self.has_visits {
+                route.visit = Some(inferred_visit(&route));
+            }
+            let is_changed = route.is_protected && self.changed.contains(&route.service);
+            let needs_login = is_changed || route.problems.iter().any(Problem::closes_login);
+            let summary = if needs_login { if_present(client.service(&route.service, false, timeout))? } else { None };
+            facts.sites.push(match summary {
+                Some(summary) => Site::new(route, &summary.service.spec),
+                None => Site { route, login: None },
+            });
+        }
+
+        let Some(stack) = self.lease.and_then(Lease::stack) else { return Ok(facts) };
+        let filter = Filter { labels: stack_labels(Some(stack)), ..Filter::default() };
+        facts.stack =
+            client.services(&filter, false, timeout)?.into_iter().map(|summary| summary.service.spec).collect();
+        if let Some(routed) = facts.stack.iter().find(|spec| !route::ports(&spec.annotations.labels).is_empty()) {
+            facts.outages = client.readiness(&routed.annotations.name, timeout)?.unwrap_or_default().outages;
+        }
+        Ok(facts)
+    }
+}
+
+/// Stands in for the visit that an older swarm does not make, with the server errors that its entry nodes have noticed.
+fn inferred_visit(route: &RouteStatus) -> SiteVisit {
+    let is_failure = |problem: &&Problem| {
+        problem.scope == Scope::Backend && problem.severity == Severity::Error && !problem.closes_login()
+    };
+    let has_tasks = route.ready_tasks.is_some_and(|count| count > 0);
+    let failure = if has_tasks { route.problems.iter().find(is_failure) } else { None };
+    SiteVisit { is_fresh: true, status: None, failure: failure.map(|problem| problem.text.clone()) }
+}
+
+/// Returns `None` for what does not exist, is hidden from this user, or is unknown to an older swarm.
+fn if_present<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match read {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.is_definite() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// How long a failing read is repeated. An election ends within this time.
+const READ_WAIT: Duration = Duration::from_secs(10);
+/// The longest wait for the visits before a deploy. After it, the last results of the entry nodes count.
+const BASELINE_WAIT: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(100);
+const LONGEST_POLL: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skep_base::types::{Code, Status};
+
+    #[test]
+    fn a_failed_read_does_not_pass_for_a_swarm_without_routes() {
+        let status = |code| Status::new(code, "no");
+        assert_eq!(if_present::<()>(Err(ClientError::Refused(status(Code::Unimplemented)))), Ok(None));
+        assert!(if_present::<()>(Err(ClientError::Refused(status(Code::Unavailable)))).is_err());
+        assert!(if_present::<()>(Err(ClientError::Lost(status(Code::DeadlineExceeded)))).is_err());
+    }
+}
