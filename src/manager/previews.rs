@@ -22,6 +22,7 @@ use skep_base::types::preview::{LEVEL, Preview};
 use skep_base::types::user::{Rights, User};
 use skep_base::types::workload::pushed::{self, PushedImage};
 use skep_base::types::workload::revision::{DeployStep, LeaseAction, Purpose, StackHistory, StackLease};
+use skep_base::types::workload::variables::{self, StackVariables};
 use skep_base::types::workload::volumes::paths::StackData;
 use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL, is_name};
 use skep_base::types::workload::wire::WorkloadWrite;
@@ -66,13 +67,14 @@ pub fn rights(state: &State, user: &User) -> Rights {
     rights
 }
 
-/// Returns the stack to which a write adds something: a deploy, an image or an object.
+/// Returns the stack to which a write adds something: a deploy, an image, a variable or an object.
 pub fn stack_filled_by(write: &WorkloadWrite) -> Option<String> {
     let annotations = match write {
         WorkloadWrite::Deploy { stack, step } if purpose_of(step) == Some(Purpose::Deploy) => {
             return Some(stack.clone());
         }
         WorkloadWrite::PutImage { name, .. } => return pushed::stack_of(name),
+        WorkloadWrite::Record(write) if variables::are_stored_by(write) => return Some(write.key.clone()),
         WorkloadWrite::CreateService(spec) => &spec.annotations,
         WorkloadWrite::CreateSecret(spec) => &spec.annotations,
         WorkloadWrite::CreateConfig(spec) => &spec.annotations,
@@ -109,8 +111,9 @@ pub fn check_writer(state: &State, user: Option<&User>, write: &WorkloadWrite) -
 /// Returns the operations that make `stack` a preview of `pattern`.
 pub fn create(state: &State, stack: &str, pattern: &str) -> Result<Vec<Operation>, Status> {
     check_vacant(state, stack, pattern)?;
-    // An admin's deploy of the same name may be about to begin.
-    let mut operations = vec![records::require_absent::<StackLease>(stack)];
+    // An admin's deploy of the same name may be about to begin, or its variables about to be stored.
+    let mut operations =
+        vec![records::require_absent::<StackLease>(stack), records::require_absent::<StackVariables>(stack)];
     operations.extend(records::put(state, &Preview { stack: stack.to_owned(), pattern: pattern.to_owned() })?);
     Ok(operations)
 }
@@ -123,6 +126,7 @@ pub fn check_vacant(state: &State, stack: &str, pattern: &str) -> Result<(), Sta
         || has_objects(state, stack)
         || has_similar_names(state, stack)
         || has_data(state, stack)
+        || has_variables(state, stack)
         || images_of(state, stack).next().is_some()
         || records::list::<User>(state).any(|user| user.stacks.iter().any(|named| overlaps(stack, named)));
     if !is_taken {
@@ -138,7 +142,7 @@ pub fn check_vacant(state: &State, stack: &str, pattern: &str) -> Result<(), Sta
 /// The record stays while the preview has anything else, so that its deployer can still remove the rest.
 pub fn clear_up(state: &State, stack: &str) -> Vec<Operation> {
     let mut operations = Vec::new();
-    let mut has_remains = has_objects(state, stack);
+    let mut has_remains = has_objects(state, stack) || has_variables(state, stack);
 
     let used_elsewhere = names::used_outside(state, stack);
     for image in images_of(state, stack) {
@@ -211,6 +215,10 @@ fn has_data(state: &State, stack: &str) -> bool {
         }
     }
     false
+}
+
+fn has_variables(state: &State, stack: &str) -> bool {
+    records::get::<StackVariables>(state, stack).is_some()
 }
 
 fn images_of<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = PushedImage> + 'a {

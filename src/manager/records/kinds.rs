@@ -22,6 +22,7 @@ use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
 use skep_base::types::workload::stream;
+use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::paths::StackData;
 use skep_base::types::workload::volumes::{self, Claim};
 use skep_consensus::store::State;
@@ -60,6 +61,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<StackHistory>(),
     Entry::of::<StackLease>(),
     Entry::of::<ServiceDefaults>(),
+    Entry::of::<StackVariables>(),
     Entry::of::<HttpsSettings>(),
     #[cfg(any(test, feature = "testing"))]
     Entry::of::<super::testing::Note>(),

@@ -21,6 +21,7 @@ pub mod requests;
 mod rules;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod variables;
 mod write;
 
 pub use feed::Feed;

@@ -20,7 +20,8 @@ use skep_base::types::workload::https::{certificate, dns, entry, renewal};
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
 use skep_base::types::workload::{
-    backup, defaults, disk, failover, https, node_list, outdated, path_test, pushed, revision, stream, survey, volumes,
+    backup, defaults, disk, failover, https, node_list, outdated, path_test, pushed, revision, stream, survey,
+    variables, volumes,
 };
 use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, preview, receiver, user};
 use skep_front::command::remote::Context;
@@ -91,6 +92,7 @@ fn formats() -> Vec<Format> {
         record::<revision::StackLease>(),
         record::<user::Successions>(),
         record::<user::User>(),
+        record::<variables::StackVariables>(),
         record::<volumes::Claim>(),
         record::<volumes::paths::StackData>(),
         body::<backup::order::Event>("backup-event"),

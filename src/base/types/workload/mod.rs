@@ -51,6 +51,7 @@ pub mod status;
 pub mod stream;
 pub mod survey;
 pub mod tunnel;
+pub mod variables;
 pub mod volumes;
 pub mod wire;
 

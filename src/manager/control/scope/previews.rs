@@ -2,8 +2,10 @@
 
 use super::Scope;
 use crate::users::fields;
-use crate::{previews, volumes};
+use crate::{previews, records, volumes};
+use skep_base::types::preview::Preview;
 use skep_base::types::workload::revision::Purpose;
+use skep_base::types::workload::variables;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Operation, Status};
 use skep_consensus::store::State;
@@ -15,6 +17,12 @@ impl Scope {
     pub fn admit(scope: Option<Self>, state: &State, write: &WorkloadWrite) -> Result<Vec<Operation>, Status> {
         let Some(mut scope) = scope else {
             previews::check_writer(state, None, write)?;
+            if let WorkloadWrite::Record(record) = write
+                && variables::are_stored_by(record)
+            {
+                // A deployer who is creating a preview of this name right now would get to read the values.
+                return Ok(vec![records::require_absent::<Preview>(&record.key)]);
+            }
             return Ok(Vec::new());
         };
         let operations = scope.create_preview(state, write)?;
@@ -51,13 +59,14 @@ impl Scope {
 
     /// Makes a new stack a preview of the user, if the write is the first of a command that can create one.
     ///
-    /// `skep up` pushes its images before it takes the lease. A removal counts too, because the later steps of its
-    /// lease need the right to the stack. The end of that lease drops the empty preview again.
+    /// `skep up` pushes its images before it takes the lease, and `skep env` comes before both. A removal counts too,
+    /// because the later steps of its lease need the right to the stack. The end of that lease drops the empty preview
+    /// again.
     fn create_preview(&mut self, state: &State, write: &WorkloadWrite) -> Result<Vec<Operation>, Status> {
         let stack = if let WorkloadWrite::Deploy { stack, step } = write {
             let may_create = matches!(previews::purpose_of(step), Some(Purpose::Deploy | Purpose::Remove));
             may_create.then(|| stack.clone())
-        } else if matches!(write, WorkloadWrite::PutImage { .. }) {
+        } else if matches!(write, WorkloadWrite::PutImage { .. } | WorkloadWrite::Record(_)) {
             previews::stack_filled_by(write)
         } else {
             None

@@ -24,6 +24,7 @@ use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
+use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::StackData;
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
@@ -228,6 +229,8 @@ impl Scope {
             User::KIND => Ok(retain(page, |user: User| user.id == self.user.id)),
             Alert::KIND if self.is_viewer() => Ok(rewrite(page, |alert: &mut Alert| alert.detail.clear())),
             Alert::KIND => Ok(retain(page, |alert: Alert| is_own(&alert))),
+            StackVariables::KIND if self.is_viewer() => Ok(rewrite(page, StackVariables::hide_values)),
+            StackVariables::KIND => Ok(retain(page, |variables: StackVariables| self.has_stack(&variables.stack))),
             kind if self.is_viewer() || SWARM_WIDE_RECORDS.contains(&kind) => Ok(page),
             Delivery::KIND => {
                 Ok(rewrite(page, |delivery: &mut Delivery| delivery.entries.retain(|entry| is_own(&entry.alert))))

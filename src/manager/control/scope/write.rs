@@ -9,7 +9,9 @@ use crate::settings::limits;
 use crate::users::fields;
 use skep_base::types::api::Write;
 use skep_base::types::object::{Annotations, Service, ServiceSpec};
+use skep_base::types::record::Record as _;
 use skep_base::types::workload::revision::Purpose;
+use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Kind, Object, Status};
@@ -93,6 +95,12 @@ impl Scope {
             WorkloadWrite::ClaimVolume { name, .. } if self.sources(state)(name) => Ok(()),
             WorkloadWrite::ClaimVolume { name, .. } => Err(self.outside("the volume or bind mount", name)),
             WorkloadWrite::ReleaseVolume { name, node: None } => self.check_volume_removal(state, name),
+            WorkloadWrite::Record(record) if record.kind == StackVariables::KIND => {
+                if self.previews.contains(&record.key) {
+                    return Ok(());
+                }
+                Err(self.for_admins("changing variables outside the user's previews"))
+            }
             WorkloadWrite::Record(_)
             | WorkloadWrite::ReleaseVolume { .. }
             | WorkloadWrite::Transfer { .. }

@@ -32,6 +32,7 @@ use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::revision::{DeniedDeploy, DeployStep, LeaseAction};
 use skep_base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
 use skep_base::types::workload::survey::Adoption;
+use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::transfer::{self, Step};
 use skep_base::types::workload::wire::{
     AttachmentAction, NodeCall, NodeReport, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
@@ -322,6 +323,9 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::Record(RecordWrite { kind, .. }) if kind == AlertSettings::KIND => {
             does(write_permission(&kind), "updates", "the settings of alerts")
         }
+        WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == StackVariables::KIND => {
+            (write_permission(&kind), Some(variables_action(key, &edit)))
+        }
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == User::KIND => {
             (write_permission(&kind), Some(user_action(key, &edit)))
         }
@@ -354,6 +358,20 @@ fn user_action(name: String, edit: &Edit) -> Action {
         (_, Edit::Remove) => Action::new("removes", "user").named(name),
         _ => Action::new("renews", "the key of user").named(name),
     }
+}
+
+/// Names the variables that an edit sets or removes, and never a value.
+fn variables_action(stack: String, edit: &Edit) -> Action {
+    let parse = |json: &Sensitive| StackVariables::from_json(&json.0).unwrap_or_default();
+    let (old, new) = match edit {
+        Edit::Put(json) => (StackVariables::default(), parse(json)),
+        Edit::Update { before, after } => (parse(before), parse(after)),
+        Edit::Remove => return Action::new("removes", "the variables of stack").named(stack),
+    };
+    let set = new.values.keys().filter(|name| old.values.get(*name) != new.values.get(*name));
+    let removed = old.values.keys().filter(|name| !new.values.contains_key(*name));
+    let names: Vec<String> = set.chain(removed).map(|name| quoted(name)).collect();
+    Action::new("changes", "the variables of stack").named(stack).with(format_args!("({:.300})", names.join(", ")))
 }
 
 fn transfer_action(action: &transfer::Action) -> Rule {

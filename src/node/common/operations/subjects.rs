@@ -17,6 +17,7 @@ use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, E
 use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose, StackLease};
 use skep_base::types::workload::stream::{Request, VolumeAction};
+use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::{STACK_LABEL, transfer};
 use skep_base::types::workload::wire::{NodeReport, WorkloadWrite};
 use skep_base::types::{self, Object};
@@ -120,6 +121,9 @@ pub(super) fn of_workload_write(write: &WorkloadWrite) -> Subject {
             let target =
                 serde_json::from_slice::<DeployStep>(step.as_bytes()).ok().map(|step| Target::Lease(step.action));
             Subject { stack: stack.clone(), target, ..Subject::of(Kind::Stack) }
+        }
+        WorkloadWrite::Record(write) if write.kind == StackVariables::KIND => {
+            Subject { stack: write.key.clone(), ..Subject::of(Kind::Stack) }
         }
         WorkloadWrite::Record(write) => Subject::of(match write.kind.as_str() {
             BackupSettings::KIND | BackupRequest::KIND | Standby::KIND => Kind::Backup,

@@ -2,6 +2,7 @@
 
 mod previews;
 mod roles;
+mod variables;
 
 use super::*;
 use skep_base::codec::envelope;

@@ -15,7 +15,7 @@ use skep_base::types::workload::wire::{WorkloadRead, WorkloadWrite};
 use skep_manager::control::scope::Scope;
 use skep_manager::records;
 
-const STACK: &str = "shop-pr-1";
+pub(super) const STACK: &str = "shop-pr-1";
 
 fn user() -> User {
     User {
@@ -25,23 +25,23 @@ fn user() -> User {
     }
 }
 
-fn ci() -> Principal {
+pub(super) fn ci() -> Principal {
     Principal::User(user().reference())
 }
 
 /// Returns a swarm in which the deployer has pushed an image for `STACK`.
-fn world() -> World {
+pub(super) fn world() -> World {
     let mut world = World::new();
     world.apply(records::put(&world.state(), &user()).unwrap());
     world.write(ci(), push(STACK)).unwrap();
     world
 }
 
-fn push(stack: &str) -> WorkloadWrite {
+pub(super) fn push(stack: &str) -> WorkloadWrite {
     WorkloadWrite::PutImage { name: format!("skep.alt/{stack}/web"), version: version("56") }
 }
 
-fn lease(action: LeaseAction) -> WorkloadWrite {
+pub(super) fn lease(action: LeaseAction) -> WorkloadWrite {
     let step = serde_json::json!(DeployStep::new(1, action)).to_string();
     WorkloadWrite::Deploy { stack: STACK.to_owned(), step }
 }
@@ -61,7 +61,7 @@ fn claim(name: &str) -> WorkloadWrite {
 }
 
 #[track_caller]
-fn assert_refused<T: std::fmt::Debug>(result: Result<T, Status>, words: &str) {
+pub(super) fn assert_refused<T: std::fmt::Debug>(result: Result<T, Status>, words: &str) {
     let status = result.expect_err(words);
     assert!(status.message.contains(words), "{words}: {status:?}");
 }

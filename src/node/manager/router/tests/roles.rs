@@ -65,7 +65,7 @@ fn users() -> [User; 3] {
     ]
 }
 
-fn principals() -> [Principal; 3] {
+pub(super) fn principals() -> [Principal; 3] {
     users().map(|user| Principal::User(user.reference()))
 }
 
