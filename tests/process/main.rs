@@ -54,6 +54,7 @@ mod overlays;
 mod partition;
 mod peers;
 mod ports;
+mod project;
 mod proxy;
 mod reach;
 mod recover;

@@ -32,7 +32,7 @@ use super::workload::reach::forward::ForwardArgs;
 use super::workload::reach::top::TopArgs;
 use super::workload::service::events::EventsArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
-use super::workload::stack::{ProjectCommand, StackCommand, UpArgs};
+use super::workload::stack::{EnvCommand, ProjectCommand, ProjectRollbackArgs, StackCommand, UpArgs};
 use super::workload::volume::VolumeCommand;
 use super::{help, label_help};
 use crate::command::args::Common;
@@ -126,6 +126,11 @@ pub enum Command {
     Up(UpArgs),
     #[command(flatten)]
     Project(ProjectCommand),
+    /// Return a Compose project to an earlier revision; no job runs, and no data is restored
+    Rollback(ProjectRollbackArgs),
+    /// Keep the variables of a Compose project in the swarm, so that no checkout needs its .env
+    #[command(subcommand)]
+    Env(EnvCommand),
     /// Manage stacks: services that are deployed together from Compose files
     #[command(subcommand)]
     Stack(StackCommand),

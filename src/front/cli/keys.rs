@@ -2,6 +2,7 @@
 //!
 //! The keys are replaced before the command runs, so no command knows of them. A service with that very name comes first.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::grammar::{Cli, Command};
@@ -15,9 +16,9 @@ use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
 use crate::command::output::Output;
 use crate::command::remote;
-use crate::deploy::project::LoadedProject;
+use crate::deploy::project::LocatedProject;
 use crate::deploy::project::files::FileOptions;
-use crate::stack::{NAMESPACE_LABEL, Warnings};
+use crate::stack::NAMESPACE_LABEL;
 use skep_base::types::Code;
 use skep_base::types::api::Filter;
 use skep_base::types::object::Annotations;
@@ -36,27 +37,40 @@ pub fn resolve(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
         return Ok(());
     }
     // A command that names its services in full must not fail for a file that it does not need.
-    let Ok(mut loaded) = LoadedProject::new(FileOptions::of_directory(), None, &mut Warnings::default()) else {
-        return Ok(());
-    };
-    if !words.iter().any(|word| loaded.project.declares_service(service_of(word))) {
+    let Ok(located) = LocatedProject::new(FileOptions::of_directory(), None) else { return Ok(()) };
+    let keys = keys_among(&words, &located, common);
+    if keys.is_empty() {
         return Ok(());
     }
-    if loaded.project.context.is_some() && remote::is_undecided(common) {
+    let context_of_file = located.destination.context.as_deref();
+    if context_of_file.is_some() && remote::is_undecided(common) {
         let of_usual_swarm = look_up(common).unwrap_or_default();
         if words.iter().any(|word| is_name(&of_usual_swarm, word)) {
             return Ok(());
         }
-        *common = remote::with_context_of_file(common, loaded.project.context.as_deref())?;
+        *common = remote::with_context_of_file(common, context_of_file)?;
     }
     let mut context = connect(common, is_stale)?;
     let services = list(&mut context)?;
-    loaded.keep_former_names(&mut context, &mut Warnings::default())?;
-    words.retain(|word| loaded.project.declares_service(service_of(word)) && !is_name(&services, word));
+    let stack = located.stack_name(&mut context);
+    words.retain(|word| keys.contains(service_of(word)) && !is_name(&services, word));
     for word in words {
-        *word = format!("{}_{word}", loaded.name);
+        *word = format!("{stack}_{word}");
     }
     Ok(())
+}
+
+/// Returns the keys of the project's services that `words` name. If the files cannot be read without the swarm's
+/// variables, the deployed services decide.
+fn keys_among(words: &[&mut String], located: &LocatedProject, common: &Common) -> BTreeSet<String> {
+    let candidates = words.iter().map(|word| service_of(word).to_owned());
+    if let Ok(project) = located.load_without_swarm() {
+        return candidates.filter(|key| project.declares_service(key)).collect();
+    }
+    let of_project = remote::with_context_of_file(common, located.destination.context.as_deref());
+    let mut services = of_project.and_then(|common| list(&mut connect(&common, true)?)).unwrap_or_default();
+    services.retain(|service| service.labels.get(NAMESPACE_LABEL) == Some(&located.name));
+    candidates.filter(|key| is_name(&services, &format!("{}_{key}", located.name))).collect()
 }
 
 /// Adds the full name to "not found", if an argument is the key of a service of some stack.

@@ -179,6 +179,8 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Service(command) => return workload::service::service(common, command, output()),
         Command::Up(args) => return workload::stack::up(common, args, output()),
         Command::Project(command) => return workload::stack::project(common, command, output()),
+        Command::Rollback(args) => return workload::stack::roll_back_project(common, args, output()),
+        Command::Env(command) => workload::stack::env(common, command, output()),
         Command::Stack(command) => return workload::stack::stack(common, command, output()),
         Command::Task(command) => connected(&|context| workload::service::task(context, command)),
         Command::Network(command) => connected(&|context| workload::network::network(context, command)),

@@ -4,7 +4,7 @@
 //! the stack. The leader records a revision when the lease ends (`manager::revisions`).
 //!
 //! ```text
-//! read the files -> connect -> build, push -> pin tags -> take the lease -> plan -> write, wait -> give the lease back
+//! connect -> read the files -> build, push -> pin tags -> take the lease -> plan -> write, wait -> give the lease back
 //! `----- project -----------'  `------- images -------'        lease        rollout     apply      or first: rollback
 //! ```
 //!
@@ -39,6 +39,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `queries` | reads the services, the tasks and the history of a stack |
+//! | `variables` | reads and changes the variables that the swarm keeps for a stack |
 //! | `wait` | waits until services have converged; the commands about services and volumes use it too |
 //! | `observer` | the trait through which a command shows a deploy |
 //! | `lease` | takes, renews and gives back the lease of a stack |
@@ -78,4 +79,5 @@ pub mod rollout;
 pub mod sites;
 pub mod start_stop;
 mod untouched;
+pub mod variables;
 pub mod wait;

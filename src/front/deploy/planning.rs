@@ -69,7 +69,11 @@ pub fn make_plan(
 /// Returns the inputs that the revision of this deploy records.
 pub fn inputs_of(stack: &Stack) -> Option<DeployInputs> {
     let inputs = stack.inputs.as_ref()?;
-    DeployInputs { commit: git::dated_commit_of(&inputs.directory), ..inputs.recorded.clone() }.bounded()
+    let mut recorded = DeployInputs { commit: git::dated_commit_of(&inputs.directory), ..inputs.recorded.clone() };
+    if let Some(former) = &inputs.of_other_services {
+        recorded.add_variables_of(former);
+    }
+    recorded.bounded()
 }
 
 /// Returns the line of the plan that names the files and the variables.

@@ -1,4 +1,4 @@
-//! Does what `skep up` needs before it takes the lease: reads the files, connects to the swarm, builds and pushes.
+//! Does what `skep up` needs before it takes the lease: connects to the swarm, reads the files, builds and pushes.
 //!
 //! The checks come first, so that a mistake shows before a long build. The lease is taken afterwards, so that a long
 //! build blocks no other deploy.
@@ -9,9 +9,9 @@ use super::git;
 use super::images::build::{self, BuildOptions};
 use super::observer::with_warnings;
 use super::options::RolloutOptions;
-use super::project::LoadedProject;
 use super::project::files::FileOptions;
-use super::queries::{is_preview, services_of};
+use super::project::{LoadedProject, LocatedProject};
+use super::queries::{deployed_inputs, is_preview, services_of};
 use super::rollout;
 use crate::command::args::Common;
 use crate::command::context::CommandContext;
@@ -33,6 +33,8 @@ use skep_base::types::workload::revision::GitCommit;
 pub struct UpOptions {
     /// The name of the stack. With `None` it is the name of the project.
     pub stack: Option<String>,
+    /// The services to deploy. If the list is empty, all are deployed.
+    pub only: Vec<String>,
     /// The deploy may replace a stack that was deployed without `--compose`.
     pub takes_over: bool,
     /// The tags of pushed images are resolved to their digests.
@@ -62,21 +64,21 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     let json = out.json;
     let is_quiet = options.build.is_quiet || json;
 
-    // Read the files.
-    let (mut loaded, mut stack, remarks) = with_warnings(json, |warnings| {
-        let mut loaded = LoadedProject::new(files, options.stack.as_deref(), warnings)?;
+    let located = LocatedProject::new(files, options.stack.as_deref())?;
+    let heartbeat = Heartbeat::start(is_quiet, "connecting to the swarm");
+    let mut context = located.connect(common, out)?;
+
+    let name = located.name.clone();
+    let read_result = with_warnings(json, |warnings| {
+        let mut loaded = located.load(&mut context, warnings)?;
         let stack = convert_to_stack(&mut loaded, options, warnings)?;
         Ok::<_, Failure>((loaded, stack, warnings.take_remarks()))
-    })?;
-
-    // Connect, and check that the deploy is allowed.
-    let heartbeat = Heartbeat::start(is_quiet, "connecting to the swarm");
-    let mut context = loaded.connect(common, out)?;
-    // If the swarm still uses names that version 0.3.0 gave, convert the project again with those names.
-    let uses_former_names = with_warnings(json, |warnings| loaded.keep_former_names(&mut context, warnings))?;
-    if uses_former_names {
-        stack = convert_to_stack(&mut loaded, options, &mut Warnings::default())?;
+    });
+    if read_result.is_err() {
+        // A user who may not deploy the stack gets none of its variables, so the files may not be at fault.
+        check_role(&mut context, &name).map_err(cannot("deploy stack", &name))?;
     }
+    let (loaded, mut stack, remarks) = read_result.map_err(cannot("deploy stack", &name))?;
     check_deploy(&mut context, &loaded, &stack.name, options).map_err(cannot("deploy stack", &stack.name))?;
     if !options.rollout.is_dry_run {
         remote::announce();
@@ -89,6 +91,11 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
         pin_pushed(&mut context, &mut stack)?;
     }
     loaded.mark(&mut stack, &mut context)?;
+    if !options.only.is_empty()
+        && let Some(inputs) = &mut stack.inputs
+    {
+        inputs.of_other_services = deployed_inputs(&mut context, &stack.name)?;
+    }
     Ok(Prepared { context, stack, commit, images, board, remarks, heartbeat })
 }
 
@@ -99,7 +106,9 @@ fn convert_to_stack(
     warnings: &mut Warnings,
 ) -> Result<Stack, Failure> {
     loaded.project.is_up = true;
-    rollout::read(&options.rollout, loaded, warnings)
+    let mut stack = rollout::read(&options.rollout, loaded, warnings)?;
+    stack.select(&options.only, warnings)?;
+    Ok(stack)
 }
 
 /// Builds and pushes the stack's images. Returns a JSON object for each image, and the board that shows the progress of
@@ -152,7 +161,7 @@ fn check_name(context: &mut CommandContext, loaded: &LoadedProject, options: &Up
         return Ok(());
     }
     Err(Failure::usage(format!("{name} is a service of the project, and the argument names a stack")).with_hint(
-        "`skep up` changes only the services that differ; for a new stack of that name, set COMPOSE_PROJECT_NAME",
+        format!("`skep up --only {name}` deploys that service; for a new stack of that name, set COMPOSE_PROJECT_NAME"),
     ))
 }
 

@@ -6,6 +6,7 @@ use crate::stack::{Swarm, stack_labels};
 use skep_base::types::Code;
 use skep_base::types::api::Filter;
 use skep_base::types::preview::{self, Preview};
+use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::StackHistory;
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
 use skep_transport::client::ClientError;
@@ -36,6 +37,15 @@ pub fn tasks_of(stack: &str) -> TaskFilter {
 pub fn read_history(context: &mut CommandContext, stack: &str) -> Result<StackHistory, ClientError> {
     let record = context.client.record::<StackHistory>(stack, false, context.timeout)?;
     Ok(record.map(|record| record.value).unwrap_or_default())
+}
+
+/// Returns the inputs of the stack's newest revision, if they are recorded.
+pub fn deployed_inputs(context: &mut CommandContext, stack: &str) -> Result<Option<DeployInputs>, ClientError> {
+    match read_history(context, stack) {
+        // The swarm is too old for revisions.
+        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => Ok(None),
+        read => Ok(read?.revisions.pop().and_then(|newest| newest.inputs)),
+    }
 }
 
 /// Returns whether a stack is a preview. For a deployer this fails if the stack is another's.

@@ -1,4 +1,4 @@
-//! Stops and starts the services of a stack, for `skep stack stop`, `start` and `restart`.
+//! Stops and starts the services of a stack, for `skep stack stop`, `start` and `restart`, and `skep stop` and `start`.
 //!
 //! A service is stopped by setting its label `skep.stopped`, and started by removing it. The label `skep.depends-on`
 //! gives the order.
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::lease::Lease;
 use super::observer::Observer;
-use super::queries::{require, tasks_of};
+use super::queries::require;
 use super::wait::{Goal, Target, WaitOptions, Waiter};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, cannot};
@@ -19,6 +19,7 @@ use skep_base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
 use skep_base::types::object::{Service, UpdateState};
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::revision::{DeployOutcome, Purpose};
+use skep_base::types::workload::{ServiceSummary, TaskFilter};
 use skep_base::types::{Code, Revision};
 use skep_transport::client::{Client, ClientError};
 
@@ -45,46 +46,51 @@ pub fn run(
     if matches!(switch, Switch::Restart) {
         lease.announce_restart(context);
     }
-    let result = run_under(context, &lease, waiter, stack, switch, waits, observer);
+    let result = require(context, stack).map_err(CommandError::from).and_then(|services| {
+        SwitchRun { context: &mut *context, lease: Some(&lease), waiter, observer }.carry_out(services, switch, waits)
+    });
+    finish(context, lease, result)
+}
+
+/// Stops some services of a stack. It takes no lease, because a deploy that holds the lease may be waiting for the very
+/// job that the user wants to end.
+pub fn stop_services(
+    context: &mut CommandContext,
+    services: Vec<ServiceSummary>,
+    wait: WaitOptions,
+    waits: bool,
+    observer: &mut dyn Observer,
+) -> Result<(), CommandError> {
+    let waiter = Waiter::new(context, wait);
+    SwitchRun { context, lease: None, waiter, observer }.carry_out(services, Switch::Stop, waits)
+}
+
+/// Starts some services of `stack` under its lease.
+pub fn start_services(
+    context: &mut CommandContext,
+    stack: &str,
+    services: Vec<ServiceSummary>,
+    wait: WaitOptions,
+    waits: bool,
+    observer: &mut dyn Observer,
+) -> Result<(), CommandError> {
+    let waiter = Waiter::new(context, wait);
+    let lease = Lease::take(context, stack, Purpose::Switch, &waiter)?;
+    let result = SwitchRun { context, lease: Some(&lease), waiter, observer }.carry_out(services, Switch::Start, waits);
+    finish(context, lease, result)
+}
+
+/// Gives the lease back, and passes the result on.
+fn finish(context: &mut CommandContext, lease: Lease, result: Result<(), CommandError>) -> Result<(), CommandError> {
     lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted });
     result
 }
 
-/// Does the work of [`run`] once the lease is held.
-fn run_under(
-    context: &mut CommandContext,
-    lease: &Lease,
-    waiter: Waiter,
-    stack: &str,
-    switch: Switch,
-    waits: bool,
-    observer: &mut dyn Observer,
-) -> Result<(), CommandError> {
-    let summaries = require(context, stack)?;
-    let services: Vec<Service> = summaries.into_iter().map(|summary| summary.service).collect();
-    let paused_services = services.iter().filter(|service| is_paused(service));
-    let paused_names = paused_services.map(|service| service.spec.annotations.name.clone()).collect();
-    let groups = in_order(services);
-    let mut run = SwitchRun { context, lease, waiter, paused: paused_names, observer };
-    let result = match switch {
-        Switch::Stop => run.stop(stack, &groups, waits),
-        Switch::Start => run.start(&groups, waits),
-        // A restart always waits for the stop. If the start followed at once, the swarm might never act on the stop.
-        Switch::Restart => run.stop(stack, &groups, true).and_then(|()| run.start(&groups, waits)),
-    };
-    // The observer reports the services that were switched, even after an error.
-    run.observer.applied(run.context)?;
-    result
-}
-
-/// One stop, start or restart of a stack, while its lease is held.
+/// One stop, start or restart of services of one stack.
 struct SwitchRun<'a> {
     context: &'a mut CommandContext,
-    lease: &'a Lease,
+    lease: Option<&'a Lease>,
     waiter: Waiter,
-    /// The names of the services whose update is paused. The command waits for them with `Goal::Tasks`, because
-    /// `Goal::Started` would report the paused update as a failure.
-    paused: BTreeSet<String>,
     observer: &'a mut dyn Observer,
 }
 
@@ -100,8 +106,21 @@ struct StartProgress<'a> {
 }
 
 impl SwitchRun<'_> {
+    fn carry_out(mut self, services: Vec<ServiceSummary>, switch: Switch, waits: bool) -> Result<(), CommandError> {
+        let groups = in_order(services.into_iter().map(|summary| summary.service).collect());
+        let result = match switch {
+            Switch::Stop => self.stop(&groups, waits),
+            Switch::Start => self.start(&groups, waits),
+            // A restart always waits for the stop. If the start followed at once, the swarm might never act on the stop.
+            Switch::Restart => self.stop(&groups, true).and_then(|()| self.start(&groups, waits)),
+        };
+        // The observer reports the services that were switched, even after an error.
+        self.observer.applied(self.context)?;
+        result
+    }
+
     /// Stops the groups in reverse order, so that a service outlasts those that depend on it.
-    fn stop(&mut self, stack: &str, groups: &[Vec<Service>], waits: bool) -> Result<(), CommandError> {
+    fn stop(&mut self, groups: &[Vec<Service>], waits: bool) -> Result<(), CommandError> {
         for group in groups.iter().rev() {
             for service in group {
                 self.write(service, true)?;
@@ -112,14 +131,16 @@ impl SwitchRun<'_> {
             }
         }
         if waits {
-            self.warn_of_unreached_tasks(stack)?;
+            self.warn_of_unreached_tasks(groups)?;
         }
         Ok(())
     }
 
     /// Warns of each task that has not ended after the stop, because its node cannot be reached.
-    fn warn_of_unreached_tasks(&mut self, stack: &str) -> Result<(), Failure> {
-        for summary in self.context.client.tasks(&tasks_of(stack), false, self.context.timeout)? {
+    fn warn_of_unreached_tasks(&mut self, groups: &[Vec<Service>]) -> Result<(), Failure> {
+        let ids = groups.iter().flatten().map(|service| service.id.to_string());
+        let filter = TaskFilter::default().with_services(ids.collect());
+        for summary in self.context.client.tasks(&filter, false, self.context.timeout)? {
             let task = &summary.name;
             let node = &summary.node_name;
             let is_assigned_to_node = !node.is_empty();
@@ -173,13 +194,12 @@ impl SwitchRun<'_> {
             if already_met.contains(&dependency_name) {
                 continue;
             }
-            // Skip a dependency that is absent from `progress.started`. There are two causes: the stack has no such
-            // service, or the dependencies form a cycle.
+            // Skip a dependency that is absent from `progress.started`. There are two causes: the command does not
+            // start such a service, or the dependencies form a cycle.
             let Some((dependency, written)) = progress.started.get(dependency_name.as_str()) else { continue };
 
             // `Goal::Started` would report a paused update as a failure.
-            let has_paused_update = self.paused.contains(&dependency_name);
-            let goal = if must_be_ready || has_paused_update { Goal::Tasks } else { Goal::Started };
+            let goal = if must_be_ready || is_paused(dependency) { Goal::Tasks } else { Goal::Started };
             if let Err(error) = self.waiter.wait(self.context, &[target(dependency, goal, *written)]) {
                 warn(self.context.out.json, &format!("{name} is not started, because it depends on {dependency_name}"));
                 return Err(error);
@@ -199,9 +219,11 @@ impl SwitchRun<'_> {
         let name = &service.spec.annotations.name;
         let verb = if is_stopped { "stop" } else { "start" };
         let attempted = if is_stopped { "stop service" } else { "start service" };
-        let written = self
-            .lease
-            .write(self.context, |client, timeout| set_stopped(client, timeout, &service.id.to_string(), is_stopped));
+        let id = service.id.to_string();
+        let written = match self.lease {
+            Some(lease) => lease.write(self.context, |client, timeout| set_stopped(client, timeout, &id, is_stopped)),
+            None => set_stopped(&mut self.context.client, self.context.timeout, &id, is_stopped),
+        };
         let written = written.map_err(cannot(attempted, name))?;
         let action = if written.is_some() { verb } else { "keep" };
         self.observer.switched(self.context, action, service)?;

@@ -16,6 +16,8 @@ use skep_base::types::workload::inputs::DeployInputs;
 pub struct ProjectInputs {
     /// The part that a revision records. Its commit is not set.
     pub recorded: DeployInputs,
+    /// The inputs of the last deploy, if this one leaves some services out.
+    pub of_other_services: Option<DeployInputs>,
     pub directory: PathBuf,
     /// The env files that were read, whether or not they gave a value.
     pub env_files: BTreeSet<String>,
@@ -138,6 +140,7 @@ impl Project {
         }
         Some(ProjectInputs {
             recorded,
+            of_other_services: None,
             directory: self.directory.clone(),
             env_files: env_files.into_values().collect(),
             shadowed: usage.shadowed.clone(),

@@ -48,6 +48,7 @@ mod ranges;
 mod role;
 mod rollback_plan;
 mod rollback_read;
+mod selection;
 mod service_losses;
 mod short_forms;
 mod sources;
@@ -75,13 +76,13 @@ pub use losses::{Loss, LossKind, name_list};
 use node::Location;
 pub use node::Warnings;
 pub use plan::{DeployPlan, keep_digest};
-pub use project::Project;
 use project::check_service_count;
+pub use project::{Destination, Project};
 pub use rollback_plan::Rollback;
 pub use step::{Action, Change, Step};
 pub use storage::{MountRow, MountState, NODE_CONSTRAINT, StoragePlan};
 pub use swarm::{DeployOptions, Swarm, stack_labels};
-pub use variables::read_credentials;
+pub use variables::{read_credentials, read_dotenv};
 
 use skep_base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};
 pub use skep_base::types::workload::image::IMAGE_LABEL;
@@ -154,7 +155,7 @@ pub struct Stack {
     /// The secrets and configs. An external secret or config is listed only if a service uses it.
     data: Vec<DataDefinition>,
     services: Vec<ServiceDefinition>,
-    /// The names of the services in inactive profiles. A deploy with `--prune` does not remove these services.
+    /// The names of the services that a profile or `--only` leaves out. `--prune` does not remove these services.
     inactive: BTreeSet<String>,
     /// The volumes that some service mounts, by their names in the swarm.
     volumes: BTreeMap<String, storage::DeclaredVolume>,

@@ -32,6 +32,40 @@ pub struct Project {
     pub is_up: bool,
 }
 
+/// What a project's files say about where it is deployed. The swarm's variables have no effect on this.
+pub struct Destination {
+    /// The name that the stack gets unless the command gives one.
+    pub name: Option<String>,
+    /// The context that `x-skep: {context: NAME}` selects. The last file that has the key decides.
+    pub context: Option<String>,
+    variables: Variables,
+}
+
+impl Destination {
+    /// Reads the name and the context. No service is read, so the variables of services need not be set.
+    pub fn read(input: &Input, files: &dyn Files, warnings: &mut Warnings) -> Result<Self, Status> {
+        let budget = Budget::default();
+        let (documents, dialect) = parse(input, &budget, warnings)?;
+        let mut variables = Variables::new(input.environment.clone(), dialect, budget);
+        let naming = (dialect == Dialect::Compose).then_some(Naming::Compose);
+        read_env_files(input, naming, &mut variables, files, warnings)?;
+        let name = match (naming, last_name_node(&documents)) {
+            (Some(naming), _) => resolve_name(input, naming, &documents, &mut variables, warnings)?,
+            (None, Some(mut node)) => {
+                variables.interpolate(&mut node, warnings)?;
+                Some(node.text()?.to_owned())
+            }
+            (None, None) => None,
+        };
+        Ok(Self { name, context: selected_context(&documents), variables })
+    }
+
+    /// Whether the environment or a `.env` file sets this variable.
+    pub fn has_variable(&self, name: &str) -> bool {
+        self.variables.get(name).is_some()
+    }
+}
+
 /// The rules by which a project gets its name and its `.env` files.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Naming {
@@ -193,11 +227,6 @@ impl Project {
     /// Returns the value that replaces `${COMPOSE_PROJECT_NAME}` where the project's files use that variable.
     pub fn name_variable(&self) -> Option<&str> {
         self.variables.get(PROJECT_NAME)
-    }
-
-    /// Whether the environment or a `.env` file sets this variable.
-    pub fn has_variable(&self, name: &str) -> bool {
-        self.variables.get(name).is_some()
     }
 
     /// Returns whether the project has this service in an active profile.

@@ -12,6 +12,7 @@ use super::inputs::{Provider, Usage};
 use super::node::{Location, Node, Value, Warnings};
 use super::{Dialect, Files, Source};
 use skep_base::types::Status;
+use skep_base::types::workload::variables::configures_client;
 
 /// Maps the names of variables to their values.
 pub type Values = BTreeMap<String, String>;
@@ -72,6 +73,13 @@ pub fn read_credentials(source: &Source, environment: Values, warnings: &mut War
     Ok(variables.into_file_values())
 }
 
+/// Returns the variables that a file sets if it is the `.env` of a Compose project.
+pub fn read_dotenv(source: &Source, environment: Values, warnings: &mut Warnings) -> Result<Values, Status> {
+    let mut variables = Variables::new(environment, Dialect::Compose, Budget::default());
+    variables.read_dotenv(source, warnings)?;
+    Ok(variables.into_file_values())
+}
+
 impl Variables {
     pub fn new(environment: Values, dialect: Dialect, budget: Budget) -> Self {
         Self {
@@ -90,7 +98,7 @@ impl Variables {
     /// Adds the variables that the swarm keeps. They must not configure the client, not even through a `.env` file that
     /// refers to them. So Compose's settings keep the values that they have in `local`, which was read without them.
     pub fn add_swarm(&mut self, mut swarm: Values, local: &Self) {
-        swarm.retain(|name, _| !name.starts_with("COMPOSE_") && !name.starts_with("SKEP_"));
+        swarm.retain(|name, _| !configures_client(name));
         self.swarm = swarm.into();
         let mut settings = Values::new();
         for layer in local.layers() {
@@ -441,7 +449,9 @@ impl Variables {
             ("?", None) => {
                 let reason = if argument.is_empty() { String::new() } else { format!(": {argument:.200}") };
                 let error = at.error(format!("the variable {name} needs a value{reason}"));
-                return Err(error.with_hint("export it, or name a file that sets it with --env-file"));
+                return Err(error.with_hint(
+                    "export it, store it with `skep env set`, or name a file that sets it with --env-file",
+                ));
             }
             // The variable is unset, and the reference has no operator.
             (_, None) => {

@@ -36,6 +36,18 @@ impl DeployInputs {
         self.from_files.values().flatten().chain(&self.from_environment).chain(&self.from_swarm).collect()
     }
 
+    /// Adds the variables that only `former` has. After a deploy of some services, the others still run with those.
+    pub fn add_variables_of(&mut self, former: &Self) {
+        let own: BTreeSet<String> = self.variables().into_iter().cloned().collect();
+        for (file, names) in &former.from_files {
+            for name in names.difference(&own) {
+                self.from_files.entry(file.clone()).or_default().insert(name.clone());
+            }
+        }
+        self.from_environment.extend(former.from_environment.difference(&own).cloned());
+        self.from_swarm.extend(former.from_swarm.difference(&own).cloned());
+    }
+
     /// Shortens the longest lists of variables until the inputs can be recorded. Returns `None` if the names of the
     /// files alone are too long.
     pub fn bounded(mut self) -> Option<Self> {

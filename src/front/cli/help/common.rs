@@ -9,7 +9,7 @@ use super::timeouts;
 const LOCAL: &[(&[&str], &[&str])] = &[
     (&["completions"], &[]),
     (&["shim"], &["data_dir"]),
-    (&["stack config", "backup inspect", "wal inspect", "wal repair", "version"], &["json"]),
+    (&["backup inspect", "wal inspect", "wal repair", "version"], &["json"]),
     (&["context use", "context ls", "context rm"], &["json"]),
     (&["context add", "cluster init", "uninstall"], &["json", "timeout"]),
     (&["backup restore", "recover", "snapshot inspect"], &["json", "data_dir"]),

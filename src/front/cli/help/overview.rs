@@ -25,7 +25,7 @@ const DAILY_COMMANDS: &[(&str, &str)] = &[
     ("logs", "Print its output"),
     ("exec", "Run a command in one of its containers"),
     ("restart", "Restart it, or some of its services"),
-    ("stack rollback", "Undo its last deploy"),
+    ("rollback", "Undo its last deploy"),
     ("down", "Stop it, and keep its data"),
     ("status", "Show whether the sites are up, and what is wrong"),
     ("service why", "Explain why a service does not run"),

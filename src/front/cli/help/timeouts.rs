@@ -10,6 +10,9 @@ const DEFAULTS: &[(&str, &[&str])] = &[
         &[
             "down",
             "restart",
+            "stop",
+            "start",
+            "rollback",
             "service create",
             "service update",
             "service restart",

@@ -8,7 +8,7 @@
 //! | `network` | `skep network` |
 //! | `image` | `skep image` |
 //! | `volume` | `skep volume` |
-//! | `stack` | `skep stack`, and `up`, `down`, `ps`, `logs` and `restart` |
+//! | `stack` | `skep stack`, and the commands of a project, such as `up`, `down` and `env` |
 //! | `credentials` | reads the credentials for restic and lego |
 //! | `backup` | `skep backup enable`, `disable`, `now`, `ls`, `check` and `key` |
 //! | `https` | `skep https` and `skep route` |

@@ -8,7 +8,7 @@ use crate::command::context::read_data;
 use crate::command::environment;
 use crate::command::exit::Failure;
 use crate::command::text::TextFile;
-use crate::stack::{Budget, Dialect, Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
+use crate::stack::{Budget, Destination, Dialect, Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
 use skep_base::sys::file_names::other_spelling;
 use skep_base::types::{Code, Status};
 
@@ -40,7 +40,7 @@ pub fn load(options: FileOptions, name: Option<&str>, warnings: &mut Warnings) -
 
 /// Loads a project, several times if necessary. It reads each file only once, because a file may be a pipe.
 pub struct Reader {
-    options: FileOptions,
+    pub options: FileOptions,
     /// The contents of the files that were read, by their paths.
     sources: RefCell<BTreeMap<PathBuf, Source>>,
 }
@@ -52,6 +52,17 @@ impl Reader {
 
     /// Loads the project. `name` is the stack's name, if the command line gives one.
     pub fn load(&self, name: Option<&str>, warnings: &mut Warnings) -> Result<Project, Failure> {
+        Ok(Project::load(self.found_input(name, warnings)?, self, warnings)?)
+    }
+
+    /// Reads where the project is deployed. The warnings are dropped, because [`Self::load`] gives them too.
+    pub fn destination(&self, name: Option<&str>) -> Result<Destination, Failure> {
+        let warnings = &mut Warnings::default();
+        Ok(Destination::read(&self.found_input(name, warnings)?, self, warnings)?)
+    }
+
+    /// Returns the input with the files that the command line names, or else with the default files.
+    fn found_input(&self, name: Option<&str>, warnings: &mut Warnings) -> Result<Input, Failure> {
         let mut input = self.input(&self.options.compose_files, name)?;
         let names_no_compose_file = input.files.is_empty();
         if names_no_compose_file {
@@ -61,7 +72,7 @@ impl Reader {
             let paths = default_files(&environment, &input.directory, warnings)?;
             input = Input { searched_from: Some(input.directory), ..self.input(&paths, name)? };
         }
-        Ok(Project::load(input, self, warnings)?)
+        Ok(input)
     }
 
     /// Loads the project as version 0.3.0 did, with its choice of files and names. Returns `None` if that fails.
@@ -133,7 +144,7 @@ impl Files for Reader {
 }
 
 /// Returns the environment variables of this process. Variables that are not valid UTF-8 are left out.
-fn process_environment() -> BTreeMap<String, String> {
+pub fn process_environment() -> BTreeMap<String, String> {
     let mut environment = BTreeMap::new();
     for (name, value) in std::env::vars_os() {
         if let (Ok(name), Ok(value)) = (name.into_string(), value.into_string()) {

@@ -14,6 +14,7 @@ use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
 use crate::command::output::warn;
 use crate::deploy::queries::services_of;
+use crate::deploy::variables;
 use crate::stack::{Project, Stack, Warnings};
 use skep_base::types::api::Filter;
 use skep_base::types::labels::COMPOSE_NAME;
@@ -23,31 +24,30 @@ use skep_base::types::{Kind, Object};
 
 impl LoadedProject {
     /// Replaces the stack name and the mount sources with the ones that version 0.3.0 read from the files, if the swarm
-    /// still uses those. Returns whether anything was replaced.
-    pub fn keep_former_names(
+    /// still uses those.
+    pub(super) fn keep_former_names(
         &mut self,
         context: &mut CommandContext,
         warnings: &mut Warnings,
-    ) -> Result<bool, Failure> {
+    ) -> Result<(), Failure> {
         if !self.project.is_compose() {
-            return Ok(false);
+            return Ok(());
         }
 
         // Read the files as version 0.3.0 did. A stack name from the command line wins under both sets of rules.
         let given_name = self.given.clone();
-        let Some(former) = self.reader.load_former(given_name.as_deref()) else { return Ok(false) };
+        let Some(former) = self.reader.load_former(given_name.as_deref()) else { return Ok(()) };
         let name_in_former_files = former.name()?;
-        let Some(former_name) = given_name.as_deref().or(name_in_former_files) else { return Ok(false) };
+        let Some(former_name) = given_name.as_deref().or(name_in_former_files) else { return Ok(()) };
 
-        let is_renamed = former_name != self.name;
-        if is_renamed {
+        if former_name != self.name {
             if !self.is_deployed_as(&former, former_name, context, warnings)? {
-                return Ok(false);
+                return Ok(());
             }
+            self.reader.options.swarm_variables = variables::read(context, former_name)?.values;
             self.rename_to_former(&former, former_name, warnings)?;
         }
-        let has_kept_source = self.keep_sources(&former, context, warnings)?;
-        Ok(is_renamed || has_kept_source)
+        self.keep_sources(&former, context, warnings)
     }
 
     /// Gives the stack its `former_name`, and warns of that. `former` is the project as version 0.3.0 read it.
@@ -144,39 +144,37 @@ impl LoadedProject {
     }
 
     /// Gives each mount the source (a volume or a path) that version 0.3.0 read from the files, if the mount still
-    /// needs that source. Returns whether any mount was changed.
+    /// needs that source.
     fn keep_sources(
         &mut self,
         former: &Project,
         context: &mut CommandContext,
         warnings: &mut Warnings,
-    ) -> Result<bool, Failure> {
+    ) -> Result<(), Failure> {
         // Find the mounts whose source differs between the two readings of the files.
         let stack = &self.name;
         let present_sources = self.project.sources(&self.name);
         let mut former_sources = former.sources(stack);
         former_sources.retain(|point, old| present_sources.get(point).is_some_and(|new| new != old));
         if former_sources.is_empty() {
-            return Ok(false);
+            return Ok(());
         }
 
         let usage = SourceUsage::read(context, stack)?;
 
         // Of these mounts, change those that still need their former source.
-        let mut has_kept_any = false;
         for (point, old) in &former_sources {
             let new = &present_sources[point];
             if !usage.needs_old_source(&point.target, old, new) {
                 continue;
             }
             self.project.set_source(point, old);
-            has_kept_any = true;
             warnings.push(format!(
                 "the stack keeps {old}, which earlier versions read from these files and which has its data; Compose reads \
                  {new}: to use that, write it without variables, and name the files with -c"
             ));
         }
-        Ok(has_kept_any)
+        Ok(())
     }
 }
 

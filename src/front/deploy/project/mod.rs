@@ -1,17 +1,33 @@
 //! Loads a Compose project, names its stack, and connects to its swarm.
 //!
+//! The files are read in two steps, because their services may need the variables that the swarm keeps. A
+//! [`LocatedProject`] knows only its stack and its swarm. With a connection to that swarm it becomes a [`LoadedProject`].
+//!
 //! `files` finds and reads the files. `former_names` keeps the names that version 0.3.0 gave to a deployed project.
 
 pub mod files;
 mod former_names;
 
+use std::collections::BTreeSet;
+
 use self::files::{FileOptions, Reader};
+use super::variables::{self, Values};
 use crate::command::args::Common;
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
 use crate::command::output::{Output, warn};
 use crate::command::remote;
-use crate::stack::{Project, Warnings};
+use crate::stack::{Destination, Project, Warnings};
+
+/// A Compose project whose stack and swarm are known, and whose services have not been read.
+pub struct LocatedProject {
+    /// The name of the stack.
+    pub name: String,
+    pub destination: Destination,
+    reader: Reader,
+    /// The name of the stack as the command line gives it, if it does.
+    given: Option<String>,
+}
 
 /// A Compose project that was read from its files, with the name of its stack.
 pub struct LoadedProject {
@@ -25,25 +41,72 @@ pub struct LoadedProject {
     is_compose_name: bool,
 }
 
-impl LoadedProject {
-    /// Reads the files, and names the stack. `given` is the name from the command line. This needs no manager.
-    pub fn new(options: FileOptions, given: Option<&str>, warnings: &mut Warnings) -> Result<Self, Failure> {
+/// The names that a project has in its swarm.
+pub struct DeployedNames {
+    pub stack: String,
+    pub external_volumes: BTreeSet<String>,
+}
+
+impl LocatedProject {
+    /// Finds the files, and names the stack. `given` is the name from the command line. This needs no manager.
+    pub fn new(options: FileOptions, given: Option<&str>) -> Result<Self, Failure> {
         let reader = Reader::new(options);
-        let project = reader.load(given, warnings)?;
-        let compose_name = project.name()?;
-        let Some(name) = given.or(compose_name) else {
+        let destination = reader.destination(given)?;
+        let Some(name) = given.or(destination.name.as_deref()) else {
             let hint = "give it as an argument, or as the file's top-level `name`";
             return Err(Failure::usage("the stack has no name").with_hint(hint));
         };
-        let is_compose_name = compose_name == Some(name);
-        Ok(Self { name: name.to_owned(), given: given.map(str::to_owned), is_compose_name, project, reader })
+        Ok(Self { name: name.to_owned(), given: given.map(str::to_owned), destination, reader })
     }
 
     /// Connects to the swarm that the files name, unless the command line or the environment names one.
     pub fn connect(&self, common: &Common, out: Output) -> Result<CommandContext, Failure> {
-        if remote::is_undecided(common) && self.project.has_variable(remote::VARIABLE) {
+        if remote::is_undecided(common) && self.destination.has_variable(remote::VARIABLE) {
             warn(out.json, "SKEP_CONTEXT in a .env file has no effect; export it, or write `x-skep: {context: NAME}`");
         }
-        CommandContext::open(&remote::with_context_of_file(common, self.project.context.as_deref())?, out)
+        CommandContext::open(&remote::with_context_of_file(common, self.destination.context.as_deref())?, out)
+    }
+
+    /// Reads the whole project, with the variables that the swarm keeps for its stack.
+    pub fn load(self, context: &mut CommandContext, warnings: &mut Warnings) -> Result<LoadedProject, Failure> {
+        let values = variables::values_of(variables::read(context, &self.name)?)?;
+        let mut loaded = self.load_with(values, warnings)?;
+        loaded.keep_former_names(context, warnings)?;
+        Ok(loaded)
+    }
+
+    /// Reads the project without the swarm's variables. This fails if it requires one of them.
+    pub fn load_without_swarm(&self) -> Result<Project, Failure> {
+        self.reader.load(self.given.as_deref(), &mut Warnings::default())
+    }
+
+    /// Returns the names for a command that deploys nothing. It warns only of names that version 0.3.0 has given.
+    pub fn deployed_names(
+        self,
+        context: &mut CommandContext,
+        warnings: &mut Warnings,
+    ) -> Result<DeployedNames, Failure> {
+        let stored = variables::read(context, &self.name)?;
+        // A viewer cannot load the services without the values, and deletes no volume.
+        if stored.are_values_hidden {
+            return Ok(DeployedNames { stack: self.name, external_volumes: BTreeSet::new() });
+        }
+        let mut loaded = self.load_with(stored.values, &mut Warnings::default())?;
+        loaded.keep_former_names(context, warnings)?;
+        Ok(DeployedNames { external_volumes: loaded.project.external_volumes(&loaded.name), stack: loaded.name })
+    }
+
+    /// Returns the name of the stack in the swarm, also if the services cannot be read yet.
+    pub fn stack_name(self, context: &mut CommandContext) -> String {
+        let name = self.name.clone();
+        self.deployed_names(context, &mut Warnings::default()).map_or(name, |names| names.stack)
+    }
+
+    fn load_with(self, values: Values, warnings: &mut Warnings) -> Result<LoadedProject, Failure> {
+        let Self { name, destination, mut reader, given } = self;
+        reader.options.swarm_variables = values;
+        let project = reader.load(given.as_deref(), warnings)?;
+        let is_compose_name = destination.name.as_ref() == Some(&name);
+        Ok(LoadedProject { project, name, reader, given, is_compose_name })
     }
 }

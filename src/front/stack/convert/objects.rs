@@ -168,7 +168,7 @@ impl Converter<'_> {
             "environment" => {
                 let variables = self.project.variables.at(source);
                 let Some(value) = variables.use_at(text, &source.location) else {
-                    let hint = "export it, or name a file that sets it with --env-file";
+                    let hint = "export it, store it with `skep env set`, or name a file that sets it with --env-file";
                     return Err(source.error(format!("the variable {text:.80} is not set")).with_hint(hint));
                 };
                 Ok(value.into())

@@ -21,6 +21,9 @@ pub enum StackCommand {
     Config {
         #[command(flatten)]
         files: FileArgs,
+        /// Also substitute the variables that the swarm keeps for this stack; without it, no swarm is asked
+        #[arg(long, value_name = "NAME")]
+        stack: Option<String>,
         /// Only check; print nothing but warnings and errors
         #[arg(short, long)]
         quiet: bool,

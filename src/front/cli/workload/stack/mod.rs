@@ -3,6 +3,7 @@
 //! The code that changes a stack is in [`crate::deploy`].
 
 mod args;
+mod env;
 mod history;
 mod project;
 mod protect;
@@ -26,7 +27,7 @@ use crate::command::output::Output;
 use crate::command::parse::FilterTerm;
 use crate::command::{protections, remote};
 use crate::deploy::observer::with_warnings;
-use crate::deploy::project::LoadedProject;
+use crate::deploy::project::LocatedProject;
 use crate::deploy::project::files::{self, FileOptions};
 use crate::deploy::queries::{require, services_of, tasks_of};
 use crate::deploy::start_stop::{self, Switch};
@@ -37,14 +38,15 @@ use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::https::route;
 
 pub use args::StackCommand;
-pub use project::{ProjectCommand, project};
+pub use env::{EnvCommand, env};
+pub use project::{ProjectCommand, ProjectRollbackArgs, project};
 pub use up::{UpArgs, up};
 
 /// Runs a subcommand of `skep stack`.
 pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result<Exit, CommandError> {
     match command {
         StackCommand::Deploy(args) => deploy(common, out, args)?,
-        StackCommand::Config { files, quiet } => config(&mut out, files, *quiet)?,
+        StackCommand::Config { files, stack, quiet } => config(common, &mut out, files, stack.as_deref(), *quiet)?,
         StackCommand::Ls(format) => list(&mut CommandContext::open(common, out)?, format)?,
         StackCommand::Services { stack, list } => {
             let (context, stack) = &mut open(common, out, stack)?;
@@ -74,7 +76,6 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
         }
         StackCommand::Rollback(args) => {
             let (context, stack) = &mut open(common, out, &args.name)?;
-            let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("rolling back {stack}"));
             roll_back(context, stack, args)?;
         }
         StackCommand::Protect { stack, off } => {
@@ -115,18 +116,15 @@ fn remove_with_volumes(common: &Common, out: Output, stacks: &[String], is_confi
 fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), CommandError> {
     let json = out.json;
     let options = args.options();
-    let (mut loaded, mut stack) = with_warnings(json, |warnings| {
-        let loaded = LoadedProject::new(args.files.options(), args.stack.as_deref(), warnings)?;
-        rollout::read(&options, &loaded, warnings).map(|stack| (loaded, stack))
-    })?;
+    let located = LocatedProject::new(args.files.options(), args.stack.as_deref())?;
     args.wait.check(args.detach)?;
 
     let _heartbeat = Heartbeat::start(args.wait.quiet || json, "connecting to the swarm");
-    let context = &mut loaded.connect(common, out)?;
-    // If the swarm still uses names that version 0.3.0 gave to the project, convert it again with those names.
-    if with_warnings(json, |warnings| loaded.keep_former_names(context, warnings))? {
-        stack = rollout::read(&options, &loaded, &mut Warnings::default())?;
-    }
+    let context = &mut located.connect(common, out)?;
+    let (loaded, mut stack) = with_warnings(json, |warnings| {
+        let loaded = located.load(context, warnings)?;
+        rollout::read(&options, &loaded, warnings).map(|stack| (loaded, stack))
+    })?;
     loaded.mark(&mut stack, context)?;
     let commit = git::commit_of(&loaded.project.directory);
     rollout::deploy(context, &mut stack, &options, commit, &mut StepReport::new(args.dry_run))?;
@@ -140,9 +138,19 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
     Ok(())
 }
 
+/// Runs `skep rollback`, which finds its stack and its swarm as `skep up` does.
+pub fn roll_back_project(common: &Common, args: &ProjectRollbackArgs, out: Output) -> Result<Exit, CommandError> {
+    let mut project = args.project.clone();
+    project.stack = project.stack.or_else(|| args.rollback.name.stack.clone());
+    let (context, stack) = &mut project::open_stack(common, out, &project)?;
+    roll_back(context, stack, &args.rollback)?;
+    Ok(Exit::Done)
+}
+
 /// Runs `skep stack rollback`, and then prints the URLs of the stack's sites.
 fn roll_back(context: &mut CommandContext, stack: &str, args: &args::RollbackArgs) -> Result<(), CommandError> {
     let options = args.options();
+    let _heartbeat = Heartbeat::start(args.quiet || context.out.json, &format!("rolling back {stack}"));
     rollback::run(context, stack, &options, &mut StepReport::new(options.is_dry_run))?;
     if !options.is_dry_run {
         let filter = Filter { labels: stack_labels(Some(stack)), ..Filter::default() };
@@ -165,14 +173,13 @@ fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandCon
     if let Some(name) = &arg.stack {
         return Ok((open_named(common, out, std::slice::from_ref(name))?, name.clone()));
     }
-    let warnings = &mut Warnings::default();
-    let mut loaded = LoadedProject::new(FileOptions::of_directory(), None, warnings).map_err(|failure| {
+    let located = LocatedProject::new(FileOptions::of_directory(), None).map_err(|failure| {
         Failure::usage(format!("the command names no stack: {}", failure.message))
             .with_hint("give the stack's name; `skep stack ls` lists the stacks")
     })?;
-    let mut context = loaded.connect(common, out)?;
-    loaded.keep_former_names(&mut context, warnings)?;
-    Ok((context, loaded.name))
+    let mut context = located.connect(common, out)?;
+    let names = located.deployed_names(&mut context, &mut Warnings::default())?;
+    Ok((context, names.stack))
 }
 
 /// Connects to the swarm that has the named stacks.
@@ -181,18 +188,30 @@ fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandCon
 /// command copied from a hint, which always names the stack, could reach production's `shop` instead of staging's.
 fn open_named(common: &Common, out: Output, stacks: &[String]) -> Result<CommandContext, Failure> {
     if remote::is_undecided(common)
-        && let Ok(loaded) = LoadedProject::new(FileOptions::of_directory(), None, &mut Warnings::default())
-        && stacks.contains(&loaded.name)
+        && let Ok(located) = LocatedProject::new(FileOptions::of_directory(), None)
+        && stacks.contains(&located.name)
     {
-        return loaded.connect(common, out);
+        return located.connect(common, out);
     }
     CommandContext::open(common, out)
 }
 
-/// Runs `skep stack config`.
-fn config(out: &mut Output, args: &args::FileArgs, quiet: bool) -> Result<(), Failure> {
+/// Runs `skep stack config`. It asks a swarm only for the variables of `stack`.
+fn config(
+    common: &Common,
+    out: &mut Output,
+    args: &args::FileArgs,
+    stack: Option<&str>,
+    quiet: bool,
+) -> Result<(), Failure> {
     let project = with_warnings(out.json, |warnings| {
-        let project = files::load(args.options(), None, warnings)?;
+        let project = if stack.is_some() {
+            let located = LocatedProject::new(args.options(), stack)?;
+            let context = &mut located.connect(common, Output::new(Box::new(std::io::sink()), common.json))?;
+            located.load(context, warnings)?.project
+        } else {
+            files::load(args.options(), None, warnings)?
+        };
         // If the project has no name, the check uses the one-letter stack name `s`. Service names begin with the stack
         // name, so the shortest one cannot make a valid service name too long.
         project.check(project.name()?.unwrap_or("s"), warnings)?;

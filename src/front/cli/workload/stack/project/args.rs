@@ -1,10 +1,12 @@
-//! The grammar of `skep down`, `ps`, `logs` and `restart`.
+//! The grammar of `skep down`, `ps`, `logs`, `restart`, `stop`, `start` and `rollback`.
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
 use crate::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
+use crate::cli::workload::stack::args::RollbackArgs;
+use crate::deploy::project::files::FileOptions;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ProjectCommand {
@@ -16,6 +18,10 @@ pub enum ProjectCommand {
     Logs(LogsArgs),
     /// Restart a Compose project, or some of its services; changed files need `skep up`
     Restart(RestartArgs),
+    /// Stop services of a Compose project, or end a running job, even during a deploy
+    Stop(ServicesArgs),
+    /// Start stopped services of a Compose project; changed files need `skep up`
+    Start(ServicesArgs),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -76,9 +82,33 @@ pub struct RestartArgs {
 }
 
 #[derive(Clone, Debug, Args)]
+pub struct ServicesArgs {
+    /// Services of the project, by their keys; `skep down` stops all, and `skep stack start` starts all
+    #[arg(value_name = "SERVICE", required = true)]
+    pub services: Vec<String>,
+    /// Do not wait for the tasks
+    #[arg(short, long)]
+    pub detach: bool,
+    /// Show no progress
+    #[arg(short, long)]
+    pub quiet: bool,
+    #[command(flatten)]
+    pub project: ProjectArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(group = ArgGroup::new("one_name").args(["stack", "project"]))]
+pub struct ProjectRollbackArgs {
+    #[command(flatten)]
+    pub rollback: RollbackArgs,
+    #[command(flatten)]
+    pub project: ProjectArgs,
+}
+
+#[derive(Clone, Debug, Args)]
 pub struct ProjectArgs {
     /// The name of the stack, if you gave one to `skep up` [default: that of the Compose project]
-    #[arg(long, short_alias = 'p', alias = "project-name", value_name = "NAME")]
+    #[arg(id = "project", long = "stack", short_alias = 'p', alias = "project-name", value_name = "NAME")]
     pub stack: Option<String>,
     /// A Compose file; a later one overrides an earlier one [default: compose.yaml]
     #[arg(short, long, value_name = "FILE", value_delimiter = ',')]
@@ -86,4 +116,14 @@ pub struct ProjectArgs {
     /// A .env file with variables for the Compose files; may be repeated
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
+}
+
+impl ProjectArgs {
+    pub fn files(&self) -> FileOptions {
+        FileOptions {
+            compose_files: self.compose_file.clone(),
+            env_files: self.env_file.clone(),
+            ..FileOptions::of_directory()
+        }
+    }
 }

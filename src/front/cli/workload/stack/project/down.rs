@@ -19,11 +19,11 @@ use crate::command::exit::Failure;
 use crate::command::heartbeat::{self, Heartbeat};
 use crate::command::output::warn;
 use crate::command::{protections, question};
-use crate::deploy::apply;
 use crate::deploy::lease::Lease;
 use crate::deploy::queries::{is_preview, swarm, tasks_of};
 use crate::deploy::removal::wait_for_tasks_to_end;
 use crate::deploy::wait::{WaitOptions, Waiter};
+use crate::deploy::{apply, variables};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
 use skep_base::types::size::binary_size;
@@ -87,7 +87,9 @@ fn confirm(
     let json = context.out.json;
     let has_no_services_or_volumes =
         inventory.services.is_empty() && volumes.is_empty() && inventory.unpinned.is_empty();
-    let has_nothing_to_remove = has_no_services_or_volumes && swarm(context).plan_removal(stack)?.steps.is_empty();
+    let has_nothing_to_remove = has_no_services_or_volumes
+        && inventory.variables.is_empty()
+        && swarm(context).plan_removal(stack)?.steps.is_empty();
     if has_nothing_to_remove {
         warn(json, &format!("the stack {stack} has nothing to remove"));
     } else if !target.is_confirmed {
@@ -152,6 +154,7 @@ impl Removal<'_> {
             return Err(failure.with_hint(hint));
         }
         self.delete_leftovers(confirmed)?;
+        self.remove_variables(confirmed)?;
 
         for (name, reason) in &confirmed.kept {
             let kind = if name.starts_with('/') { "path" } else { "volume" };
@@ -216,6 +219,22 @@ impl Removal<'_> {
         Ok(())
     }
 
+    /// Removes the stack's variables, unless some of its data stays.
+    fn remove_variables(&mut self, inventory: &Inventory) -> Result<(), Failure> {
+        if inventory.variables.is_empty() {
+            return Ok(());
+        }
+        let stack = self.target.stack;
+        if inventory.keeps_variables {
+            return self.report("keep", "env", stack, Some("some data stays; `skep env rm` removes the variables"));
+        }
+        variables::change(self.context, stack, |stored| {
+            stored.retain(|name, _| !inventory.variables.contains(name));
+            Ok(())
+        })?;
+        self.report("delete", "env", stack, None)
+    }
+
     /// Deletes one volume with `attempt`. While a container of an ended task still uses the volume, this retries for a
     /// limited time.
     fn delete(&mut self, attempt: impl Fn(&mut CommandContext) -> Result<(), Failure>) -> Result<(), Failure> {
@@ -257,6 +276,7 @@ fn read_inventory(context: &mut CommandContext, target: &Target<'_>) -> Result<I
         nodes: volumes.iter().filter(|volume| !volume.is_node_removed).map(|volume| volume.claim.node).collect(),
         external: target.external.clone(),
         is_preview: is_preview(context, target.stack)?,
+        variables: variables::read(context, target.stack)?.values.into_keys().collect(),
     };
     Ok(Inventory::of(target.stack, &facts))
 }
@@ -289,6 +309,10 @@ fn describe(context: &CommandContext, stack: &str, inventory: &Inventory, volume
     }
     for name in &inventory.unpinned {
         lines.push(format!("It DELETES the volume {name} on every node."));
+    }
+    if !inventory.variables.is_empty() {
+        let verb = if inventory.keeps_variables { "keeps" } else { "DELETES" };
+        lines.push(format!("It {verb} the variables {:.400}.", inventory.variables.join(", ")));
     }
     for (name, reason) in &inventory.kept {
         lines.push(format!("It keeps {name}: {reason}."));

@@ -1,4 +1,4 @@
-//! The daily commands of a Compose project: `skep down`, `ps`, `logs` and `restart`.
+//! The daily commands of a Compose project: `skep down`, `ps`, `logs`, `restart`, `stop` and `start`.
 //!
 //! These commands find their stack and their swarm as `skep up` does, and touch no service outside that stack.
 //!
@@ -16,7 +16,7 @@ mod ownership;
 
 use std::collections::BTreeSet;
 
-use self::args::{DownArgs, ProjectArgs, PsArgs, RestartArgs};
+use self::args::{DownArgs, PsArgs, RestartArgs, ServicesArgs};
 use super::protect;
 use super::report::StepReport;
 use crate::cli::workload::service::{ChangeArgs, logs, past, read, restart};
@@ -25,71 +25,137 @@ use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, cannot};
 use crate::command::exit::{Exit, Failure};
 use crate::command::heartbeat::Heartbeat;
-use crate::command::output::{Output, tell};
+use crate::command::output::{Output, tell, warn};
 use crate::deploy::observer::with_warnings;
-use crate::deploy::project::LoadedProject;
-use crate::deploy::project::files::FileOptions;
+use crate::deploy::project::{DeployedNames, LocatedProject};
 use crate::deploy::queries::{services_of, tasks_of};
 use crate::deploy::start_stop::{self, Switch};
 use crate::deploy::wait::WaitOptions;
-use crate::stack::Warnings;
 use skep_base::sys::order::Order as _;
 use skep_base::types::Code;
-use skep_base::types::labels::STOPPED;
+use skep_base::types::labels::{DEPENDS_ON, STOPPED};
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
 
-pub use self::args::ProjectCommand;
+pub use self::args::{ProjectArgs, ProjectCommand, ProjectRollbackArgs};
 
-/// Runs `skep down`, `ps`, `logs` or `restart`.
+/// Runs `skep down`, `ps`, `logs`, `restart`, `stop` or `start`.
 pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result<Exit, CommandError> {
-    let mut loaded = load_project(command)?;
-    let context = &mut loaded.connect(common, out)?;
-    let project_name = loaded.name.clone();
-    with_warnings(context.out.json, |warnings| loaded.keep_former_names(context, warnings))?;
-    let stack = &loaded.name;
-    // `keep_former_names` may have switched to the stack name that version 0.3.0 read from the files. `down` and
-    // `restart` refuse to act on that other stack. Otherwise a second `skep down` of a removed preview stack would stop
-    // the main stack.
-    let has_switched_stack = *stack != project_name;
-    let changes_stack = matches!(command, ProjectCommand::Down(_) | ProjectCommand::Restart(_));
-    if has_switched_stack && changes_stack {
-        let failure = Failure::refused(Code::NotFound, format!("the project {project_name} is not deployed"));
-        return Err(failure.with_hint(format!("if you mean the stack {stack}, add `--stack {stack}`")).into());
-    }
     match command {
-        ProjectCommand::Down(args) if args.volumes => {
-            let external = loaded.project.external_volumes(stack);
-            let target = down::Target { stack, external, is_confirmed: args.yes, is_quiet: args.quiet };
-            down::run(context, &target).map_err(cannot("remove stack", stack))?;
+        ProjectCommand::Down(args) => {
+            let (mut context, names) = open_project(common, out, &args.project, "`skep stack stop STACK`", true)?;
+            let stack = &names.stack;
+            if args.volumes {
+                let external = names.external_volumes;
+                let target = down::Target { stack, external, is_confirmed: args.yes, is_quiet: args.quiet };
+                down::run(&mut context, &target).map_err(cannot("remove stack", stack))?;
+            } else {
+                stop(&mut context, stack, args)?;
+            }
         }
-        ProjectCommand::Down(args) => stop(context, stack, args)?,
-        ProjectCommand::Ps(args) => list(context, stack, args)?,
+        ProjectCommand::Ps(args) => {
+            let (context, names) = &mut open_project(common, out, &args.project, "`skep stack ps STACK`", false)?;
+            list(context, &names.stack, args)?;
+        }
         ProjectCommand::Logs(args) => {
+            let (context, names) = &mut open_project(common, out, &args.project, "`skep stack logs STACK`", false)?;
+            let stack = &names.stack;
             let services = select(context, stack, &args.services)?;
             logs::print(context, scope(stack, &args.services, &services), &args.options)
                 .map_err(cannot("read the logs of stack", stack))?;
         }
-        ProjectCommand::Restart(args) => restart(context, stack, args)?,
+        ProjectCommand::Restart(args) => {
+            let (context, names) = &mut open_project(common, out, &args.project, "`skep stack restart STACK`", true)?;
+            restart(context, &names.stack, args)?;
+        }
+        ProjectCommand::Stop(args) => stop_services(common, out, args)?,
+        ProjectCommand::Start(args) => start_services(common, out, args)?,
     }
     Ok(Exit::Done)
 }
 
-/// Loads the Compose project that `command` is about. If that fails, the hint names the equivalent `skep stack`
-/// command, which needs no Compose file.
-fn load_project(command: &ProjectCommand) -> Result<LoadedProject, Failure> {
-    let (args, stack_command) = match command {
-        ProjectCommand::Down(args) => (&args.project, "`skep stack stop STACK`"),
-        ProjectCommand::Ps(args) => (&args.project, "`skep stack ps STACK`"),
-        ProjectCommand::Logs(args) => (&args.project, "`skep stack logs STACK`"),
-        ProjectCommand::Restart(args) => (&args.project, "`skep stack restart STACK`"),
-    };
-    let ProjectArgs { stack, compose_file, env_file } = args.clone();
-    let files = FileOptions { compose_files: compose_file, env_files: env_file, ..FileOptions::of_directory() };
-    LoadedProject::new(files, stack.as_deref(), &mut Warnings::default()).map_err(|failure| {
+/// Connects to the swarm of the project, and reads its files. If it finds none, the hint names `stack_command`, which
+/// needs no Compose file.
+fn open_project(
+    common: &Common,
+    out: Output,
+    args: &ProjectArgs,
+    stack_command: &str,
+    changes_stack: bool,
+) -> Result<(CommandContext, DeployedNames), Failure> {
+    let located = LocatedProject::new(args.files(), args.stack.as_deref()).map_err(|failure| {
         let alternative = format!("{stack_command} needs no file, and `skep stack ls` lists the stacks");
         let hint = if failure.hint.is_empty() { alternative } else { format!("{}; {alternative}", failure.hint) };
         failure.with_hint(hint)
-    })
+    })?;
+    let mut context = located.connect(common, out)?;
+    let project_name = located.name.clone();
+    let names = with_warnings(common.json, |warnings| located.deployed_names(&mut context, warnings))?;
+    if changes_stack {
+        refuse_former_name(&project_name, &names.stack)?;
+    }
+    Ok((context, names))
+}
+
+/// Connects to the swarm of the project, and returns the name of its stack. The project's variables need not be set
+/// yet, and with `--stack` there need be no Compose file.
+pub(super) fn open_stack(
+    common: &Common,
+    out: Output,
+    args: &ProjectArgs,
+) -> Result<(CommandContext, String), Failure> {
+    let located = match LocatedProject::new(args.files(), args.stack.as_deref()) {
+        Ok(located) => located,
+        // No project was found. A project that cannot be read is an error, because it may name another swarm.
+        Err(failure) if failure.exit == Exit::Usage => {
+            let Some(stack) = &args.stack else { return Err(failure.with_hint("name the stack with --stack")) };
+            return Ok((CommandContext::open(common, out)?, stack.clone()));
+        }
+        Err(failure) => return Err(failure),
+    };
+    let mut context = located.connect(common, out)?;
+    let stack = located.name.clone();
+    if args.stack.is_none() {
+        refuse_former_name(&stack, &located.stack_name(&mut context))?;
+    }
+    Ok((context, stack))
+}
+
+/// Refuses to change `stack` if only version 0.3.0 read that name from the files. Otherwise a second `skep down` of a
+/// removed preview stack would stop the main stack.
+fn refuse_former_name(project_name: &str, stack: &str) -> Result<(), Failure> {
+    if stack == project_name {
+        return Ok(());
+    }
+    let failure = Failure::refused(Code::NotFound, format!("the project {project_name} is not deployed"));
+    Err(failure.with_hint(format!("if you mean the stack {stack}, add `--stack {stack}`")))
+}
+
+/// Runs `skep stop`.
+fn stop_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<(), CommandError> {
+    let (context, stack) = &mut open_stack(common, out, &args.project)?;
+    let services = select(context, stack, &args.services)?;
+    let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("stopping {}", args.services.join(", ")));
+    let wait = WaitOptions { is_quiet: args.quiet, ..WaitOptions::default() };
+    start_stop::stop_services(context, services, wait, !args.detach, &mut StepReport::default())
+}
+
+/// Runs `skep start`.
+fn start_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<(), CommandError> {
+    let (context, stack) = &mut open_stack(common, out, &args.project)?;
+    let services = select(context, stack, &args.services)?;
+    for other in deployed_services(context, stack)? {
+        let other_name = name(&other);
+        let is_named = services.iter().any(|summary| summary.service.id == other.service.id);
+        let needs_other = |summary: &ServiceSummary| {
+            DEPENDS_ON.of(&summary.service.spec.annotations.labels).contains_key(&other_name)
+        };
+        if !is_named && STOPPED.of(&other.service.spec.annotations.labels) && services.iter().any(needs_other) {
+            warn(common.json, &format!("the dependency {other_name} stays stopped; name it to start it too"));
+        }
+    }
+    let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("starting {}", args.services.join(", ")));
+    let wait = WaitOptions { is_quiet: args.quiet, ..WaitOptions::default() };
+    start_stop::start_services(context, stack, services, wait, !args.detach, &mut StepReport::default())
 }
 
 /// Runs `skep down` without `--volumes`: stops all services of the stack, and waits until their tasks have ended.

@@ -22,6 +22,8 @@ pub struct DataFacts {
     pub external: BTreeSet<String>,
     /// Whether the stack is a preview. All volumes with its prefix are then its own, on any node.
     pub is_preview: bool,
+    /// The names of the variables that the swarm keeps for the stack.
+    pub variables: Vec<String>,
 }
 
 /// The services of a stack, and the volumes and paths that the stack owns or mounts.
@@ -36,6 +38,10 @@ pub struct Inventory {
     pub lost: BTreeSet<String>,
     /// The volumes and paths that are kept, each with the reason.
     pub kept: BTreeMap<String, KeepReason>,
+    /// The names of the stack's variables.
+    pub variables: Vec<String>,
+    /// Whether the variables stay, because data stays whose passwords they may hold. A preview's always go.
+    pub keeps_variables: bool,
 }
 
 /// Says why data is not deleted.
@@ -93,6 +99,8 @@ impl Inventory {
             let reason = if usage.external.contains(&volume) { KeepReason::External } else { KeepReason::NotPinned };
             inventory.kept.insert(volume, reason);
         }
+        inventory.variables.clone_from(&facts.variables);
+        inventory.keeps_variables = !facts.is_preview && !inventory.kept.is_empty();
         inventory
     }
 }
@@ -272,9 +280,11 @@ mod tests {
             nodes: [NodeId::default()].into(),
             external: ["external-in-file".to_owned()].into(),
             is_preview: false,
+            variables: Vec::new(),
         };
         let inventory = Inventory::of("shop", &facts);
         assert_eq!(inventory.deleted.keys().collect::<Vec<_>>(), ["former", "slot-2"]);
+        assert!(inventory.keeps_variables);
         let kept = [
             ("/home/shop/data", KeepReason::Path { hostname: String::new() }),
             ("borrowed", KeepReason::CreatedBy { stack: "blog".to_owned() }),

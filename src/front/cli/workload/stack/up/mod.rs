@@ -34,6 +34,9 @@ pub struct UpArgs {
     /// Include the services of this profile; may be repeated [default: $COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
+    /// Deploy this service, and leave the others as they are, also its dependencies; may be repeated
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',', conflicts_with = "prune")]
+    only: Vec<String>,
     /// Build nothing, and keep the images that are deployed
     #[arg(long)]
     no_build: bool,
@@ -116,6 +119,7 @@ impl UpArgs {
         };
         UpOptions {
             stack: self.stack.clone(),
+            only: self.only.clone(),
             takes_over: self.take_over,
             pins_pushed_images: self.resolve_image.as_deref() != Some("never"),
             build: BuildOptions {

@@ -1,0 +1,93 @@
+//! The commands of a Compose project: variables in the swarm, and changes of single services.
+
+use std::fs;
+
+use super::command::eventually;
+use super::swarm::{Ended, skep};
+use super::workloads::Cluster;
+
+/// Starts a manager, and writes the project `shop` with these services.
+fn start(services: &str) -> Cluster {
+    let cluster = Cluster::start(1, 0);
+    let app = "{image: host, command: sleep 1000, deploy: {update_config: {monitor: 1ms}}}";
+    let file = format!("name: shop\nx-app: &app {app}\nservices:{services}");
+    fs::write(cluster.shared_dir().join("compose.yaml"), file).unwrap();
+    cluster
+}
+
+fn in_project(cluster: &Cluster, line: &str) -> Ended {
+    skep(|command| {
+        command.args(line.split(' ')).env("SKEP_SOCKET", cluster.manager().socket()).current_dir(cluster.shared_dir());
+    })
+}
+
+#[test]
+fn a_checkout_without_dotenv_works_with_the_variables_of_the_swarm() {
+    let cluster = start("\n  web: {<<: *app, environment: ['KEY=${KEY:?}']}");
+    let run = |line: &str| in_project(&cluster, line);
+    run("up").refused_with_hint(3, &["KEY needs a value", "skep env set"]);
+    let dotenv = cluster.shared_dir().join(".env");
+    fs::write(&dotenv, "KEY=hunter2\n").unwrap();
+    run("up").ok();
+    run("env set --generate KEY").refused_with_hint(3, &["overwrites nothing"]);
+    assert_eq!(run("env import .env").ok(), "create variable KEY");
+    fs::remove_file(&dotenv).unwrap();
+
+    assert_eq!(run("env set --generate KEY SALT").ok(), "keep   variable KEY\ncreate variable SALT");
+    assert!(run("stack deploy --compose").ok().ends_with("keep   service shop_web"));
+    assert!(run("stack config --compose --stack shop").ok().contains("hunter2"));
+    for line in ["env set KEY=hunter3", "up", "ps", "logs", "stack history"] {
+        run(line).ok();
+    }
+    assert_eq!(run("exec web printenv KEY").ok(), "hunter3");
+    run("rollback").ok();
+    assert_eq!(run("exec web printenv KEY").ok(), "hunter2");
+    for text in [run("events").ok(), cluster.manager().log_since(0)] {
+        assert!(text.contains("SALT") && !text.contains("hunter"), "{text}");
+    }
+
+    run("stack rm shop").ok();
+    assert_eq!(run("env ls").ok(), "KEY\nSALT");
+    run("down --volumes").refused(3, &["DELETES the variables KEY, SALT"]);
+    run("down --volumes --yes").ok();
+    assert_eq!(run("env ls").ok(), "");
+}
+
+#[test]
+fn a_deploy_of_one_service_does_not_hide_that_another_lacks_its_dotenv() {
+    let cluster = start("\n  db: *app\n  web: {<<: *app, environment: ['KEY=${KEY}']}");
+    let dotenv = cluster.shared_dir().join(".env");
+    fs::write(&dotenv, "KEY=hunter2\n").unwrap();
+    in_project(&cluster, "up").ok();
+    fs::remove_file(&dotenv).unwrap();
+    in_project(&cluster, "up --only db").ok();
+    in_project(&cluster, "up").refused(3, &["because .env is missing"]);
+}
+
+#[test]
+fn single_services_are_deployed_stopped_and_started_and_a_stop_ends_an_awaited_job() {
+    let cluster = start(
+        "
+  db: *app
+  migrate: {<<: *app, depends_on: [db]}
+  web: {<<: *app, depends_on: {migrate: {condition: service_completed_successfully}}}",
+    );
+    let run = |line: &str| in_project(&cluster, line);
+    run("up --only db").ok();
+    assert_eq!(cluster.rows("service ls").len(), 1);
+    assert_eq!(run("stop db").ok(), "stop   service shop_db");
+    assert!(cluster.running("shop_db").is_empty());
+    assert_eq!(run("start db").ok(), "start  service shop_db");
+    let task = cluster.running("shop_db")[0]["id"].clone();
+
+    std::thread::scope(|scope| {
+        let deploy = scope.spawn(|| run("up --no-rollback"));
+        eventually("the job exists", || (cluster.rows("service ls").len() == 2).then_some(()));
+        cluster.await_running("shop_migrate", 1);
+        run("stop migrate").ok();
+        assert!(cluster.running("shop_migrate").is_empty());
+        deploy.join().unwrap().refused(7, &["shop_migrate"]);
+    });
+    assert_eq!(cluster.rows("service ls").len(), 2, "web must not start after half a migration");
+    assert_eq!(cluster.running("shop_db")[0]["id"], task);
+}
