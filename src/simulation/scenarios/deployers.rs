@@ -170,7 +170,17 @@ impl Swarm {
         let env_files = Vec::new();
         let profiles = Vec::new();
         let dialect = Dialect::Compose;
-        let input = Input { files, env_files, environment, profiles, directory, name: None, dialect };
+        let input = Input {
+            files,
+            env_files,
+            environment,
+            swarm_variables: BTreeMap::new(),
+            searched_from: None,
+            profiles,
+            directory,
+            name: None,
+            dialect,
+        };
         let warnings = &mut Warnings::default();
         let mut stack =
             Project::load(input, &Any, warnings).and_then(|it| it.stack("shop", &Any, warnings)).expect(keys);
