@@ -83,7 +83,8 @@ fn plan_and_carry_out(
     let hint = format!(
         "to keep the site private, deploy the older version with that option; to open it, add `--to {to} --yes`"
     );
-    let consent = if options.assumes_yes { Consent::Given } else { Consent::Missing { hint: &hint } };
+    let consent = Consent::of(context, Some(stack), options.assumes_yes, Consent::Missing { hint: &hint })
+        .map_err(cannot("roll back stack", stack))?;
     confirm_protections(json, &rollback, consent).map_err(cannot("roll back stack", stack))?;
 
     if !options.is_detached {
@@ -186,7 +187,9 @@ fn plan_undo(
     // The deploy's `--yes` does not count here, because its user has meant to add the protection.
     let question = format!("The deploy has failed. Roll back to revision {to} all the same?");
     let losses = &rollback.plan.lost_protections;
-    if protections::confirm(context.out.json, losses, &question, Consent::Missing { hint: "" }).is_err() {
+    // If the mark cannot be read, the stack counts as protected.
+    let consent = Consent::of(context, Some(stack), false, Consent::Missing { hint: "" }).unwrap_or(Consent::Required);
+    if protections::confirm(context.out.json, losses, &question, consent).is_err() {
         let losses = describe(losses);
         return Err(format!("in revision {to}, {losses}; `skep stack rollback --to {to} {stack}` asks and rolls back"));
     }
