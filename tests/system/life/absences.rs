@@ -52,11 +52,25 @@ impl Life<'_> {
         self.world.nodes[index].kill("node", "KILL");
         self.deploy(actor, version, "up")?;
 
-        self.world.note(&format!("the daemon of {name} starts"));
+        self.start_daemon(&self.world.nodes[index])?;
+        self.admin(&format!("node update --availability active {name}"), "a machine can take tasks again").map(drop)
+    }
+
+    /// The machine and its tasks keep working, so the visitors must notice nothing.
+    pub fn lose_daemon(&self, service: &str) -> Verdict {
+        let index = self.machine_of(service)?;
         let node = &self.world.nodes[index];
+        self.world.note(&format!("the daemon of {} is killed", node.name));
+        node.kill("node", "KILL");
+        self.await_state(self.other_than(index), &node.name, "down")?;
+        self.await_alert("node-down", &node.name)?;
+        self.start_daemon(node)
+    }
+
+    fn start_daemon(&self, node: &Host) -> Verdict {
+        self.world.note(&format!("the daemon of {} starts", node.name));
         node.start_node(node.container_flags());
-        self.await_state(node, &name, "ready")?;
-        self.admin(&format!("node update --availability active {name}"), "a machine can take tasks again")?;
+        self.await_state(node, &node.name, "ready")?;
         self.judge_site("the site outlives the return of a daemon", RECOVERY)?;
         self.machine_of("api").map(drop)
     }

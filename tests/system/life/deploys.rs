@@ -38,16 +38,15 @@ impl Life<'_> {
         }
 
         judge_exit(&ended, &[SERVICE_FAILED], "a broken version fails its deploy before the time is up")?;
-        // The former image of the database could harm the data that the new one has opened.
-        let must_stay = command.contains("--no-rollback") || version.database != self.model.live.database;
         let result: Value = serde_json::from_str(&ended.stdout).unwrap_or_default();
         let is_undone = result["rollback_to"].is_u64();
-        if must_stay {
-            require(
-                !is_undone,
-                "a rollback that is unwanted or could harm data is left to a person",
-                ended.stderr.clone(),
-            )?;
+        if command.contains("--no-rollback") {
+            require(!is_undone, "a deploy with --no-rollback is not undone", ended.stderr)?;
+            let ended = self.confirm(actor, &format!("stack rollback {TIMEOUT} shop"))?;
+            judge_exit(&ended, &[0], "a failed deploy can be rolled back by hand")?;
+        } else if version.database != self.model.live.database {
+            // The former image of the database could harm the data that the new one has opened.
+            require(!is_undone, "a rollback that could harm data is left to a person", ended.stderr.clone())?;
             self.roll_back_by_hint(actor, &ended)?;
         } else {
             require(is_undone, "a failed deploy is undone", ended.stderr)?;

@@ -25,7 +25,7 @@ impl Life<'_> {
         let run = |script| self.world.run(container.host, &format!("{enter} '{script}'  # in shop_{service}"));
         // The exit code says nothing, because a container that exits takes the shell with it.
         run(breaks);
-        self.await_outage(&format!("{service}.internal"))?;
+        self.await_outage(if service == "api" { "api.internal" } else { "web.internal" })?;
         let mended = match mends {
             Some(script) => run(script),
             None => self.world.skep(Actor::FIRST, &format!("restart --timeout 3m {service}")),

@@ -7,7 +7,6 @@ use std::time::Instant;
 use super::Options;
 use super::alerts::Tally;
 use super::judges::{Finding, Verdict};
-use super::known::KnownFailure;
 use super::model::{Model, now_s};
 use super::project::Quirk;
 use super::requests::Gaps;
@@ -20,8 +19,6 @@ pub struct Life<'a> {
     pub options: &'a Options,
     pub model: Model,
     pub visitors: Visitors,
-    /// The known failures that this life has met, once for each step.
-    pub known_failures: Vec<KnownFailure>,
     /// A client for each of the world's nodes, from the first deploy on.
     pub entries: Vec<Https>,
     pub world: World,
@@ -44,17 +41,10 @@ pub fn play(
     tally: &Mutex<Tally>,
 ) -> Option<Failure> {
     let world = World::start(logs, seed)?;
-    let mut life = Life {
-        options,
-        model: Model::begin(),
-        visitors: Visitors::default(),
-        known_failures: Vec::new(),
-        entries: Vec::new(),
-        world,
-    };
+    let mut life = Life { options, model: Model::begin(), visitors: Visitors::default(), entries: Vec::new(), world };
     let played = life.take_all(name, steps);
     life.record_alerts(&mut tally.lock().unwrap());
-    tally.lock().unwrap().known_failures.append(&mut life.known_failures);
+    tally.lock().unwrap().known_failures.extend(life.model.diary.known_failures.iter().map(|(_, known)| *known));
     if let Err((finding, begun)) = played {
         return Some(life.fail(finding, begun));
     }
@@ -139,6 +129,7 @@ impl Life<'_> {
             Action::CutPower(service) => self.cut_power(service),
             Action::AwaitSuccessor => self.await_successor(),
             Action::LoseMajority(service) => self.lose_majority(service),
+            Action::LoseDaemon(service) => self.lose_daemon(service),
             Action::RetireMachine(service) => self.retire_machine(service),
             Action::LoseMachine(service) => self.lose_machine(service),
         }?;

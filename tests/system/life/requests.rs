@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::judges::{Verdict, require, time};
 use super::known::{self, KnownFailure};
+use super::model::now_s;
 use super::play::Life;
 use super::project::{SERVERS, STORES, Version};
 use super::steps::{Action, Change, Step};
@@ -48,6 +49,14 @@ impl Life<'_> {
                 }
                 gaps
             }
+            Action::LoseDaemon(service) => {
+                let mut gaps = Gaps::new();
+                for service in self.services_beside(service)? {
+                    let known = if service == "api" { known::TASK_WITHOUT_DAEMON } else { known::DATA_WITHOUT_DAEMON };
+                    gaps.insert(service, Gap::Known(known));
+                }
+                gaps
+            }
             Action::DrainMachine(service, _) => {
                 // The other services have data, and wait for their machine.
                 let mut services = self.services_beside(service)?;
@@ -83,12 +92,10 @@ impl Life<'_> {
         for failure in &failures {
             self.world.note(&describe(failure));
         }
-        for (service, gap) in gaps {
-            if let Gap::Known(known) = gap
-                && failures.iter().any(|failure| failure.service == *service)
-            {
+        for known in known::ALL {
+            if failures.iter().any(|failure| gaps.get(failure.service) == Some(&Gap::Known(*known))) {
                 self.world.note(&format!("known failure: {}", known.name));
-                self.known_failures.push(*known);
+                self.model.diary.known_failures.push((step_began_s..now_s(), *known));
             }
         }
         if self.options.has_judge("requests") { judge(&failures, gaps, step_began_s) } else { Ok(()) }
@@ -121,7 +128,8 @@ fn judge(failures: &[FailedRequest], gaps: &Gaps, step_began_s: u64) -> Verdict 
         let Request { node, began_s, ended_s, .. } = &failure.request;
         let ended_s = ended_s.unwrap();
         let gap = gaps.get(failure.service);
-        require(gap.is_some() && ended_s >= step_began_s, FAILED, describe(failure))?;
+        let after_s = if let Some(Gap::Known(known)) = gap { known.after_s } else { 0 };
+        require(gap.is_some() && ended_s >= step_began_s + after_s, FAILED, describe(failure))?;
 
         let span = series.entry((failure.service, node)).or_insert(*began_s..ended_s);
         if *began_s > span.end + PAUSE_S + 1 {
@@ -154,13 +162,14 @@ mod tests {
     use super::super::project::Quirk;
     use super::*;
 
+    fn failure(service: &'static str, began_s: u64) -> FailedRequest {
+        let request = Request { began_s, ended_s: Some(began_s), ..Request::default() };
+        FailedRequest { request, service, error: String::new() }
+    }
+
     /// Returns the rule that is broken if a deploy begins at second 100, and `service` fails requests at these times.
     fn check(change: Change, service: &'static str, times_s: impl IntoIterator<Item = u64>) -> Option<&'static str> {
-        let failure = |began_s| {
-            let request = Request { began_s, ended_s: Some(began_s), ..Request::default() };
-            FailedRequest { request, service, error: String::new() }
-        };
-        let failures: Vec<FailedRequest> = times_s.into_iter().map(failure).collect();
+        let failures: Vec<FailedRequest> = times_s.into_iter().map(|time_s| failure(service, time_s)).collect();
         let gaps = of_deploy(Version::FIRST, change.apply(Version::FIRST, 1));
         judge(&failures, &gaps, 100).err().map(|finding| finding.rule)
     }
@@ -173,6 +182,14 @@ mod tests {
         assert_eq!(check(breaks("web"), "api", [110]), Some(FAILED));
         assert_eq!(check(breaks("api"), "api", [110]), Some(FAILED));
         assert_eq!(check(breaks("api"), "web", [110]), Some(FAILED));
+    }
+
+    #[test]
+    fn a_known_failure_covers_no_other_service_and_no_earlier_request() {
+        let gaps = Gaps::from([("api", Gap::Known(known::TASK_WITHOUT_DAEMON))]);
+        assert!(judge(&[failure("api", 125)], &gaps, 100).is_ok());
+        assert!(judge(&[failure("api", 124)], &gaps, 100).is_err());
+        assert!(judge(&[failure("web", 125)], &gaps, 100).is_err());
     }
 
     #[test]

@@ -65,7 +65,7 @@ pub enum Action {
     DeleteDatabase,
     /// Deletes the files of the uploads, and restores them.
     EmptyUploads,
-    /// Breaks the server of a service until its site is reported, and then mends it.
+    /// Breaks the server of a service until the site that needs it is reported, and then mends it.
     Break(&'static str, Fault),
     /// Takes `api` down while the alert about its rollback is open.
     BreakAfterRollback,
@@ -83,6 +83,8 @@ pub enum Action {
     AwaitSuccessor,
     /// Kills the other managers, and then the container of a service.
     LoseMajority(&'static str),
+    /// Kills the daemon on the machine of a service, and starts it once the node is reported as down.
+    LoseDaemon(&'static str),
     /// Adds a machine, and retires that of a service.
     RetireMachine(&'static str),
     /// Wipes the machine of a service, restores its data, and adds a machine.
@@ -219,7 +221,8 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::KillContainer("web")),
     (1, Action::KillContainer("db")),
     (1, Action::KillContainer("queue")),
-    (2, Action::HideUploads),
+    (1, Action::Break("db", Fault::AnswersErrors)),
+    (1, Action::HideUploads),
     (1, Action::RestoreDatabase),
     (1, Action::MoveQueue),
     (1, Action::DeleteDatabase),
@@ -240,9 +243,11 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::AwaitSuccessor),
     (1, Action::LoseMajority("db")),
     (1, Action::LoseMajority("web")),
-    (2, Action::RetireMachine("db")),
+    (1, Action::LoseDaemon("api")),
+    (1, Action::RetireMachine("db")),
     (1, Action::LoseMachine("db")),
-    (2, Action::Preview(Quirk::None)),
+    (1, Action::LoseDaemon("db")),
+    (1, Action::Preview(Quirk::None)),
     (1, Action::Preview(Quirk::Crashes("web"))),
 ];
 
