@@ -53,17 +53,20 @@ fn neither_dockers_client_nor_a_rollback_leaves_pinned_data_behind_unnoticed() {
     let deploy = |image: &str, mount: &str| {
         let keys = "command: sleep 1000, stop_signal: KILL, deploy: {labels: {skep.volumes: pin}}";
         let db = format!("{{image: '{image}', volumes: ['{mount}'], {keys}}}");
-        host.write("stack.yaml", format!("{{version: '3.8', services: {{db: {db}}}, volumes: {{a: {{}}, b: {{}}}}}}"));
+        host.write(
+            "stack.yaml",
+            format!("{{version: '3.8', services: {{db: {db}}}, volumes: {{data: {{}}, other: {{}}}}}}"),
+        );
         host.node_docker("stack deploy -c stack.yaml shop")
     };
-    deploy(&first, "a:/old").ok();
+    deploy(&first, "data:/old").ok();
     host.until("skep exec shop_db touch /old/rows");
 
-    for (image, mount, reason) in [(&first, "b:/old", "stays behind"), (&second, "a:/old", "without its data")] {
+    for (image, mount, reason) in [(&first, "other:/old", "stays behind"), (&second, "data:/old", "without its data")] {
         let refusal = deploy(image, mount).stderr;
         assert!(refusal.contains(reason) && refusal.contains("skep stack deploy"), "{refusal}");
     }
-    deploy(&second, "a:/new").ok();
+    deploy(&second, "data:/new").ok();
     host.until("skep exec shop_db test -e /new/rows");
 
     host.skep("stack protect shop").ok();
