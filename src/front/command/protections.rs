@@ -9,10 +9,9 @@ use super::context::CommandContext;
 use super::output::warn;
 use super::question::ask;
 use crate::stack::{Loss, LossKind};
-use skep_base::types::api::Filter;
 use skep_base::types::workload::https::route::protection;
 use skep_base::types::workload::protected::ProtectedStack;
-use skep_base::types::{Code, Kind, Object, Status};
+use skep_base::types::{Code, Status};
 use skep_transport::client::ClientError;
 
 /// How far the command line has agreed to the losses.
@@ -47,10 +46,7 @@ impl<'a> Consent<'a> {
 
 /// Returns the names of the protected stacks that the user may see. An older swarm has none.
 pub(crate) fn protected_stacks(context: &mut CommandContext) -> Result<Vec<String>, ClientError> {
-    let has_level = |object| matches!(object, Object::Cluster(it) if it.feature_level >= ProtectedStack::FEATURE_LEVEL);
-    let clusters =
-        context.client.list_as(Kind::Cluster, &Filter::default(), context.stale, context.timeout, has_level)?;
-    if !clusters.contains(&true) {
+    if !context.swarm_has_level(ProtectedStack::FEATURE_LEVEL)? {
         return Ok(Vec::new());
     }
     let records = context.client.records::<ProtectedStack>("", context.stale, context.timeout)?;

@@ -23,13 +23,12 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{monotonic, wall_ms};
-use skep_base::types::api::Filter;
+use skep_base::types::Code;
 use skep_base::types::workload::handover::{self, Handover};
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
 };
-use skep_base::types::{Code, Kind, Object};
 use skep_transport::client::{Client, ClientError};
 
 /// The lease of one stack. The caller must always end it with [`Self::finish`], even after an error. Otherwise other
@@ -138,7 +137,7 @@ impl Lease {
     pub fn hand_over(&self, context: &mut CommandContext, work: Handover) -> Result<(), ClientError> {
         let Some(held) = &self.held else { return Ok(()) };
         let stack = &held.stack;
-        let undoes = work.undo_to.is_some() && has_handovers(context);
+        let undoes = work.undo_to.is_some() && context.swarm_has_level(handover::LEVEL)?;
         let sequel = if undoes { "goes on, and is rolled back if it fails" } else { "goes on" };
         held.farewell.get_or_init(|| {
             format!(
@@ -159,7 +158,7 @@ impl Lease {
     /// Asks for a new round of visits to the stack's sites. Returns false if the swarm is too old for that.
     pub fn ask_for_visits(&self, context: &mut CommandContext) -> Result<bool, ClientError> {
         match &self.held {
-            Some(held) if has_handovers(context) => {
+            Some(held) if context.swarm_has_level(handover::LEVEL)? => {
                 held.send(&mut context.client, LeaseAction::Visit, context.timeout).map(|()| true)
             }
             _ => Ok(false),
@@ -384,13 +383,6 @@ impl Signals {
         flag::register(signal, self.is_fatal.clone())?;
         Ok(())
     }
-}
-
-/// Returns whether all managers can order visits and finish a deploy. If the level cannot be read, the next request fails too.
-fn has_handovers(context: &mut CommandContext) -> bool {
-    let is_older = |object| matches!(object, Object::Cluster(cluster) if cluster.feature_level < handover::LEVEL);
-    let clusters = context.client.list_as(Kind::Cluster, &Filter::default(), false, context.timeout, is_older);
-    !clusters.unwrap_or_default().contains(&true)
 }
 
 /// Returns whether a command may go on after the leader has refused its lease with `code`.

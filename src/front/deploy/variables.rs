@@ -15,7 +15,7 @@ pub type Values = BTreeMap<String, String>;
 
 /// Returns the variables of a stack. There are none in an older swarm, and none for the deployer of another stack.
 pub fn read(context: &mut CommandContext, stack: &str) -> Result<StackVariables, Failure> {
-    if context.client.hello().feature_level < LEVEL {
+    if !context.swarm_has_level(LEVEL)? {
         return Ok(StackVariables::default());
     }
     let stored = context.client.record::<StackVariables>(stack, context.stale, context.timeout);
@@ -39,7 +39,7 @@ pub fn change<T>(
     stack: &str,
     edit: impl Fn(&mut Values) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    if context.client.hello().feature_level < LEVEL {
+    if !context.swarm_has_level(LEVEL)? {
         let why = "variables in the swarm need skep 0.6.0 on every manager";
         return Err(Failure::refused(Code::Unimplemented, why).with_hint(UPGRADE_HINT));
     }

@@ -33,7 +33,7 @@ pub fn set(context: &mut CommandContext, stack: &str, protects: bool) -> Result<
 
 fn turn_on(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
     let services = require(context, stack)?;
-    if context.client.hello().feature_level < ProtectedStack::FEATURE_LEVEL {
+    if !context.swarm_has_level(ProtectedStack::FEATURE_LEVEL)? {
         let why = "this needs a newer version of skep on every manager";
         return Err(Failure::refused(Code::Unimplemented, why).with_hint(UPGRADE_HINT));
     }
