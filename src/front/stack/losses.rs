@@ -67,10 +67,27 @@ impl DeployPlan {
             losses.extend(self.lost_routes(host_kind));
             losses.extend(comparison.lost_variables());
             losses.extend(comparison.other_files());
-        } else if stack.is_up {
-            losses.extend(self.lost_routes(LossKind::Route));
+        } else {
+            losses.extend(stack.inputs.as_ref().and_then(|inputs| self.lost_with_dotenv(inputs)));
+            if stack.is_up {
+                losses.extend(self.lost_routes(LossKind::Route));
+            }
         }
         losses
+    }
+
+    /// Describes the values that are dropped where the swarm's variables stand in for a missing `.env`. Without recorded
+    /// inputs, any of them may have come from that file.
+    fn lost_with_dotenv(&self, inputs: &ProjectInputs) -> Option<Loss> {
+        if inputs.recorded.from_swarm.is_empty() || !inputs.absent_files.contains(".env") {
+            return None;
+        }
+        let mut lost = BTreeSet::new();
+        for Environments { old, new } in self.updates().into_values() {
+            lost.extend(old.into_keys().filter(|name| !new.contains_key(name)));
+        }
+        let text = format!("the stack loses the value of {}, because .env is missing", name_list(&lost));
+        (!lost.is_empty()).then_some(Loss { kind: LossKind::MissingEnvFile, text })
     }
 
     /// Returns the names of the variables that are added, changed or dropped in the environments of deployed services.

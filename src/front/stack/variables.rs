@@ -115,11 +115,15 @@ impl Variables {
 
     /// Lets the swarm's variables override `values`, which the key `at` has read from the project's `.env`.
     pub fn overlay_swarm(&self, values: &mut Values, at: &Location) -> Result<(), Status> {
-        let mut usage = self.usage.borrow_mut();
-        for (name, value) in self.swarm.iter() {
+        for name in self.swarm.keys() {
+            // The shell and `--env-file` win here too, or two services could get different passwords.
+            let Some((value, provider)) = self.find(name) else { continue };
+            let is_of_swarm = matches!(provider, Provider::Swarm);
             self.budget.spend(at, 1, value.len())?;
-            usage.note(at, name, (!value.is_empty()).then_some(Provider::Swarm));
-            if values.insert(name.clone(), value.clone()).is_some_and(|replaced| replaced != *value) {
+            let mut usage = self.usage.borrow_mut();
+            usage.note(at, name, (!value.is_empty()).then_some(provider));
+            let replaced = values.insert(name.clone(), value.to_owned());
+            if is_of_swarm && replaced.is_some_and(|replaced| replaced != value) {
                 usage.shadowed.insert(name.clone());
             }
         }

@@ -19,7 +19,7 @@ use crate::command::output::{Output, progress};
 use crate::command::text::TextFile;
 use crate::deploy::observer::with_warnings;
 use crate::deploy::project::files::process_environment;
-use crate::deploy::queries::{deployed_inputs, is_preview};
+use crate::deploy::queries::{deployed_inputs, is_preview, services_of};
 use crate::deploy::variables::{self, Values};
 use crate::stack::{Action, MAX_FILE_BYTES, Source, Warnings, read_dotenv};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
@@ -206,7 +206,14 @@ fn generated(names: &[String]) -> Result<Values, Failure> {
 /// and lock an application out of its database.
 fn refuse_deployed(context: &mut CommandContext, stack: &str, names: &[String]) -> Result<(), Failure> {
     let stored = variables::read(context, stack)?.values;
-    let Some(inputs) = deployed_inputs(context, stack)? else { return Ok(()) };
+    let Some(inputs) = deployed_inputs(context, stack)? else {
+        if names.iter().all(|name| stored.contains_key(name)) || services_of(context, Some(stack))?.is_empty() {
+            return Ok(());
+        }
+        let why =
+            format!("the last deploy of {stack} has not recorded its variables, and --generate overwrites nothing");
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("run `skep up` once, and then try again"));
+    };
     for (file, given) in &inputs.from_files {
         if let Some(name) = names.iter().find(|name| given.contains(*name) && !stored.contains_key(*name)) {
             let why = format!("the stack {stack} runs with the {name} of {file}, and --generate overwrites nothing");
