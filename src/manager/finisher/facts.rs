@@ -47,7 +47,7 @@ fn of_service(look: &Look<'_>, service: &Service) -> ServiceFacts {
 pub(super) fn of_sites(look: &Look<'_>) -> SiteFacts {
     let state = look.state;
     let mut routes_of = judge::routes(state, look.clock.wall_ms());
-    let mut facts = SiteFacts { outages: readiness::outages(state, &look.lease.stack), ..SiteFacts::default() };
+    let mut facts = SiteFacts { outages: readiness::outages(state, look.lease), ..SiteFacts::default() };
     for service in services(state, &look.lease.stack) {
         facts.sites.extend(routes_of(service).into_iter().map(|route| Site::new(route, &service.spec)));
         facts.stack.push(service.spec.clone());

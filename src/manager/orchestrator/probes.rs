@@ -15,7 +15,7 @@ use skep_base::types::object::{Node, Service, Task};
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::entry::{EntryReport, ProbeResult, Probes};
 use skep_base::types::workload::https::route;
-use skep_base::types::workload::https::visit::{VisitOutcome, Withheld};
+use skep_base::types::workload::https::visit::{VisitOutcome, Withheld, suggests_start};
 use skep_base::types::workload::readiness::LEVEL;
 use skep_base::types::{NodeId, ObjectId};
 use skep_consensus::store::State;
@@ -111,8 +111,7 @@ impl Unanswered {
         let deadline_ms = view.settings.update_deadline_ms;
         let has_check = task.spec.container().is_some_and(|it| it.has_health_check());
         if let Some(outcome) = self.visit.outcome {
-            // With 503 a server says that it is not ready yet (RFC 9110, section 15.6.4).
-            let may_be_starting = !has_check && matches!(outcome.status(), None | Some(503));
+            let may_be_starting = !has_check && suggests_start(outcome.status());
             return if self.visit.has_lasted && !may_be_starting { deadline_ms.min(REFUSAL_MS) } else { deadline_ms };
         }
         match self.result {

@@ -29,7 +29,7 @@ pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
     let lease = stack.and_then(|stack| records::get::<StackLease>(state, stack));
     Readiness {
         outages: match lease {
-            Some(lease) if view.probes().has_routes() => outages(state, &lease.stack),
+            Some(lease) if view.probes().has_routes() => outages(state, &lease),
             _ => Vec::new(),
         },
         unanswered: unanswered(&view, &tasks),
@@ -41,7 +41,8 @@ pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
 }
 
 /// Returns the services of a stack that are down with their node, and those of other stacks on its networks that are down.
-pub fn outages(state: &State, stack: &str) -> Vec<Outage> {
+pub fn outages(state: &State, lease: &StackLease) -> Vec<Outage> {
+    let stack = &lease.stack;
     let is_own = |service: &Service| service.spec.annotations.labels.get(STACK_LABEL).is_some_and(|own| own == stack);
     let own_services = state.services().filter(|service| is_own(service));
     let networks: BTreeSet<_> =
@@ -53,7 +54,9 @@ pub fn outages(state: &State, stack: &str) -> Vec<Outage> {
     };
 
     let mut outages = Vec::new();
-    for service in state.services().filter(|service| !service.spec.mode.is_job()) {
+    // A site that worked before the deploy has not needed a service that was created since.
+    let may_be_needed = |service: &&Service| !service.spec.mode.is_job() && service.meta.created_at < lease.began;
+    for service in state.services().filter(may_be_needed) {
         let is_near = service.spec.task.networks.iter().any(|attachment| networks.contains(&attachment.target));
         let tasks = || state.tasks(Selector::Service(service.id));
         if !(is_own(service) || is_near) || tasks().any(|task| task.is_serving() && lost_node(task).is_none()) {

@@ -12,6 +12,7 @@ use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::handover::{Baseline, FormerLogin};
 use skep_base::types::workload::https::route::{self, Login};
 use skep_base::types::workload::https::status::{Problem, RouteStatus, SiteVisit};
+use skep_base::types::workload::https::visit::suggests_start;
 use skep_base::types::workload::readiness::Outage;
 
 /// What is known of the sites at one moment.
@@ -144,8 +145,7 @@ impl Sites {
     /// Returns a changed service behind the site that may still be starting, with its deadline. Only a health check
     /// tells when a start is over.
     fn slow_starter<'a>(&self, route: &RouteStatus, visit: &SiteVisit, facts: &'a SiteFacts) -> Option<(&'a str, u64)> {
-        // These are the answers of a proxy without a backend, and of a program that is not ready (RFC 9110, 15.6).
-        if !matches!(visit.status, None | Some(502..=504)) {
+        if !suggests_start(visit.status) {
             return None;
         }
         let needed = dependencies::of(&route.service, &facts.stack);

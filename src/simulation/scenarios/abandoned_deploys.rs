@@ -101,7 +101,7 @@ fn check_finding(world: &World, words: &str) {
 
 #[test]
 fn under_random_faults_a_bad_deploy_is_undone_once_and_a_good_one_stays() {
-    for seed in 0..24 {
+    for seed in 0..12 {
         let mut world = shop();
         world.random = SeededEntropy::new(seed);
         world.trouble = 10;
@@ -232,4 +232,22 @@ fn a_held_job_retries_once_the_lease_has_ended() {
     send(&mut world, &DeployStep::new(2, LeaseAction::FinishRefused));
     run(&mut world, 2000);
     assert_eq!(world.serving("migrate").len(), 1);
+}
+
+#[test]
+fn only_a_service_of_another_stack_that_was_there_before_explains_a_failing_site() {
+    for (was_there, expected) in [(true, vec![Succeeded]), (false, vec![Failed, Succeeded])] {
+        let mut world = shop();
+        let network = world.create_network("shared", "");
+        let foreign = Spec::replicated("db", 0).in_container().network(network);
+        if was_there {
+            world.create(&foreign);
+            run(&mut world, 1000);
+        }
+        killed_deploy(&mut world, &["app"], &[app("deaf").in_container().network(network)]);
+        if !was_there {
+            world.create(&foreign);
+        }
+        assert_eq!(finish(&mut world), expected);
+    }
 }

@@ -135,6 +135,7 @@ fn a_renewal_sends_the_entry_nodes_nothing_and_the_end_of_the_lease_ends_the_rou
 fn an_old_task_that_works_is_not_stopped_for_one_that_answers_with_errors() {
     for (before, after, end) in [
         (200, 500, UpdateState::Paused),
+        (200, 502, UpdateState::Updating),
         (200, 503, UpdateState::Updating),
         (200, 404, UpdateState::Completed),
         (500, 500, UpdateState::Completed),

@@ -92,3 +92,9 @@ pub const LASTING_MS: u64 = 30_000;
 pub const fn is_server_error(status: u16) -> bool {
     matches!(status, 500 | 502..=504 | 506..=599)
 }
+
+/// Whether a visit that fails with this status, or without any, may have met a program that is still starting. These are
+/// the answers of a proxy without a backend, and of a server that is not ready (RFC 9110, section 15.6).
+pub const fn suggests_start(status: Option<u16>) -> bool {
+    matches!(status, None | Some(502..=504))
+}
