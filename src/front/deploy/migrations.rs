@@ -30,7 +30,7 @@ pub fn await_jobs(
     }
     lease.hold_jobs(context, &jobs).map_err(repeatable)?;
 
-    let filter = tasks_of(stack).with_states(vec![TaskState::Ready, TaskState::Starting, TaskState::Running]);
+    let filter = tasks_of(stack).with_states(TaskState::ALL.into_iter().filter(|state| !state.is_terminal()).collect());
     let mut announced = BTreeSet::new();
     let mut poll = waiter.poll();
     loop {

@@ -23,8 +23,8 @@ pub fn endangered_jobs(stack: &[ServiceSpec], disturbed: &BTreeSet<String>) -> B
     jobs
 }
 
-/// Returns whether the program of a job's task runs, or is about to. A task that still pulls its image has done nothing.
+/// Returns whether the program of a job's task runs, or its node may start it at any moment.
 pub fn is_running(task: &Task) -> bool {
     let is_released = task.is_wanted() && task.desired_state > TaskState::Ready;
-    is_released && (TaskState::Ready..=TaskState::Running).contains(&task.status.state)
+    is_released && (TaskState::Assigned..=TaskState::Running).contains(&task.status.state)
 }

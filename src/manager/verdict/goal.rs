@@ -195,6 +195,7 @@ fn was_rolled_back(service: &Service, version: Revision) -> bool {
 mod tests {
     use super::*;
     use crate::verdict::{Rules, Services, Target, Verdict};
+    use skep_base::types::object::ServiceMode;
 
     fn facts(tasks: Convergence, readiness: Readiness) -> ServiceFacts {
         let summary = ServiceSummary::new(Service::default(), tasks, Convergence::Converged);
@@ -209,6 +210,19 @@ mod tests {
         assert_eq!(check(None), Convergence::Converged);
         assert!(matches!(check(Some(Delay::default())), Convergence::Converging { .. }));
         assert!(matches!(check(Some(Delay { is_overdue: true, ..Delay::default() })), Convergence::Failed { .. }));
+    }
+
+    #[test]
+    fn a_job_that_is_stopped_during_the_wait_has_not_completed() {
+        let targets = [Target { service: String::new(), goal: Goal::Tasks, written: None }];
+        let mut facts = [facts(Convergence::Converging { obstacle: String::new() }, Readiness::default())];
+        facts[0].summary.service.spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        let mut services = Services::new(Rules::UP);
+        assert!(matches!(services.judge(0, &targets, &facts), Verdict::Waiting { .. }));
+
+        facts[0].summary.tasks = Convergence::Converged;
+        facts[0].summary.service.spec.annotations.labels.insert("skep.stopped".to_owned(), "true".to_owned());
+        assert!(matches!(services.judge(1, &targets, &facts), Verdict::Failed(_)));
     }
 
     #[test]

@@ -6,8 +6,8 @@ use super::goal::{self, Criterion, Goal, ServiceFacts};
 use super::{Fault, Verdict};
 use crate::orchestrator::record::Record;
 use crate::settings;
-use skep_base::types::labels::KEEPS_UNHEALTHY;
-use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::labels::{KEEPS_UNHEALTHY, STOPPED};
+use skep_base::types::object::{Service, ServiceMode, Task, TaskState};
 use skep_base::types::workload::readiness::Readiness;
 use skep_base::types::workload::{Convergence, TaskSummary};
 use skep_base::types::{ObjectId, Revision};
@@ -205,6 +205,17 @@ impl Watch {
             return Convergence::Failed { reason: reason.clone(), task: None };
         }
         self.unplaceable_since_ms = None;
+
+        // A stopped service counts as converged. But no deploy may go on from a migration that was cut short.
+        let is_stopped = |service: &Service| STOPPED.of(&service.spec.annotations.labels);
+        let is_dependency = rules.criterion == Criterion::Up && !rules.monitors;
+        if let ServiceMode::ReplicatedJob { total_completions, .. } = self.service.spec.mode
+            && facts.summary.completed < total_completions
+            && is_stopped(&facts.summary.service)
+            && (is_dependency || !is_stopped(&self.service))
+        {
+            return Convergence::Failed { reason: "the job was stopped before it completed".to_owned(), task: None };
+        }
         goal::convergence(&self.target.goal, facts)
     }
 
