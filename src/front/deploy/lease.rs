@@ -155,13 +155,13 @@ impl Lease {
         context.client.deploy_step(&held.stack, &step, context.timeout)
     }
 
-    /// Asks for a new round of visits to the stack's sites. Returns false if the swarm is too old for that.
-    pub fn ask_for_visits(&self, context: &mut CommandContext) -> Result<bool, ClientError> {
+    /// Asks for a new round of visits to the stack's sites, unless the swarm is too old for that.
+    pub fn ask_for_visits(&self, context: &mut CommandContext) -> Result<(), ClientError> {
         match &self.held {
             Some(held) if context.swarm_has_level(handover::LEVEL)? => {
-                held.send(&mut context.client, LeaseAction::Visit, context.timeout).map(|()| true)
+                held.send(&mut context.client, LeaseAction::Visit, context.timeout)
             }
-            _ => Ok(false),
+            _ => Ok(()),
         }
     }
 

@@ -13,9 +13,10 @@ use crate::command::output::warn;
 use crate::stack::stack_labels;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
+use skep_base::types::labels::PROBE;
 use skep_base::types::workload::handover::Baseline;
-use skep_base::types::workload::https::route;
-use skep_base::types::workload::https::status::{Problem, RouteStatus, Scope, Severity, SiteVisit};
+use skep_base::types::workload::https::route::{self, ProbePath};
+use skep_base::types::workload::https::status::{Problem, Scope, Severity, SiteVisit};
 use skep_manager::verdict::{self, Site, SiteFacts, Sites, Verdict};
 use skep_transport::client::ClientError;
 
@@ -26,8 +27,6 @@ pub struct SiteCheck<'a> {
     changed: BTreeSet<String>,
     /// The lease of the stack whose sites are compared. Without it, only the logins are.
     lease: Option<&'a Lease>,
-    /// Whether the swarm has accepted the last request for visits. An older one makes none.
-    has_visits: bool,
     pub baseline: Baseline,
 }
 
@@ -51,7 +50,8 @@ impl<'a> SiteCheck<'a> {
         let began = monotonic();
         check.ask_for_visits(context)?;
         loop {
-            let facts = check.read(context)?;
+            let mut facts = check.read(context)?;
+            infer_visits(&mut facts, Duration::MAX);
             if facts.visited().all(|(_, visit)| visit.is_fresh) || monotonic().since(began) >= BASELINE_WAIT {
                 check.baseline = verdict::baseline(&facts, never_worked);
                 return Ok(check);
@@ -62,7 +62,7 @@ impl<'a> SiteCheck<'a> {
 
     /// Waits for the verdict on the sites. Call it once the services have converged. With a `waiter`, a site that still
     /// fails at its deadline is an error.
-    pub fn finish(mut self, context: &mut CommandContext, waiter: Option<&Waiter>) -> Result<(), CommandError> {
+    pub fn finish(self, context: &mut CommandContext, waiter: Option<&Waiter>) -> Result<(), CommandError> {
         if self.changed.is_empty() {
             return Ok(());
         }
@@ -72,14 +72,15 @@ impl<'a> SiteCheck<'a> {
         let began = monotonic();
         let mut sites = Sites::new(steady_ms(), self.baseline.clone(), self.changed.clone());
         loop {
-            let facts = self.read(context)?;
+            let mut facts = self.read(context)?;
+            infer_visits(&mut facts, monotonic().since(began));
             match sites.judge(steady_ms(), &facts) {
                 Verdict::Good => break,
                 Verdict::Failed(fault) => return Err(CommandError::ServiceFailed(with_log(context, fault))),
                 Verdict::Watching => {}
                 Verdict::Waiting { obstacle, .. } => {
                     // Services that have converged at the last moment still get their visit.
-                    let had_time = monotonic().since(began) >= BASELINE_WAIT;
+                    let had_time = monotonic().since(began) > OLDER_REPORT_TIME + BASELINE_WAIT;
                     if had_time
                         && let Some(waiter) = waiter
                         && waiter.time_left().is_zero()
@@ -97,9 +98,9 @@ impl<'a> SiteCheck<'a> {
         Ok(())
     }
 
-    fn ask_for_visits(&mut self, context: &mut CommandContext) -> Result<(), Failure> {
+    fn ask_for_visits(&self, context: &mut CommandContext) -> Result<(), Failure> {
         if let Some(lease) = self.lease {
-            self.has_visits = lease.ask_for_visits(context).map_err(repeatable)?;
+            lease.ask_for_visits(context).map_err(repeatable)?;
         }
         Ok(())
     }
@@ -120,10 +121,7 @@ impl<'a> SiteCheck<'a> {
         let timeout = context.timeout;
         let client = &mut context.client;
         let mut facts = SiteFacts::default();
-        for mut route in if_present(client.http_routes(&Filter::default(), false, timeout))?.unwrap_or_default() {
-            if !self.has_visits {
-                route.visit = Some(inferred_visit(&route));
-            }
+        for route in if_present(client.http_routes(&Filter::default(), false, timeout))?.unwrap_or_default() {
             let is_changed = route.is_protected && self.changed.contains(&route.service);
             let needs_login = is_changed || route.problems.iter().any(Problem::closes_login);
             let summary = if needs_login { if_present(client.service(&route.service, false, timeout))? } else { None };
@@ -144,14 +142,19 @@ impl<'a> SiteCheck<'a> {
     }
 }
 
-/// Stands in for the visit that an older swarm does not make, with the server errors that its entry nodes have noticed.
-fn inferred_visit(route: &RouteStatus) -> SiteVisit {
-    let is_failure = |problem: &&Problem| {
-        problem.scope == Scope::Backend && problem.severity == Severity::Error && !problem.closes_login()
-    };
-    let has_tasks = route.ready_tasks.is_some_and(|count| count > 0);
-    let failure = if has_tasks { route.problems.iter().find(is_failure) } else { None };
-    SiteVisit { is_fresh: true, status: None, failure: failure.map(|problem| problem.text.clone()) }
+/// Stands in for the visits that older nodes do not make, with the failures that their regular tests have shown.
+fn infer_visits(facts: &mut SiteFacts, since_change: Duration) {
+    for Site { route, .. } in &mut facts.sites {
+        let spec = facts.stack.iter().find(|spec| spec.annotations.name == route.service);
+        let is_probed = spec.is_some_and(|spec| PROBE.of(&spec.annotations.labels) != ProbePath::Off);
+        let errors = || route.problems.iter().filter(|problem| problem.severity == Severity::Error);
+        let is_served = route.ready_tasks > Some(0) && !errors().any(|problem| problem.scope == Scope::Entry);
+        if route.visit.is_none() && is_probed && is_served {
+            let problem = errors().find(|problem| problem.scope == Scope::Backend && !problem.closes_login());
+            let failure = problem.map(|problem| problem.text.clone());
+            route.visit = Some(SiteVisit { is_fresh: since_change >= OLDER_REPORT_TIME, status: None, failure });
+        }
+    }
 }
 
 /// Returns `None` for what does not exist, is hidden from this user, or is unknown to an older swarm.
@@ -167,6 +170,8 @@ fn if_present<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError>
 const READ_WAIT: Duration = Duration::from_secs(10);
 /// The longest wait for the visits before a deploy. After it, the last results of the entry nodes count.
 const BASELINE_WAIT: Duration = Duration::from_secs(3);
+/// An entry node of version 0.5.0 reports a failing site within about this time.
+const OLDER_REPORT_TIME: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 const LONGEST_POLL: Duration = Duration::from_secs(1);
 
