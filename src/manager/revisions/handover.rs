@@ -5,7 +5,7 @@ use crate::records;
 use skep_base::types::access::Principal;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::handover::Handover;
-use skep_base::types::workload::revision::{DeployOutcome, StackLease};
+use skep_base::types::workload::revision::{DeployOutcome, DisplacedWork, StackLease};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Kind, Operation};
@@ -13,6 +13,10 @@ use skep_consensus::store::State;
 
 /// Returns the operations for a lease whose command was interrupted or has vanished.
 pub(super) fn abandon(state: &State, mut lease: StackLease) -> Vec<Operation> {
+    if let Some(DisplacedWork { purpose, author, handover }) = lease.displaced.take() {
+        lease = StackLease { purpose, author, handover, commit: None, inputs: None, ..lease };
+        lease.held_jobs.clear();
+    }
     let has_work = lease.handover.as_ref().is_some_and(|handover| {
         let is_undoing = lease.purpose.restores().is_some();
         !handover.is_superseded && (is_undoing || !handover.work.written.is_empty())
@@ -34,11 +38,14 @@ pub fn note_write(state: &State, write: &WorkloadWrite, by: Principal) -> Vec<Op
     if lease.is_abandoned {
         return end_unfinished(state, &lease, DeployOutcome::Interrupted, format!("somebody has changed {name} since"));
     }
-    let Some(handover) = &mut lease.handover else { return Vec::new() };
-    if is_same_caller(handover.author, by) && handover.work.unwritten.contains(name) {
-        mark_written(state, &mut handover.work, name);
-    } else {
-        handover.is_superseded = true;
+    let displaced = lease.displaced.take();
+    match &mut lease.handover {
+        Some(handover) if is_same_caller(handover.author, by) && handover.work.unwritten.contains(name) => {
+            mark_written(state, &mut handover.work, name);
+        }
+        Some(handover) => handover.is_superseded = true,
+        None if displaced.is_none() => return Vec::new(),
+        None => {}
     }
     records::put_admitted(state, &lease)
 }

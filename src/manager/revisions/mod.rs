@@ -33,7 +33,8 @@ use skep_base::types::access::Principal;
 use skep_base::types::object::Service;
 use skep_base::types::workload::handover::{LEVEL as HANDOVER_LEVEL, StoredHandover};
 use skep_base::types::workload::revision::{
-    DeniedDeploy, DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory, StackLease,
+    DeniedDeploy, DeployOutcome, DeployStep, DisplacedWork, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory,
+    StackLease,
 };
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, Operation, Status, Timestamp, record};
@@ -64,6 +65,11 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
                 held_jobs: BTreeSet::new(),
                 handover: None,
                 is_abandoned: false,
+                displaced: abandoned.clone().map(|StackLease { purpose, author, handover, .. }| DisplacedWork {
+                    purpose,
+                    author,
+                    handover,
+                }),
             };
             return begin(state, &lease, abandoned);
         }
@@ -77,6 +83,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         LeaseAction::Restart => lease.is_restart = true,
         LeaseAction::Visit => lease.visit_round = state.revision().0,
         LeaseAction::RollBack(to) => return begin_rollback(state, &lease, to, now_ms),
+        LeaseAction::FinishRefused if lease.displaced.is_some() => return Ok(handover::abandon(state, lease)),
         LeaseAction::Finish(DeployOutcome::Interrupted) => return Ok(handover::abandon(state, lease)),
         LeaseAction::Finish(outcome) => return Ok(end(state, &lease, outcome)),
         LeaseAction::FinishRefused => return Ok(end(state, &lease, DeployOutcome::Interrupted)),
@@ -129,6 +136,7 @@ pub(crate) fn begin_rollback(
         began: Timestamp(now_ms),
         commit: None,
         inputs: None,
+        displaced: None,
         ..old_lease.clone()
     };
     if let Some(handover) = &mut lease.handover {

@@ -27,6 +27,7 @@ impl Rules for StackLease {
             visit_round,
             held_jobs,
             handover: _,
+            displaced: _,
             is_abandoned,
         } = self;
         Self {
@@ -42,6 +43,7 @@ impl Rules for StackLease {
             visit_round,
             held_jobs,
             handover: None,
+            displaced: None,
             is_abandoned,
         }
     }

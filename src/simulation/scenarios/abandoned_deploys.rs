@@ -169,6 +169,17 @@ fn the_next_command_need_not_wait_for_the_leader() {
 }
 
 #[test]
+fn a_command_that_is_refused_does_not_end_the_leaders_work() {
+    let mut world = shop();
+    killed_deploy(&mut world, &["app"], &[app("deaf")]);
+    run(&mut world, 15_000);
+    send(&mut world, &DeployStep::new(3, LeaseAction::Begin(Purpose::Deploy)));
+    send(&mut world, &DeployStep::new(3, LeaseAction::FinishRefused));
+    assert_eq!(finish(&mut world), [Interrupted, Succeeded]);
+    assert_eq!(served(&world), ["V=1"]);
+}
+
+#[test]
 fn a_half_deployed_stack_is_a_finding_and_no_good_revision() {
     let mut world = shop();
     killed_deploy(&mut world, &["migrate", "app"], &[migration(2000, 0)]);

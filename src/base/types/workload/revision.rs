@@ -139,6 +139,18 @@ pub struct StackLease {
     /// Whether the command has gone, and the leader is finishing its work. Another command may take such a lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_abandoned: bool,
+    /// The abandoned work that this command has displaced. The leader goes on with it if the command changes nothing.
+    /// It is `None` in the answer to a read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub displaced: Option<DisplacedWork>,
+}
+
+/// The fields of an abandoned [`StackLease`] that the leader needs to go on with it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DisplacedWork {
+    pub purpose: Purpose,
+    pub author: String,
+    pub handover: Option<StoredHandover>,
 }
 
 /// The revisions of one stack. Of the specs it holds only names, digests and images. [`RevisionSpec`] records hold the

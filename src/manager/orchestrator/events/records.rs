@@ -126,7 +126,7 @@ fn lease_changed(old: Option<StackLease>, new: &StackLease, report: &mut Report)
     let Some(old) = old else { return };
     let StackLease { stack, author, purpose, .. } = new;
     let (outcome, text) = match (old.is_abandoned, new.is_abandoned, purpose.restores()) {
-        (false, true, _) => {
+        (false, true, _) if old.displaced.is_none() => {
             let activity = purpose.activity();
             (
                 "interrupted",
