@@ -160,3 +160,15 @@ fn the_swarms_variables_choose_neither_the_name_nor_the_profiles() {
         assert!(!project.has_service("a"));
     }
 }
+
+#[test]
+fn the_shell_also_wins_over_the_swarm_in_a_service_that_lists_dotenv() {
+    assert_eq!(env(&Checkout(&[("swarm", "A=swarm"), ("shell", "A=shell")]).stack("env_file: .env")), "A=shell");
+}
+
+#[test]
+fn the_swarms_variables_hide_no_missing_dotenv_of_a_stack_without_recorded_inputs() {
+    let old = Stack { inputs: None, ..Checkout(&[(".env", "KEY=hunter2")]).stack("env_file: .env") };
+    let new = Checkout(&[("swarm", "OTHER=1")]).stack("env_file: .env");
+    assert_eq!(check(&old, &new), ["MissingEnvFile: the stack loses the value of KEY, because .env is missing"]);
+}
