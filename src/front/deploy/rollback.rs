@@ -135,11 +135,10 @@ pub fn undo(
 /// Returns the note which tells the user that the rollback to revision `to` has stopped with `error`.
 fn describe_failed_rollback(stack: &str, to: u64, error: &CommandError) -> String {
     let why = match error {
+        CommandError::Failure(failure) if failure.attempted.is_empty() => failure.message.clone(),
         CommandError::Failure(failure) => format!("{}: {}", failure.attempted, failure.message),
         CommandError::ServiceFailed(failure) => format!("{}: {}", failure.service, failure.reason),
     };
-    // If the failure does not say what was attempted, `why` begins with the separator.
-    let why = why.trim_start_matches(": ");
     format!(
         "the rollback to revision {to} has not completed ({why}); `skep stack ps {stack}` shows what runs, and \
          `skep stack rollback --to {to} {stack}` goes on"
