@@ -35,6 +35,7 @@ fn a_checkout_without_dotenv_works_with_the_variables_of_the_swarm() {
 
     assert_eq!(run("env set --generate KEY SALT").ok(), "keep   variable KEY\ncreate variable SALT");
     assert!(run("stack deploy --compose").ok().ends_with("keep   service shop_web"));
+    run("up web").refused_with_hint(2, &["skep up --only web"]);
     assert!(run("stack config --compose --stack shop").ok().contains("hunter2"));
     for line in ["env set KEY=hunter3", "up", "ps", "logs", "stack history"] {
         run(line).ok();
@@ -83,9 +84,10 @@ fn single_services_are_deployed_stopped_and_started_and_a_stop_ends_an_awaited_j
     std::thread::scope(|scope| {
         let deploy = scope.spawn(|| run("up --no-rollback"));
         eventually("the job exists", || (cluster.rows("service ls").len() == 2).then_some(()));
-        cluster.await_running("shop_migrate", 1);
+        let running_attempts = || cluster.rows("service ps shop_migrate -f state=running").len();
+        eventually("the job runs", || (running_attempts() == 1).then_some(()));
         run("stop migrate").ok();
-        assert!(cluster.running("shop_migrate").is_empty());
+        assert_eq!(running_attempts(), 0);
         deploy.join().unwrap().refused(7, &["shop_migrate"]);
     });
     assert_eq!(cluster.rows("service ls").len(), 2, "web must not start after half a migration");

@@ -69,17 +69,27 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     let mut context = located.connect(common, out)?;
 
     let name = located.name.clone();
+    let is_project_name = located.destination.name.as_ref() == Some(&name);
+    let is_key_in_files = located.destination.service_keys.contains(&name);
     let read_result = with_warnings(json, |warnings| {
         let mut loaded = located.load(&mut context, warnings)?;
         let stack = convert_to_stack(&mut loaded, options, warnings)?;
         Ok::<_, Failure>((loaded, stack, warnings.take_remarks()))
     });
+    // Under the name of a service the project gets none of its stack's variables, so it may have failed to load.
+    let is_service = match &read_result {
+        Ok((loaded, ..)) => loaded.project.has_service(&name),
+        Err(_) => is_key_in_files,
+    };
+    if is_service && !is_project_name {
+        refuse_service_name(&mut context, &name).map_err(cannot("deploy stack", &name))?;
+    }
     if read_result.is_err() {
         // A user who may not deploy the stack gets none of its variables, so the files may not be at fault.
         check_role(&mut context, &name).map_err(cannot("deploy stack", &name))?;
     }
     let (loaded, mut stack, remarks) = read_result.map_err(cannot("deploy stack", &name))?;
-    check_deploy(&mut context, &loaded, &stack.name, options).map_err(cannot("deploy stack", &stack.name))?;
+    check_deploy(&mut context, &stack.name, options).map_err(cannot("deploy stack", &stack.name))?;
     if !options.rollout.is_dry_run {
         remote::announce();
     }
@@ -134,28 +144,14 @@ fn build_and_push(
 }
 
 /// Makes the checks that can refuse a deploy before the build.
-fn check_deploy(
-    context: &mut CommandContext,
-    loaded: &LoadedProject,
-    stack: &str,
-    options: &UpOptions,
-) -> Result<(), Failure> {
-    check_name(context, loaded, options)?;
+fn check_deploy(context: &mut CommandContext, stack: &str, options: &UpOptions) -> Result<(), Failure> {
     check_role(context, stack)?;
     check_take_over(context, stack, options)
 }
 
 /// Refuses `skep up web` if `web` is a service of the project. A user of Compose expects that to start one service, but
-/// it would create a second stack named `web`. The name is allowed if the project or a deployed stack has it too.
-fn check_name(context: &mut CommandContext, loaded: &LoadedProject, options: &UpOptions) -> Result<(), Failure> {
-    let Some(name) = options.stack.as_deref() else { return Ok(()) };
-    if !loaded.project.has_service(name) {
-        return Ok(());
-    }
-    let is_project_name = loaded.project.name()? == Some(name);
-    if is_project_name {
-        return Ok(());
-    }
+/// it would create a second stack named `web`. The name is allowed if a deployed stack has it too.
+fn refuse_service_name(context: &mut CommandContext, name: &str) -> Result<(), Failure> {
     let is_deployed_stack = !services_of(context, Some(name))?.is_empty();
     if is_deployed_stack {
         return Ok(());

@@ -38,6 +38,8 @@ pub struct Destination {
     pub name: Option<String>,
     /// The context that `x-skep: {context: NAME}` selects. The last file that has the key decides.
     pub context: Option<String>,
+    /// The keys under `services`, in any profile. Those of included files are missing.
+    pub service_keys: BTreeSet<String>,
     variables: Variables,
 }
 
@@ -57,7 +59,9 @@ impl Destination {
             }
             (None, None) => None,
         };
-        Ok(Self { name, context: selected_context(&documents), variables })
+        let services = documents.iter().flat_map(|document| document.entries_of("services"));
+        let service_keys = services.map(|(key, _)| key.clone()).collect();
+        Ok(Self { name, context: selected_context(&documents), service_keys, variables })
     }
 
     /// Whether the environment or a `.env` file sets this variable.
