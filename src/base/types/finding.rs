@@ -181,7 +181,7 @@ pub enum Cause {
     MemoryKills,
     UpdatePaused,
     RolledBack,
-    /// A command has died, and its stack is neither deployed nor rolled back.
+    /// A deploy has stopped, and its stack is neither deployed nor rolled back.
     DeployUnfinished,
     JobFailed,
     DiskFull,

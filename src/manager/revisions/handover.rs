@@ -28,6 +28,22 @@ pub(super) fn abandon(state: &State, mut lease: StackLease) -> Vec<Operation> {
     records::put_admitted(state, &lease)
 }
 
+/// Returns the operations for a command that has failed. A deploy that was meant to be undone may be half done.
+pub(super) fn end_failed(state: &State, lease: &StackLease) -> Vec<Operation> {
+    if let Some(handover) = &lease.handover
+        && handover.work.undo_to.is_some()
+        && let Some(service) = handover.work.unwritten.first()
+    {
+        return end_unfinished(
+            state,
+            lease,
+            DeployOutcome::Failed,
+            format!("it has failed before it reached {service}"),
+        );
+    }
+    end(state, lease, DeployOutcome::Failed)
+}
+
 /// Returns the operations that note a client's write of a service in the lease of its stack. They belong into the same
 /// change as the write, so that the leader knows exactly what a dead command has done.
 pub fn note_write(state: &State, write: &WorkloadWrite, by: Principal) -> Vec<Operation> {

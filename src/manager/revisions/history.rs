@@ -28,7 +28,7 @@ pub(super) enum Sequel {
     None,
     /// The deploy's automatic rollback is about to begin.
     Rollback,
-    /// The command has died, and the stack needs a person for this reason.
+    /// The stack needs a person for this reason.
     Unfinished(String),
 }
 

@@ -85,6 +85,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         LeaseAction::RollBack(to) => return begin_rollback(state, &lease, to, now_ms),
         LeaseAction::FinishRefused if lease.displaced.is_some() => return Ok(handover::abandon(state, lease)),
         LeaseAction::Finish(DeployOutcome::Interrupted) => return Ok(handover::abandon(state, lease)),
+        LeaseAction::Finish(DeployOutcome::Failed) => return Ok(handover::end_failed(state, &lease)),
         LeaseAction::Finish(outcome) => return Ok(end(state, &lease, outcome)),
         LeaseAction::FinishRefused => return Ok(end(state, &lease, DeployOutcome::Interrupted)),
     }
@@ -195,7 +196,7 @@ pub(crate) fn end(state: &State, lease: &StackLease, outcome: DeployOutcome) -> 
     end_with(state, lease, outcome, Sequel::None)
 }
 
-/// Works like [`end`] for an abandoned lease whose stack needs a person. `why` becomes part of a finding.
+/// Works like [`end`] for a lease whose stack needs a person. `why` becomes part of a finding.
 pub(crate) fn end_unfinished(state: &State, lease: &StackLease, outcome: DeployOutcome, why: String) -> Vec<Operation> {
     end_with(state, lease, outcome, Sequel::Unfinished(why))
 }

@@ -180,6 +180,14 @@ fn a_command_that_is_refused_does_not_end_the_leaders_work() {
 }
 
 #[test]
+fn a_command_that_fails_halfway_and_undoes_nothing_leaves_a_finding() {
+    let mut world = shop();
+    killed_deploy(&mut world, &["migrate", "app"], &[migration(60_000, 0)]);
+    send(&mut world, &DeployStep::new(2, LeaseAction::Finish(Failed)));
+    check_finding(&world, "it has failed before it reached app");
+}
+
+#[test]
 fn a_half_deployed_stack_is_a_finding_and_no_good_revision() {
     let mut world = shop();
     killed_deploy(&mut world, &["migrate", "app"], &[migration(2000, 0)]);

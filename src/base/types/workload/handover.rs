@@ -61,7 +61,7 @@ pub struct FormerLogin {
     pub is_closed: bool,
 }
 
-/// Says that a command has died, and that its stack is neither deployed nor rolled back.
+/// Says that a deploy has stopped, and that its stack is neither deployed nor rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfinished {
     pub began: Timestamp,

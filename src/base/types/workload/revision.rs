@@ -167,7 +167,7 @@ pub struct StackHistory {
     /// revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back_at: Option<Timestamp>,
-    /// What a dead command has left for a person. It is cleared when a deploy or a rollback succeeds.
+    /// What a deploy has left for a person. It is cleared when a deploy or a rollback succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Unfinished>,
     /// The sites that worked before the deploys which have failed since the last success. The stack has not recovered

@@ -71,7 +71,7 @@ fn has_unrepaired_service(history: &StackHistory, troubles: &ServiceTroubles<'_>
 }
 
 fn unfinished_stack(stack: &str, why: &str) -> Finding {
-    let summary = format!("the deploy of stack {stack} was interrupted, and {why}");
+    let summary = format!("the deploy of stack {stack} is unfinished: {why}");
     let hint = format!("run `skep up` again, or go back with `skep stack rollback {stack}`");
     let subject = Subject { stack: Some(stack.to_owned()), ..Subject::default() };
     Finding::new(Cause::DeployUnfinished, subject, summary, hint)
