@@ -97,6 +97,9 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     let commit = git::commit_of(&loaded.project.directory);
 
     let (images, board) = build_and_push(&mut context, &mut stack, &options.build, is_quiet)?;
+    if let Some(inputs) = &mut stack.inputs {
+        inputs.recorded.has_built = !options.build.no_build && !images.is_empty();
+    }
     if options.pins_pushed_images {
         pin_pushed(&mut context, &mut stack)?;
     }

@@ -45,6 +45,9 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome, 
         // The history does not fit into a record. Drop all of it, because recording a deploy must never fail.
         return forget(state, stack);
     };
+    if !updated.revisions.is_empty() && lease.inputs.as_ref().is_some_and(|inputs| inputs.has_built) {
+        updated.built_at = Some(lease.began);
+    }
     match sequel {
         Sequel::Rollback => updated.rolled_back_at = Some(lease.began),
         Sequel::Unfinished(why) => updated.unfinished = Some(Unfinished { began: lease.began, why }),

@@ -57,7 +57,7 @@ impl Rules for StackHistory {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { stack, revisions, specs, rolled_back_at, unfinished, expected_sites } = self;
+        let Self { stack, revisions, specs, rolled_back_at, unfinished, expected_sites, built_at } = self;
         // Only the digest of each spec is hidden. All fields are named, so that a new field must be considered here.
         let redacted = |KeptSpec { service, first, last, digest: _, image, data }| KeptSpec {
             service,
@@ -74,6 +74,7 @@ impl Rules for StackHistory {
             rolled_back_at,
             unfinished,
             expected_sites,
+            built_at,
         }
     }
 }

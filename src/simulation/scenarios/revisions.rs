@@ -2,6 +2,7 @@
 
 use super::*;
 use skep_base::types::record::{Keys, Record, RecordRead};
+use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::pushed::{Blob, Version};
 use skep_base::types::workload::revision::DeployOutcome::{Detached, Failed, Found, Interrupted, Succeeded};
 use skep_base::types::workload::revision::LeaseAction::{Begin, Finish, Renew, RollBack};
@@ -263,4 +264,15 @@ fn the_specs_of_a_large_stack_are_stored_over_several_steps() {
     assert_eq!(count::<RevisionSpec>(&world), 10);
     deploy(&mut world, Succeeded, |_| {});
     assert_eq!((outcomes(&world), count::<RevisionSpec>(&world)), (vec![(1, Succeeded)], 25));
+}
+
+#[test]
+fn a_refused_deploy_leaves_the_time_of_its_build_and_no_revision() {
+    let mut world = shop();
+    let inputs = Some(DeployInputs { has_built: true, ..DeployInputs::default() });
+    let begin = serde_json::json!(DeployStep { inputs, ..DeployStep::new(1, Begin(Purpose::Deploy)) }).to_string();
+    world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step: begin }).unwrap();
+    step(&mut world, 1, LeaseAction::FinishRefused).unwrap();
+    assert_eq!(history(&world).built_at.unwrap().0, world.wall_ms());
+    assert_eq!(outcomes(&world), [(1, Succeeded)]);
 }

@@ -20,6 +20,8 @@ pub struct DeployInputs {
     /// The variables that came from `skep env`.
     pub from_swarm: BTreeSet<String>,
     pub commit: Option<DatedCommit>,
+    /// Whether the command has built and pushed images.
+    pub has_built: bool,
 }
 
 /// A Git commit with its time. A checkout that has not fetched the commit can still tell that it is behind.

@@ -174,6 +174,9 @@ pub struct StackHistory {
     /// until they work again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected_sites: BTreeSet<String>,
+    /// The time at which the last deploy began that had pushed its own images, even if it was then refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub built_at: Option<Timestamp>,
 }
 
 /// One state of a stack's services, and how it came about.

@@ -178,7 +178,9 @@ impl Deployed {
             }
             Err(error) => return Err(error.into()),
         };
-        let began_ms = history.revisions.last().map_or(0, |revision| revision.began.0);
+        // The image of a refused deploy must not pass for one that a person has pushed since the last revision.
+        let began = history.revisions.last().map(|revision| revision.began).max(history.built_at);
+        let began_ms = began.unwrap_or_default().0;
         Ok(Self { specs, began_ms })
     }
 
