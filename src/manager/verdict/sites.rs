@@ -137,8 +137,11 @@ impl Sites {
             let obstacle = format!("{reason}; {starter} has no health check, and so has {deadline} to start");
             return Verdict::Waiting { service, obstacle };
         }
-        let hint =
-            format!("if that answer is intended, set the label skep.probe of {service} to another path, or to off");
+        let changed = self.changed.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let hint = format!(
+            "see `skep service logs` of what has changed ({changed}); if that answer is intended, \
+             set the label skep.probe of {service} to another path, or to off"
+        );
         Verdict::Failed(Fault { service, reason, task: None, hint: Some(hint) })
     }
 
