@@ -240,11 +240,12 @@ const fn is_about_tasks(cause: Cause) -> bool {
     matches!(cause, Cause::ReplicasMissing | Cause::CrashLoop | Cause::JobFailed | Cause::NodeDown)
 }
 
-/// Returns whether a deploy is still running, and has changed the service.
+/// Returns whether a deploy is still running and has changed the service, or a rollback may be about to.
 ///
 /// Such a service gets no finding yet. The deploy may still be rolled back, and then the stack gets the finding.
 pub(super) fn is_being_deployed(state: &State, service: &Service) -> bool {
-    deploy_began(state, service).is_some_and(|began| began <= service.meta.updated_at)
+    let lease = stack_of(service).and_then(|stack| records::get::<StackLease>(state, stack));
+    lease.is_some_and(|lease| lease.purpose.restores().is_some() || lease.began <= service.meta.updated_at)
 }
 
 /// Returns when the running deploy of the service's stack began, or `None` if no deploy is running.
