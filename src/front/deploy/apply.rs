@@ -33,7 +33,7 @@ pub struct PlanRun<'a> {
     pub stays_up: bool,
     /// In a rollback, the names of the services that need not be waited for. In a deploy, `None`.
     pub settled: Option<BTreeSet<String>>,
-    /// What the leader is told, for `skep up` and its rollback. Only such a run compares the stack's sites. The caller
+    /// What the leader is told, for `skep up` and its rollback. The caller
     /// sets what the plan does not show, and the run adds the sites that work before its first write.
     pub handover: Option<Handover>,
 }
@@ -116,9 +116,11 @@ impl<'a> PlanRun<'a> {
             plan.steps.iter().filter(|step| step.writes_service()).map(|step| step.name.clone()).collect();
         let never_worked: BTreeSet<_> = untouched.never_worked.keys().cloned().collect();
         let changed = planned.union(&never_worked).cloned().collect();
-        let Some(work) = &mut self.handover else { return SiteCheck::begin(context, None, changed, &never_worked) };
+        // `stack deploy` judges only its own services and their logins, as it always has.
+        let lease = self.stays_up.then_some(self.lease);
+        let mut sites = SiteCheck::begin(context, lease, changed, &never_worked)?;
+        let Some(work) = &mut self.handover else { return Ok(sites) };
 
-        let mut sites = SiteCheck::begin(context, Some(self.lease), changed, &never_worked)?;
         // A site that this deploy or an earlier one has broken must work again.
         for (address, status) in &work.baseline.working {
             sites.baseline.working.entry(address.clone()).or_insert(*status);
