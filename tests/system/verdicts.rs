@@ -1,4 +1,4 @@
-//! Guarantee 23: the exit code of a deploy says whether the services that it has changed work.
+//! Guarantee 23: the exit code of a deploy says whether its services and the sites of its stack work.
 
 use serde_json::{Value, json};
 
@@ -129,6 +129,43 @@ fn a_deploy_answers_only_for_the_services_that_it_has_changed() {
     write("sleep 2; false", "node.role==manager");
     project.check("up --no-rollback", 7, "shop_mail");
     project.check("up", 7, "was rolled back");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_version_that_breaks_the_site_of_an_unchanged_proxy_is_undone_also_after_a_kill() {
+    if !needs::tool("haproxy") {
+        return;
+    }
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.host("m");
+    host.start_node("--executor process");
+    host.skep("https enable").ok();
+    host.write("site.py", include_str!("outages.py"));
+    host.sh("install -d /run/site; install site.py /run/site; install -m 666 /dev/null /run/site/mode").ok();
+    host.sh("umask 022; cd /run/site; echo works >1; echo errors >2; echo works >3").ok();
+    // The version of `app` decides what the proxy answers.
+    let proxy = "command: python3 /run/site/site.py /run/site/mode, labels: {skep.route: 'shop.lan:80'}";
+    let app = "command: [sh, -c, 'cat /run/site/${V:-1} >/run/site/mode; exec sleep 1000']";
+    host.write(
+        "compose.yaml",
+        format!("name: shop\nservices: {{proxy: {{image: host, {proxy}}}, app: {{image: host, {app}}}}}"),
+    );
+    let status = || host.sh("curl -Lskw '%{http_code}' --resolve shop.lan:443:127.0.0.1 https://shop.lan/").ok();
+    host.skep("up").ok();
+
+    let said = host.sh("V=2 skep up 2>&1; [ $? = 7 ]").ok();
+    assert!(said.contains("https://shop.lan worked before, and now fails: it answers 500"), "{said}");
+    assert_eq!(status(), "200");
+
+    host.spawn("up", "env V=2 skep up");
+    host.until_eq("500", status);
+    host.kill("up", "KILL");
+    host.until_says("stack history", "deploying, by the leader");
+    host.until_eq("200", status);
+
+    host.sh("V=3 skep up; echo errors >/run/site/1").ok();
+    host.sh("skep rollback --to 1; [ $? = 7 ]").ok();
 }
 
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);
