@@ -215,8 +215,8 @@ impl Wait<'_> {
     /// Reports the reasons why the services have not converged, once they have lasted for `delay`.
     fn warn_of_reasons(&mut self, context: &mut CommandContext, delay: Duration) {
         let began = monotonic();
-        for report in &mut self.reports {
-            report.warn_of_reasons(context, &mut self.progress, delay);
+        for (report, facts) in self.reports.iter_mut().zip(&self.facts) {
+            report.warn_of_reasons(context, &mut self.progress, facts, delay);
         }
         // Frequent explanations of large services would slow the manager down.
         let took = monotonic().since(began);

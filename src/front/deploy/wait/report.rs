@@ -104,7 +104,13 @@ impl Report {
 
     /// Reports why the service has not converged. Each reason is reported once, and only after it has lasted for the
     /// duration `report_delay`. That delay hides normal, short steps such as starting a task.
-    pub fn warn_of_reasons(&mut self, context: &mut CommandContext, progress: &mut Progress, report_delay: Duration) {
+    pub fn warn_of_reasons(
+        &mut self,
+        context: &mut CommandContext,
+        progress: &mut Progress,
+        facts: &ServiceFacts,
+        report_delay: Duration,
+    ) {
         let Ok(reasons) = context.client.reasons(&self.service.id.to_string(), READ_TIMEOUT) else { return };
         let now = monotonic();
         // `reasons_since` is filled anew, so that a reason which has gone away is forgotten.
@@ -117,7 +123,9 @@ impl Report {
             let first_seen = previous_reasons_since.get(&key).copied().unwrap_or(now);
             self.reasons_since.insert(key.clone(), first_seen);
 
-            let is_too_recent = now.since(first_seen) < report_delay;
+            // The line of a service on a board already says what its starting task waits for.
+            let delay = if progress.is_board() && is_about_start(reason, facts) { USUAL_START } else { report_delay };
+            let is_too_recent = now.since(first_seen) < delay;
             let has_warned_enough = self.reported_reasons.len() >= MAX_WARNINGS;
             if is_too_recent || has_warned_enough || self.reported_reasons.contains(&key) {
                 continue;
@@ -155,6 +163,12 @@ impl Report {
             describe_reason(reason)
         }
     }
+}
+
+/// Returns whether `reason` names a task that is starting, and has not become unhealthy.
+fn is_about_start(reason: &Reason, facts: &ServiceFacts) -> bool {
+    let mut named = facts.tasks.iter().filter(|listed| reason.tasks.contains(&listed.name));
+    named.any(|listed| listed.task.status.state == TaskState::Starting && !listed.task.is_left_unhealthy())
 }
 
 /// Prints the failure of a task as a warning, for a command that goes on waiting.
@@ -255,6 +269,8 @@ const MAX_NAMED_SLOTS: usize = 10;
 
 const MAX_LISTED_SLOTS: u64 = 500;
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a task may take to pass its health check before `skep up` warns.
+const USUAL_START: Duration = Duration::from_secs(30);
 /// The most errors of tasks that are reported for one service.
 const MAX_REPORTS: usize = 3;
 /// The most obstacles that are reported for one service.
