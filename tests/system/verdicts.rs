@@ -154,7 +154,7 @@ fn a_version_that_breaks_the_site_of_an_unchanged_proxy_is_undone_also_after_a_k
     let status = || host.sh("curl -Lskw '%{http_code}' --resolve shop.lan:443:127.0.0.1 https://shop.lan/").ok();
     host.skep("up").ok();
 
-    let said = host.sh("V=2 skep up 2>&1; [ $? = 7 ]").ok();
+    let said = host.sh_within(PATIENCE, "set +e; V=2 skep up 2>&1; [ $? = 7 ]").ok();
     assert!(said.contains("https://shop.lan worked before, and now fails: it answers 500"), "{said}");
     assert_eq!(status(), "200");
 
@@ -165,7 +165,7 @@ fn a_version_that_breaks_the_site_of_an_unchanged_proxy_is_undone_also_after_a_k
     host.until_eq("200", status);
 
     host.sh("V=3 skep up; echo errors >/run/site/1").ok();
-    host.sh("skep rollback --to 1; [ $? = 7 ]").ok();
+    host.sh_within(PATIENCE, "set +e; skep rollback --to 1; [ $? = 7 ]").ok();
 }
 
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);
