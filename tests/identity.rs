@@ -873,7 +873,8 @@ fn a_swarm_that_has_begun_is_not_given_up_for_another_and_one_that_never_did_is(
     std::fs::write(directory.join("node.json"), serde_json::to_vec(&file).unwrap()).unwrap();
     let node = join(dir.path(), "m3", &first, Role::Manager);
     manages(&node, 2);
-    assert_eq!(voters(&mut first.client().unwrap()), 2);
+    // The list is a local read, and the new manager may apply its promotion before the leader does.
+    eventually("two voters", || (voters(&mut first.client().unwrap()) == 2).then_some(()));
 }
 
 #[test]
