@@ -1,5 +1,7 @@
 //! Alerts are failures that have lasted. `manager::alerts` opens and ends them.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::finding::{Cause, Finding, Impact};
@@ -42,6 +44,9 @@ pub struct Alert {
     pub impact: Impact,
     /// The addresses of the first few sites that the failure affects.
     pub sites: Vec<String>,
+    /// The names of the problems that the summary reports (see `Finding::named`). Versions before 0.6.0 store none.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub problems: BTreeSet<String>,
     /// The number of times that the failure has got worse. Receivers get a new message each time.
     pub escalations: u32,
     /// The time at which the subject began to work again. `ended` may be later, by the wait.
@@ -111,9 +116,9 @@ impl Alert {
 
     /// Returns this alert with the cause, the impact and the texts of `finding`. Its id, key and times stay the same.
     pub fn described_by(self, finding: Finding) -> Self {
-        let Finding { subject, cause, impact, summary, hint, detail, sites, .. } = finding;
+        let Finding { subject, cause, impact, summary, hint, detail, sites, problems, .. } = finding;
         let kind = if cause == Cause::Other { self.kind } else { cause.kind() };
-        Self { kind, subject, cause, impact, summary, hint, detail, sites, ..self }
+        Self { kind, subject, cause, impact, summary, hint, detail, sites, problems, ..self }
     }
 }
 

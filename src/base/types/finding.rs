@@ -3,6 +3,7 @@
 //! `manager::control::findings` makes them.
 //! A finding that lasts for the wait (`AlertSettings::after_ms`) gets an alert.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,9 @@ pub struct Finding {
     pub detail: String,
     /// The addresses of the sites that this failure affects, at most `NAMED_SITES`.
     pub sites: Vec<String>,
+    /// Names the kinds of problem that the summary reports, if the subject can have several (see [`Self::named`]).
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub problems: BTreeSet<String>,
     /// The services that wait for the node, if the subject is a lost node.
     pub held_up: Vec<Subject>,
     /// The id of the finding's open alert. It is `None` until the failure has lasted for the wait.
@@ -263,6 +267,32 @@ impl Finding {
         Self { cause, impact: cause.impact(), subject, summary, hint, ..Self::default() }
     }
 
+    /// Names the kind of this problem. An open alert is sent again when its finding gains a name.
+    ///
+    /// Alerts store the names, so a name must never change. Name all findings of a key, or none.
+    #[must_use]
+    pub fn named(mut self, problem: &str) -> Self {
+        self.problems.insert(problem.to_owned());
+        self
+    }
+
+    /// Adds another named problem of the same subject, unless this finding already reports a problem of that name.
+    #[must_use]
+    pub fn and(mut self, other: Self) -> Self {
+        if other.problems.is_subset(&self.problems) {
+            return self;
+        }
+        if other.impact > self.impact {
+            self.impact = other.impact;
+            self.cause = other.cause;
+        }
+        self.problems.extend(other.problems);
+        append_clause(&mut self.summary, &other.summary);
+        append_clause(&mut self.hint, &other.hint);
+        append_clause(&mut self.detail, &other.detail);
+        self
+    }
+
     /// Returns the summary, with a prefix such as `for 5m: ` if the start of the failure is known.
     pub fn headline(&self, now_ms: u64) -> String {
         match self.since {
@@ -274,7 +304,7 @@ impl Finding {
 
 impl From<Alert> for Finding {
     fn from(alert: Alert) -> Self {
-        let Alert { id, key, subject, cause, impact, summary, hint, detail, sites, since, .. } = alert;
+        let Alert { id, key, subject, cause, impact, summary, hint, detail, sites, problems, since, .. } = alert;
         Self {
             key,
             subject,
@@ -284,6 +314,7 @@ impl From<Alert> for Finding {
             hint,
             detail,
             sites,
+            problems,
             held_up: Vec::new(),
             alert: Some(id),
             since: Some(since),
@@ -460,6 +491,16 @@ impl SiteState {
             Self::Unknown => "unknown",
         }
     }
+}
+
+fn append_clause(text: &mut String, clause: &str) {
+    if text.contains(clause) {
+        return;
+    }
+    if !text.is_empty() {
+        text.push_str("; ");
+    }
+    text.push_str(clause);
 }
 
 #[cfg(test)]

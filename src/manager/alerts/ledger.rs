@@ -237,18 +237,24 @@ const fn may_flap(kind: AlertKind) -> bool {
 
 /// Compares the severity of a finding with that of its open alert.
 ///
-/// Returns `Greater` if the finding has a graver impact. With equal impacts, it is greater if it names a new site.
+/// Returns `Greater` if the finding has a new kind of problem or a graver impact. With equal impacts, it is greater if
+/// it names a new site.
 fn compare_severity(finding: &Finding, alert: &Alert) -> Ordering {
     // An alert that skep 0.4.0 opened has the cause `Other`, and records no impact to compare with.
     if alert.cause == Cause::Other {
         return Ordering::Equal;
     }
+    // An alert that an older version has written names no problems, so none of the finding's is known to be new.
+    if !alert.problems.is_empty() && !finding.problems.is_subset(&alert.problems) {
+        return Ordering::Greater;
+    }
+    let by_problems = if alert.problems.is_subset(&finding.problems) { Ordering::Equal } else { Ordering::Less };
     // An alert lists at most `NAMED_SITES` sites. If its list is full, a site that looks new may have been failing all
     // along, and have entered the list only because another site recovered.
     let names_all_sites = alert.sites.len() < NAMED_SITES;
     let has_new_site = names_all_sites && finding.sites.iter().any(|site| !alert.sites.contains(site));
     let by_sites = if has_new_site { Ordering::Greater } else { finding.sites.len().cmp(&alert.sites.len()) };
-    finding.impact.cmp(&alert.impact).then(by_sites)
+    finding.impact.cmp(&alert.impact).then(by_sites).then(by_problems)
 }
 
 /// Returns whether an open alert needs new texts, although the severity of its failure has not changed.
@@ -256,8 +262,8 @@ fn is_outdated(alert: &Alert, failure: &LastingFailure<'_>) -> bool {
     use AlertKind::{CrashLoop, DiskFull, JobFailed, ReplicasMissing, SiteDown};
     let draft = &failure.draft;
     let kind = draft.cause.kind();
-    // An alert that skep 0.4.0 opened has the cause `Other`. Rewrite it, so that it gets its real cause.
-    if alert.cause == Cause::Other {
+    // An alert of an older version lacks its cause or the names of its problems. Rewrite it, so that it gets them.
+    if alert.cause == Cause::Other || alert.problems != draft.problems {
         return true;
     }
     if alert.kind != kind {

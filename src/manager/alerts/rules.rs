@@ -29,6 +29,7 @@ impl Rules for Alert {
             cause: _,
             impact: _,
             sites: _,
+            problems: _,
             escalations: _,
             recovered_at: _,
         } = &self;

@@ -41,21 +41,27 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {
         // A lost node or a missing task is reported by another finding, so the backup needs none.
         let node_is_lost = node.is_some_and(|node| !node.takes_traffic());
         let is_explained = node_is_lost || lacks_task_for_dump(state, part, troubles);
-        let problem = if is_explained { None } else { first_lasting_problem(state, part, is_busy) };
+        let problems = if is_explained { Vec::new() } else { lasting_problems(state, part, is_busy) };
         let node_changed_ms = node.map_or(0, |node| round.clock.node_updated_ms(node));
         let stored_ms = Some(last_attempt_ms(part).max(node_changed_ms));
 
-        let verdict = match problem {
+        let verdict = match problems.split_first() {
             None if part.problems.is_empty() => Verdict::Well(0),
             None => Verdict::Unclear,
-            Some(problem) if is_repository_problem(problem) => {
+            Some((problem, _)) if is_repository_problem(problem) => {
                 if repository_verdict.is_none() {
                     let finding = unusable_repository(problem);
                     repository_verdict = Some(round.track_failure(&FindingKey::Repository, stored_ms, finding));
                 }
                 Verdict::Unclear
             }
-            Some(problem) => round.track_failure(&key, stored_ms, failed_backup(state, part, problem)),
+            Some((first, others)) => {
+                let mut finding = failed_backup(state, part, first);
+                for problem in others {
+                    finding = finding.and(failed_backup(state, part, problem));
+                }
+                round.track_failure(&key, stored_ms, finding)
+            }
         };
         round.verdicts.insert(key, verdict);
 
@@ -93,17 +99,18 @@ fn lacks_task_for_dump(state: &State, part: &PartStatus, troubles: &ServiceTroub
     part.problems.iter().any(blocks_dump) && part.services.iter().any(|name| is_out_of_service(name))
 }
 
-/// Returns the first problem with the backups of `part` that will not go away by itself.
+/// Returns the problems with the backups of `part` that will not go away by themselves, the most serious first.
 ///
 /// `is_busy` is true if a backup job is running for `part`, or on the node of `part`.
-fn first_lasting_problem<'p>(state: &State, part: &'p PartStatus, is_busy: bool) -> Option<&'p Problem> {
-    part.problems.iter().find(|problem| match problem.kind {
+fn lasting_problems<'p>(state: &State, part: &'p PartStatus, is_busy: bool) -> Vec<&'p Problem> {
+    let lasting = part.problems.iter().filter(|problem| match problem.kind {
         // An overdue backup may be under way, or be queued behind another job on its node.
         ProblemKind::Overdue => !is_busy,
         // A restore empties the volume and holds it until the dump is loaded. So this is a problem only without a hold.
         ProblemKind::AwaitsLoad => volumes::find(state, &part.name).is_none_or(|claim| claim.hold.is_none()),
         _ => !problem.cause.is_some_and(is_transient),
-    })
+    });
+    lasting.collect()
 }
 
 /// Returns whether the repository is known to work: at least one backup has no problem, and none fails because of it.
@@ -154,7 +161,16 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Finding
         ProblemKind::Failed | ProblemKind::Other => format!("the backup of {what} has failed"),
     };
     let finding = Finding::new(Cause::Backup, subject_of(state, part), summary, backup_hint(problem, Some(name)));
-    Finding { detail: problem.text.clone(), ..finding }
+    Finding { detail: problem.text.clone(), ..finding.named(&problem_name(problem.kind)) }
+}
+
+/// Returns the name by which an alert remembers a kind of problem.
+fn problem_name(kind: ProblemKind) -> String {
+    match kind {
+        // A backup that fails becomes overdue in time, which is no news.
+        ProblemKind::Blocked | ProblemKind::Failed | ProblemKind::Overdue => "failed".to_owned(),
+        _ => serde_json::json!(kind).as_str().unwrap_or_default().to_owned(),
+    }
 }
 
 /// Returns the notice that skep has made a volume's backups daily, if it has. The user expects hourly backups, and has

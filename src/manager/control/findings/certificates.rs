@@ -82,7 +82,9 @@ fn describe(certificate: &HostCertificate<'_>, problem: &Problem, is_served: boo
         format!("{}; `skep route ls` says more", problem.hint)
     };
 
-    let mut finding = Finding::new(Cause::Certificate, subject, summary(certificate, problem), hint);
+    // A lack of renewal information can last for ever, and must not hide a renewal that fails later.
+    let name = if problem.cause == status::Cause::NoRenewalInfo { "revocation" } else { "validity" };
+    let mut finding = Finding::new(Cause::Certificate, subject, summary(certificate, problem), hint).named(name);
     finding.detail.clone_from(&problem.text);
     if problem.severity != Severity::Warning && is_served {
         // The site counts as down, because browsers refuse it without a valid certificate.
