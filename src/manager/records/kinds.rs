@@ -89,6 +89,7 @@ impl Rules for Claim {
             mount_point: _,
             real_path: _,
             container_hostnames: _,
+            loss: _,
         } = &self;
         self
     }

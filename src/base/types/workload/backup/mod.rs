@@ -148,6 +148,13 @@ pub struct BackupState {
     /// The generation of the part's claim. When it changes, the data was replaced, and `failures` is reset.
     pub generation: u64,
     pub last_check: Option<Attempt>,
+    /// The damage that a job or a restore has found in the repository. Only a check that reads all data clears it. Use
+    /// [`Self::damage`] to read it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub found_damage: Option<Fault>,
+    /// When the leader last tested that the repository's packs exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub packs_checked_at: Option<Timestamp>,
     pub running: Option<Running>,
     /// The claim generation at which a restore emptied the volume in order to load a dump. Loading the dump clears this
     /// field. Until then, the volume is not backed up if its claim has this generation or a later one.
@@ -187,10 +194,20 @@ impl BackupState {
         Some(if has_long_pause { Cost::LongPause } else { Cost::LongRun })
     }
 
-    /// Returns the damage that the last check has found in the repository. Later backups do not clear it, because a new
-    /// copy shares data with the old copies, and so can be damaged too.
+    /// Returns the known damage of the repository. Later backups do not clear it, because a new copy shares data with
+    /// the old copies, and so can be damaged too.
     pub fn damage(&self) -> Option<&Fault> {
-        self.last_check.as_ref()?.fault.as_ref().filter(|fault| fault.cause == Cause::Damaged)
+        // A leader before 0.6.0 has stored damage only as the outcome of the last check.
+        let of_check = self.last_check.as_ref().and_then(|check| check.fault.as_ref());
+        self.found_damage.as_ref().or(of_check.filter(|fault| fault.cause == Cause::Damaged))
+    }
+
+    /// Marks the repository if `fault` shows that backups are damaged or gone. The first evidence stays.
+    pub fn note_damage(&mut self, fault: &Fault) {
+        let is_evidence = matches!(fault.cause, Cause::Damaged | Cause::NoRepository);
+        if is_evidence && self.last_good.is_some() && self.found_damage.is_none() {
+            self.found_damage = Some(fault.clone());
+        }
     }
 }
 

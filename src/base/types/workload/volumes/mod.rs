@@ -1,5 +1,6 @@
 //! Defines claims. A claim binds a local named volume, or a host path that a stack mounts, to one node.
 
+pub mod loss;
 pub mod paths;
 pub mod system;
 pub mod transfer;
@@ -9,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use self::loss::UnconfirmedLoss;
 use self::transfer::Hold;
 use super::legacy::sentences::vanished;
 use crate::types::NodeId;
@@ -71,6 +73,9 @@ pub struct Claim {
     /// For a path that contains a symbolic link, the path to which it resolves on its node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub real_path: Option<String>,
+    /// A loss of data that nobody has confirmed yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<UnconfirmedLoss>,
 }
 
 /// A claim as `skep volume ls` gets it, with facts that are not stored in the claim.
@@ -113,6 +118,8 @@ struct ListedClaim {
     mount_point: Option<String>,
     #[serde(skip)]
     real_path: Option<String>,
+    #[serde(skip)]
+    loss: Option<UnconfirmedLoss>,
 }
 
 impl Claim {
