@@ -20,6 +20,7 @@
 //! | `rules` | the kinds of record |
 //! | `validate` | what clients may write |
 //! | `standby` | a swarm that was restored from a repository |
+//! | `deploys` | the backup of a stack's data before a deploy |
 //! | `judge` | what is wrong with the backups, for `backup ls`, `doctor` and the metrics |
 //! | `machine` | the controller: runs passes, and acts once they are committed |
 //! | `pass` | keeps a state for each part, and writes what has changed |
@@ -30,6 +31,7 @@
 //! | `run` | a thread for each job |
 
 mod coverage;
+pub mod deploys;
 mod jobs;
 pub mod judge;
 mod machine;

@@ -13,6 +13,7 @@ use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Node, NodeState, Task, TaskState};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::backup::coverage::{Cost, Covered, Plan};
+use skep_base::types::workload::backup::deploy::LEVEL as SPARING_LEVEL;
 use skep_base::types::workload::backup::loss::Continuity;
 use skep_base::types::workload::backup::order::{Dump, Job, Order, Progress, Run, Save, Volume};
 use skep_base::types::workload::backup::repository::Part;
@@ -511,8 +512,14 @@ impl<'a> Pass<'a> {
             // The runner fills in the digests of the images, from the same state that it sends to the node.
             CandidateJob::Swarm => (Job::SaveSwarm { run, digests: BTreeSet::new() }, Purpose::Swarm(self.contents())),
             CandidateJob::Forget => {
-                let keep = self.states[&part].keep.unwrap_or(settings.keep);
-                (Job::Forget { part, lineage: run.lineage, keep }, Purpose::Forget)
+                let mut keep = self.states[&part].keep.unwrap_or(settings.keep);
+                let spared = super::deploys::spared(self.state, &part, self.now());
+                // An older node cannot spare single copies, so it keeps all of them meanwhile.
+                let level = self.state.node(candidate.node).and_then(|node| node.description.feature_level());
+                if !spared.is_empty() && level < Some(SPARING_LEVEL) {
+                    keep.last = u32::MAX;
+                }
+                (Job::Forget { part, lineage: run.lineage, keep, spared }, Purpose::Forget)
             }
             CandidateJob::Check => {
                 let percent = if candidate.rank == Rank::Requested { 100 } else { CHECKED_PERCENT };

@@ -27,6 +27,7 @@ pub use leases::StackLeaseReaper;
 use std::collections::BTreeSet;
 
 use self::history::Sequel;
+use crate::backup::deploys;
 use crate::volumes::stacks;
 use crate::{previews, records};
 use skep_base::types::access::Principal;
@@ -65,6 +66,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
                 held_jobs: BTreeSet::new(),
                 handover: None,
                 is_abandoned: false,
+                backup: None,
                 displaced: abandoned.clone().map(|StackLease { purpose, author, handover, .. }| DisplacedWork {
                     purpose,
                     author,
@@ -82,6 +84,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         LeaseAction::Begin(_) | LeaseAction::Renew => {}
         LeaseAction::Restart => lease.is_restart = true,
         LeaseAction::Visit => lease.visit_round = state.revision().0,
+        LeaseAction::BackUp => return back_up(state, lease, now_ms),
         LeaseAction::RollBack(to) => return begin_rollback(state, &lease, to, now_ms),
         LeaseAction::FinishRefused if lease.displaced.is_some() => return Ok(handover::abandon(state, lease)),
         LeaseAction::Finish(DeployOutcome::Interrupted) => return Ok(handover::abandon(state, lease)),
@@ -100,6 +103,20 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         lease.handover = Some(StoredHandover { work, author: by, is_superseded: false });
     }
     records::put(state, &lease)
+}
+
+/// Returns the operations that begin or follow the backup of the stack's data, and that renew the lease.
+fn back_up(state: &State, mut lease: StackLease, now_ms: u64) -> Result<Vec<Operation>, Status> {
+    let mut operations = Vec::new();
+    if let Some(progress) = &mut lease.backup {
+        operations = deploys::follow(state, &lease.stack, progress);
+    } else if let Some((progress, requests)) = deploys::begin(state, &lease.stack, Timestamp(now_ms)) {
+        lease.backup = Some(progress);
+        operations = requests;
+    }
+    lease.renewals += 1;
+    operations.extend(records::put(state, &lease)?);
+    Ok(operations)
 }
 
 /// Parses a client's request about a lease, and refuses the requests that can never be carried out.

@@ -28,6 +28,7 @@ impl Rules for StackLease {
             held_jobs,
             handover: _,
             displaced: _,
+            backup,
             is_abandoned,
         } = self;
         Self {
@@ -44,6 +45,7 @@ impl Rules for StackLease {
             held_jobs,
             handover: None,
             displaced: None,
+            backup,
             is_abandoned,
         }
     }
@@ -57,7 +59,7 @@ impl Rules for StackHistory {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { stack, revisions, specs, rolled_back_at, unfinished, expected_sites, built_at } = self;
+        let Self { stack, revisions, specs, rolled_back_at, unfinished, expected_sites, built_at, backups } = self;
         // Only the digest of each spec is hidden. All fields are named, so that a new field must be considered here.
         let redacted = |KeptSpec { service, first, last, digest: _, image, data }| KeptSpec {
             service,
@@ -75,6 +77,7 @@ impl Rules for StackHistory {
             unfinished,
             expected_sites,
             built_at,
+            backups,
         }
     }
 }

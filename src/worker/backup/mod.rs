@@ -128,7 +128,7 @@ fn dispatch(job: &Context<'_>, ordered: &Job) -> Result<Outcome, Fault> {
         Job::List { part } => upkeep::list(job, part),
         Job::SaveSwarm { run, digests } => swarm::save(job, run, digests),
         Job::Restore { part, copy, subject, staging } => restore::run(job, part, copy, subject, staging),
-        Job::Forget { part, lineage, keep } => upkeep::forget(job, part, lineage, keep),
+        Job::Forget { part, lineage, keep, spared } => upkeep::forget(job, part, lineage, keep, spared),
         Job::Check { part, percent } => upkeep::check(job, part, *percent),
     }
 }

@@ -21,8 +21,14 @@ pub struct Removal {
 }
 
 /// Chooses the snapshots to remove: the copies that the policy `keep` does not retain, and the snapshots that failed
-/// backups have left behind. Snapshots of other lineages than `lineage` are never chosen.
-pub fn choose(contents: &Contents, lineage: &str, keep: &Retention, now: Timestamp) -> Removal {
+/// backups have left behind. Snapshots of other lineages than `lineage` are never chosen, nor are those in `spared`.
+pub fn choose(
+    contents: &Contents,
+    lineage: &str,
+    keep: &Retention,
+    spared: &BTreeSet<String>,
+    now: Timestamp,
+) -> Removal {
     // Ignore copies that a wrong clock has dated in the future, and never remove them. They would count as newer than
     // all real copies.
     let is_candidate = |marker: &&Marker| marker.copy.lineage == lineage && !marker.copy.is_ahead(now);
@@ -33,7 +39,8 @@ pub fn choose(contents: &Contents, lineage: &str, keep: &Retention, now: Timesta
     let kept_indexes = retained(&copies, keep, now);
     let mut removed_markers = Vec::new();
     for (index, marker) in copies.iter().enumerate() {
-        if !kept_indexes.contains(&index) && !is_protected(contents, marker) {
+        if !kept_indexes.contains(&index) && !spared.contains(&marker.copy.snapshot) && !is_protected(contents, marker)
+        {
             removed_markers.push(*marker);
         }
     }

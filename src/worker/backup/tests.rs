@@ -45,7 +45,8 @@ fn add_copy(contents: &mut Contents, hour: u64, lineage: &str, is_empty: bool) {
 
 /// The hours of the snapshots that stay.
 fn kept(contents: &Contents, keep: Retention) -> Vec<u64> {
-    let Removal { markers, data, .. } = retention::choose(contents, "own", &keep, Timestamp(10_000 * HOUR_MS));
+    let Removal { markers, data, .. } =
+        retention::choose(contents, "own", &keep, &[].into(), Timestamp(10_000 * HOUR_MS));
     assert!(contents.markers.iter().all(|it| markers.contains(&it.snapshot.id) == data.contains(&it.copy.snapshot)));
     contents.data.iter().filter(|it| !data.contains(&it.id)).map(|it| it.id.parse().unwrap()).collect()
 }
@@ -60,6 +61,16 @@ fn the_newest_copy_of_each_period_stays() {
     assert_eq!(kept(&contents, Retention { last: 2, daily: 3, ..NOTHING }), [900, 924, 936, 948]);
     // January 31, and the Sundays February 1 and 8.
     assert_eq!(kept(&contents, Retention { weekly: 3, monthly: 9, yearly: 2, ..NOTHING }), [732, 756, 924, 948]);
+}
+
+#[test]
+fn the_backup_of_a_deploy_outlasts_the_retention() {
+    let mut contents = Contents::default();
+    for hour in 1..=3 {
+        add_copy(&mut contents, hour, "own", false);
+    }
+    let spared = ["00000001".to_owned()].into();
+    assert_eq!(retention::choose(&contents, "own", &NOTHING, &spared, Timestamp(4 * HOUR_MS)).data, ["00000002"]);
 }
 
 #[test]
@@ -110,7 +121,10 @@ fn only_the_first_backup_of_a_day_is_followed_by_a_prune() {
     let mut contents = Contents::default();
     for hour in 20..50 {
         add_copy(&mut contents, hour, "own", false);
-        assert_eq!(retention::choose(&contents, "own", &NOTHING, Timestamp(hour * HOUR_MS)).prunes, hour % 24 == 0);
+        assert_eq!(
+            retention::choose(&contents, "own", &NOTHING, &[].into(), Timestamp(hour * HOUR_MS)).prunes,
+            hour % 24 == 0
+        );
     }
 }
 
@@ -192,7 +206,8 @@ fn the_swarm_is_saved_listed_thinned_out_checked_and_read_back() {
     let Outcome::Saved(saved) = save(&named, "second").unwrap() else { panic!() };
     assert_eq!(node.count("swarm/snapshots"), 7);
 
-    node.run(Job::Forget { part: Part::swarm(), lineage: "own".to_owned(), keep: NOTHING }, &[]).unwrap();
+    node.run(Job::Forget { part: Part::swarm(), lineage: "own".to_owned(), keep: NOTHING, spared: [].into() }, &[])
+        .unwrap();
     assert_eq!(node.count("swarm/snapshots"), 3);
     let (_, json) = node.run(Job::List { part: Part::swarm() }, &[]).unwrap();
     assert_eq!(serde_json::from_slice::<Vec<GoodCopy>>(&json).unwrap(), saved);

@@ -1,5 +1,7 @@
 //! The jobs that need only a repository, and no volume or task.
 
+use std::collections::BTreeSet;
+
 use super::context::Context;
 use super::retention;
 use crate::restic::Marker;
@@ -67,7 +69,13 @@ pub fn list(job: &Context<'_>, part: &Part) -> Result<Outcome, Fault> {
 }
 
 /// Runs `Job::Forget`: removes the snapshots that `retention` chooses.
-pub fn forget(job: &Context<'_>, part: &Part, lineage: &str, keep: &Retention) -> Result<Outcome, Fault> {
+pub fn forget(
+    job: &Context<'_>,
+    part: &Part,
+    lineage: &str,
+    keep: &Retention,
+    spared: &BTreeSet<String>,
+) -> Result<Outcome, Fault> {
     job.progress(Phase::Forgetting, 0, 0);
     let repository = job.restic.repository(part)?;
     let contents = repository.contents()?;
@@ -76,7 +84,7 @@ pub fn forget(job: &Context<'_>, part: &Part, lineage: &str, keep: &Retention) -
     if let Some(read_fault) = contents.read_fault {
         return Err(read_fault);
     }
-    let removal = retention::choose(&contents, lineage, keep, Timestamp(wall_ms()));
+    let removal = retention::choose(&contents, lineage, keep, spared, Timestamp(wall_ms()));
     repository.forget(&removal.markers)?;
     repository.forget(&removal.data)?;
     if removal.prunes {

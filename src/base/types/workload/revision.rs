@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::deploy::{DeployBackup, DeployBackupProgress};
 use super::handover::{Handover, StoredHandover, Unfinished};
 use super::https::route;
 use super::inputs::DeployInputs;
@@ -79,6 +80,9 @@ pub enum LeaseAction {
     /// Begins a new round of visits: the entry nodes visit the stack's sites at once, and then often until the lease
     /// ends. A leader before version 0.6.0 refuses this action.
     Visit,
+    /// Begins a backup of the stack's data, or updates [`StackLease::backup`] if it has begun. A leader before version
+    /// 0.6.0 refuses this action.
+    BackUp,
 }
 
 /// Why a command holds the lease of a stack.
@@ -143,6 +147,9 @@ pub struct StackLease {
     /// It is `None` in the answer to a read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub displaced: Option<DisplacedWork>,
+    /// The backup that the command has asked for. It stays `None` if the swarm makes no backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<DeployBackupProgress>,
 }
 
 /// The fields of an abandoned [`StackLease`] that the leader needs to go on with it.
@@ -177,6 +184,9 @@ pub struct StackHistory {
     /// The time at which the last deploy began that had pushed its own images, even if it was then refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub built_at: Option<Timestamp>,
+    /// The backups that deploys have made, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<DeployBackup>,
 }
 
 /// One state of a stack's services, and how it came about.
@@ -288,6 +298,19 @@ impl Purpose {
 impl StackHistory {
     pub fn revision(&self, number: u64) -> Option<&StackRevision> {
         self.revisions.iter().find(|revision| revision.number == number)
+    }
+
+    /// Returns the last backup that a deploy has made while revision `number` was running.
+    pub fn backup_of(&self, number: u64) -> Option<&DeployBackup> {
+        self.backups.iter().rfind(|backup| backup.revision == number)
+    }
+
+    /// Returns the newest good revision from before the last deploy. Unlike [`Self::previous`], the result is the same
+    /// after a rollback, which may have brought back the code without its data.
+    pub fn before_last_deploy(&self) -> Option<u64> {
+        let is_deploy =
+            |revision: &&StackRevision| revision.restores.is_none() && revision.outcome != DeployOutcome::Found;
+        self.good_before(self.revisions.iter().rfind(is_deploy)?.number)
     }
 
     /// Returns the specs that the services have in revision `number`.

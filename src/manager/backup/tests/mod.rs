@@ -1,5 +1,6 @@
 //! The controller on a virtual clock. `tests/system` runs it with restic.
 
+mod deploys;
 mod labels;
 mod losses;
 mod swarm;
@@ -368,7 +369,10 @@ fn a_failure_to_forget_fails_no_backup_and_the_retention_outlasts_the_service() 
     assert_eq!((last.fault, last.retention_fault.unwrap().cause), (None, Cause::Locked));
     let keep = Retention { yearly: 9, ..Retention::NOTHING };
     let lineage = Lineage(1).to_string();
-    assert_eq!(swarm.nodes().orders.last().unwrap().job, Job::Forget { part: part("data"), lineage, keep });
+    assert_eq!(
+        swarm.nodes().orders.last().unwrap().job,
+        Job::Forget { part: part("data"), lineage, keep, spared: [].into() }
+    );
 }
 
 #[test]

@@ -257,7 +257,11 @@ fn describe_step(state: &State, step: LeaseAction, event: &mut Event) {
             event.level = level;
             event.outcome = word.to_owned();
         }
-        LeaseAction::Begin(_) | LeaseAction::Renew | LeaseAction::Restart | LeaseAction::Visit => {}
+        LeaseAction::Begin(_)
+        | LeaseAction::Renew
+        | LeaseAction::Restart
+        | LeaseAction::Visit
+        | LeaseAction::BackUp => {}
     }
 }
 

@@ -12,6 +12,7 @@
 //! All these types are encoded as JSON, so each can gain fields.
 
 pub mod coverage;
+pub mod deploy;
 pub mod labels;
 pub mod loss;
 pub mod order;

@@ -54,7 +54,14 @@ pub enum Job {
     SaveSwarm { run: Run, digests: BTreeSet<String> },
     /// Applies the retention policy `keep` to the copies that this lineage has made. Also removes the snapshots that
     /// failed backups have left behind. Ends with [`Outcome::Done`].
-    Forget { part: Part, lineage: String, keep: Retention },
+    Forget {
+        part: Part,
+        lineage: String,
+        keep: Retention,
+        /// The snapshots of copies that stay in any case. A node before version 0.6.0 ignores them.
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        spared: BTreeSet<String>,
+    },
     /// Checks a repository, and reads `percent` of its data back. Ends with [`Outcome::Done`].
     Check { part: Part, percent: u8 },
     /// Downloads a copy into a staging directory next to the volume, and sends [`Event::Staged`]. If the copy is a

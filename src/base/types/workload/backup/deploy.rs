@@ -1,0 +1,45 @@
+//! The backup that a deploy makes of its stack's data, before it changes anything.
+//!
+//! Viewers and deployers may read these types, so they hold no output of restic or of a dump command.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::Timestamp;
+
+/// The feature level from which a deploy can ask for a backup, and a node spares it.
+pub const LEVEL: u32 = 7;
+/// How long the backup of a deploy stays, whatever the retention policy says.
+pub const KEPT_MS: u64 = 7 * 86_400_000;
+
+/// The data of a stack as one revision has left it. The stack's history names it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeployBackup {
+    /// The revision that was running.
+    pub revision: u64,
+    /// When the backup was asked for. It has all writes from before this time.
+    pub began: Timestamp,
+    /// The id of each snapshot, by the name of its volume or path.
+    pub snapshots: BTreeMap<String, String>,
+}
+
+/// How far the backup of a deploy has come. The stack's lease holds it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeployBackupProgress {
+    pub saved: DeployBackup,
+    /// The volumes and paths whose backups have not ended.
+    pub pending: BTreeSet<String>,
+    pub failed: BTreeSet<String>,
+    /// The data that skep cannot back up, although no label excludes it.
+    pub unsaved: BTreeSet<String>,
+}
+
+impl DeployBackup {
+    /// Whether the retention policy must still spare these snapshots.
+    pub const fn is_spared(&self, now: Timestamp) -> bool {
+        now.0 < self.began.0 + KEPT_MS
+    }
+}

@@ -1,0 +1,115 @@
+//! Backs up the data of a stack for the deploy that holds its lease.
+//!
+//! The leader writes ordinary requests on the deploy's behalf, and copies their outcomes into the lease. A deployer
+//! therefore needs no right to backups, and no client can name the snapshots that an admin's rollback restores.
+
+use std::collections::BTreeSet;
+
+use super::{coverage, is_on_standby, settings};
+use crate::{records, volumes};
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::backup::coverage::Covered;
+use skep_base::types::workload::backup::deploy::{DeployBackup, DeployBackupProgress};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupRequest, BackupState};
+use skep_base::types::workload::revision::StackHistory;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Operation, Timestamp};
+use skep_consensus::store::State;
+
+/// Requests a backup of the stack's data. Returns `None` if the swarm makes no backups.
+pub fn begin(state: &State, stack: &str, now: Timestamp) -> Option<(DeployBackupProgress, Vec<Operation>)> {
+    if settings(state).is_none() || is_on_standby(state) {
+        return None;
+    }
+    let mut progress = DeployBackupProgress::default();
+    progress.saved.began = now;
+    let mut operations = Vec::new();
+    for Covered { name, plan, .. } in data_of(state, stack) {
+        match plan {
+            Ok(_) => {
+                operations.extend(records::put_admitted(state, &request_for(&name)));
+                progress.pending.insert(name);
+            }
+            Err(gap) if gap.reason.is_harmless() => {}
+            Err(_) => {
+                progress.unsaved.insert(name);
+            }
+        }
+    }
+    Some((progress, operations))
+}
+
+/// Notes the outcomes of the requests that were answered. Once all have succeeded, it returns the operations that name
+/// the backup in the stack's history. A partial backup is not named, because restoring it would mix two moments.
+pub fn follow(state: &State, stack: &str, progress: &mut DeployBackupProgress) -> Vec<Operation> {
+    if progress.pending.is_empty() {
+        return Vec::new();
+    }
+    for name in std::mem::take(&mut progress.pending) {
+        if records::get::<BackupRequest>(state, &request_for(&name).key()).is_some() {
+            progress.pending.insert(name);
+        } else if let Some(snapshot) = snapshot_since(state, &name, progress.saved.began) {
+            progress.saved.snapshots.insert(name, snapshot);
+        } else {
+            progress.failed.insert(name);
+        }
+    }
+    let is_complete = progress.pending.is_empty() && progress.failed.is_empty();
+    if is_complete { add_to_history(state, stack, &mut progress.saved) } else { Vec::new() }
+}
+
+/// Returns the snapshots of a part that recent deploys have made.
+pub(super) fn spared(state: &State, part: &Part, now: Timestamp) -> BTreeSet<String> {
+    let backups = records::list::<StackHistory>(state).flat_map(|history| history.backups);
+    let snapshots = backups.filter(|backup| backup.is_spared(now)).flat_map(|backup| backup.snapshots);
+    snapshots.filter(|(name, _)| Part::of_claim(name) == *part).map(|(_, snapshot)| snapshot).collect()
+}
+
+/// Returns the data that the stack's services can write to. For a stack without services, it returns the data that the
+/// stack has left behind.
+fn data_of(state: &State, stack: &str) -> Vec<Covered> {
+    let annotations = state.services().map(|service| &service.spec.annotations);
+    let own = annotations.filter(|annotations| annotations.labels.get(STACK_LABEL).is_some_and(|name| name == stack));
+    let services: BTreeSet<String> = own.map(|annotations| annotations.name.clone()).collect();
+    let mut data = coverage(state);
+    data.retain(|covered| {
+        if services.is_empty() {
+            return volumes::find(state, &covered.name).is_some_and(|claim| claim.stack.as_deref() == Some(stack));
+        }
+        let writers = covered.plan.as_ref().map_or(&covered.services, |plan| &plan.writers);
+        !writers.is_disjoint(&services)
+    });
+    data
+}
+
+fn request_for(name: &str) -> BackupRequest {
+    BackupRequest { part: Part::of_claim(name), ..BackupRequest::default() }
+}
+
+/// Returns the snapshot of the last backup of `name`, if that began at `since` or later and can be trusted.
+fn snapshot_since(state: &State, name: &str, since: Timestamp) -> Option<String> {
+    let known = records::get::<BackupState>(state, Part::of_claim(name).as_str())?;
+    let attempt = known.last_save.as_ref()?;
+    let is_good = attempt.began >= since && attempt.fault.is_none() && known.damage().is_none();
+    if is_good { Some(known.last_good?.snapshot) } else { None }
+}
+
+/// Names `backup` as the data of the newest revision. An earlier backup stays named while it is spared, or while its
+/// revision is kept.
+fn add_to_history(state: &State, stack: &str, backup: &mut DeployBackup) -> Vec<Operation> {
+    let mut history = records::get::<StackHistory>(state, stack).unwrap_or_default();
+    stack.clone_into(&mut history.stack);
+    backup.revision = history.revisions.last().map_or(0, |newest| newest.number);
+
+    let mut backups = std::mem::take(&mut history.backups);
+    backups.retain(|earlier| earlier.is_spared(backup.began) || history.revision(earlier.revision).is_some());
+    while backups.iter().map(|earlier| earlier.snapshots.len()).sum::<usize>() > MAX_EARLIER_SNAPSHOTS {
+        backups.remove(0);
+    }
+    backups.push(backup.clone());
+    records::put_admitted(state, &StackHistory { backups, ..history })
+}
+
+/// This limit leaves most of a history's record to its revisions.
+const MAX_EARLIER_SNAPSHOTS: usize = 1000;
