@@ -41,19 +41,24 @@ pub(super) fn check_settings(settings: &BackupSettings) -> Result<(), Status> {
     Ok(())
 }
 
-/// Checks a client's write of a `BackupState`. A client may change only `awaits_load_from` and `awaited_dump`, which a
+/// Checks a client's write of a `BackupState`. A client may change only the fields about an awaited dump, which a
 /// restore sets. Only the leader may change the other fields, or remove the record.
 pub(super) fn check_state(old: Option<&BackupState>, new: Option<&BackupState>) -> Result<(), Status> {
     let refusal = || invalid("only the leader changes what it knows of a backup");
     let Some(new) = new else { return Err(refusal()) };
 
-    // Take the old record, or an empty one, and change only the two fields. The new record must equal the result.
+    // Take the old record, or an empty one, and change only those fields. The new record must equal the result.
     let old_or_empty = match old {
         Some(old) => old.clone(),
         None => BackupState { part: new.part.clone(), ..BackupState::default() },
     };
-    let allowed =
-        BackupState { awaits_load_from: new.awaits_load_from, awaited_dump: new.awaited_dump.clone(), ..old_or_empty };
+    let allowed = BackupState {
+        awaits_load_from: new.awaits_load_from,
+        awaited_dump: new.awaited_dump.clone(),
+        awaited_source: new.awaited_source.clone(),
+        loading_until: new.loading_until,
+        ..old_or_empty
+    };
     if *new == allowed { Ok(()) } else { Err(refusal()) }
 }
 

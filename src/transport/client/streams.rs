@@ -169,10 +169,13 @@ impl Dialer {
 
 /// Whether a request changes what the swarm stores. What a command does in a task is not known.
 fn is_change(request: &Request) -> bool {
-    use transfer::Action::{DeleteCopy, DeleteReplaced, Retire, Write};
+    use transfer::Action::{DeleteCopy, DeleteReplaced, Reinstate, Retire, Write};
     match request {
         Request::Volumes { action: VolumeAction::Transfer(action), .. } => {
-            matches!(**action, Write { .. } | Retire { .. } | DeleteReplaced { .. } | DeleteCopy { .. })
+            matches!(
+                **action,
+                Write { .. } | Reinstate { .. } | Retire { .. } | DeleteReplaced { .. } | DeleteCopy { .. }
+            )
         }
         Request::Volumes { action, .. } => matches!(action, VolumeAction::Remove(_) | VolumeAction::Adopt(_)),
         other => matches!(other, Request::Push { .. } | Request::Collect),

@@ -23,8 +23,8 @@ use skep_transport::stream::unexpected;
 
 /// Restores a copy into the volume or path `subject`.
 ///
-/// A dump is a special case. If `subject` is the volume that the dump was made from, the volume is only emptied, and
-/// the load command fills it later. If `subject` is another volume, the dump is stored there as a file.
+/// A dump is a special case. If the restore may replace data, the volume is only emptied, and the load command fills it
+/// later. Otherwise `subject` is a new volume, and the dump is stored there as a file.
 pub(super) fn run(
     job: &Context<'_>,
     part: &Part,
@@ -35,8 +35,7 @@ pub(super) fn run(
     // `replace` calls this closure to fill the staging directory. The closure then asks the requester for permission
     // to install the data, and returns the generation that the requester has named.
     let fill = |staged: &Staged<'_>, existing: Option<&Path>| -> Result<u64, Fault> {
-        let is_dump_of_subject = copy.method == Method::Dump && *part == Part::of_claim(&subject.name);
-        if is_dump_of_subject {
+        if copy.method == Method::Dump && staging.may_replace {
             stage_empty(job, part, copy, staged, existing)?;
         } else {
             stage_files(job, part, copy, subject, staged, existing)?;

@@ -140,6 +140,23 @@ impl Copies {
         kept
     }
 
+    /// Swaps the replaced copy `kept` with `contents`, which takes no time and no room. Returns false if the two cannot
+    /// be swapped atomically, for example because `contents` is a mount point.
+    pub fn exchange(&self, kept: &Path, contents: &Path, generation: u64) -> io::Result<bool> {
+        let found = self.own_records().into_iter().find(|record| record.dir.join(OLD) == kept);
+        let mut record = found.ok_or_else(|| io::Error::other("the node has no such copy"))?;
+        replace(&RealDisk, &file_of(&self.dir, &self.name, GENERATION), generation.to_string().as_bytes())?;
+        match rustix::fs::renameat_with(CWD, kept, CWD, contents, RenameFlags::EXCHANGE) {
+            Ok(()) => sync_parent(contents)?,
+            Err(Errno::INVAL | Errno::XDEV | Errno::BUSY) => return Ok(false),
+            Err(errno) => return Err(errno.into()),
+        }
+        record.at_ms = wall_ms();
+        record.save()?;
+        record.settle()?;
+        Ok(true)
+    }
+
     /// Moves a replaced copy to an area on another file system, and returns its new path. After an error the copy is
     /// still at `kept`.
     pub fn relocate(&self, kept: &Path, area: &Area) -> io::Result<PathBuf> {
@@ -440,6 +457,22 @@ mod tests {
             protect_all(top.path());
             assert_eq!(resolve(), Some(expected));
         }
+    }
+
+    #[test]
+    fn only_a_replaced_copy_of_the_same_name_is_swapped_back() {
+        let top = tempfile::tempdir().unwrap();
+        let contents = top.path().join("contents");
+        let copies = Copies::lock(top.path(), "v").unwrap();
+        fs::write(&contents, "former").unwrap();
+        let area = Area { dir: top.path().join("area"), prefix: String::new() };
+        let kept = copies.set_aside(&contents, &area).unwrap().unwrap();
+        fs::write(&contents, "half loaded").unwrap();
+
+        assert!(Copies::lock(top.path(), "other").unwrap().exchange(&kept, &contents, 9).is_err());
+        assert!(copies.exchange(&kept, &contents, 9).unwrap());
+        assert_eq!([&contents, &kept].map(|path| fs::read_to_string(path).unwrap()), ["former", "half loaded"]);
+        assert_eq!(generation(top.path(), "v"), 9);
     }
 
     #[test]

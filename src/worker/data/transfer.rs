@@ -16,6 +16,7 @@ use super::paths::is_empty;
 use super::stores::Stores;
 use crate::executor::stores::StoreSetup;
 use crate::image::{pack_volume, unpack_volume};
+use crate::oci::copy_up::copy_volume;
 use crate::oci::paths::cannot;
 use skep_base::image::space::check_space;
 use skep_base::sys::error::describe;
@@ -50,6 +51,7 @@ fn serve(data_dir: &Path, setup: &StoreSetup, action: &Action, stream: &Stream) 
             server.send(subject, known.into_iter().find(|copy| copy == Path::new(path)))
         }
         Action::DeleteCopy { name, path } => server.delete(name, Some(Path::new(path))),
+        Action::Reinstate { subject, path, generation } => server.reinstate(subject, Path::new(path), *generation),
     }
 }
 
@@ -268,6 +270,29 @@ impl Server<'_> {
         }
         staged.sync()?;
         Ok(summary.with_digest(input.hasher.digest128()))
+    }
+
+    /// Puts the replaced copy at `path` back. The present data becomes a replaced copy.
+    fn reinstate(&self, subject: &Subject, path: &Path, generation: u64) -> Result<Value, Status> {
+        let copies = Copies::lock(self.data_dir, &subject.name).map_err(failed("put it back"))?;
+        let exchange = |found: &LocalData<'_>| {
+            found.check_unused()?;
+            found.check_no_inner_mount()?;
+            copies.exchange(path, &found.create()?, generation).map_err(cannot("put it back"))
+        };
+        if self.with_local_data(subject, exchange).map_err(refused)? {
+            return Ok(json!(path.exists().then(|| path_text(path))));
+        }
+        drop(copies);
+
+        let fill = |staged: &Staged<'_>, _: Option<&Path>| -> io::Result<u64> {
+            fs::remove_dir(staged.path())?;
+            copy_volume(path, &staged.path())?;
+            Ok(generation)
+        };
+        let staging = Staging { expected_bytes: 0, may_replace: true, is_move: true };
+        let kept = replace(self.data_dir, self.setup, subject, &staging, fill)?.map_err(failed("copy it back"))?;
+        Ok(json!(kept))
     }
 
     /// Sets the node's outdated copies aside. Fails if the node's generation is no longer `generation`, because the

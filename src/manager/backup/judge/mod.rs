@@ -19,7 +19,6 @@ use skep_base::types::workload::backup::coverage::{Covered, DAILY_SCHEDULE, Reas
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
-use skep_base::types::workload::volumes::paths::quoted;
 use skep_consensus::store::State;
 
 /// Returns the status of all parts. `now_ms` is the time on the wall clock.
@@ -218,10 +217,7 @@ fn unsaved_since(state: &BackupState) -> Timestamp {
 /// Returns the problem of a volume that was emptied for a dump, with the command that loads the dump.
 fn unloaded_dump_problem(name: &str, state: &BackupState) -> Problem {
     let text = format!("{name} was emptied for a dump that has not been loaded, and is not saved");
-    let mut command = format!("skep volume restore {}", quoted(name));
-    if let Some(dump) = &state.awaited_dump {
-        command += &format!(" --at {:.8}", dump.snapshot);
-    }
+    let command = state.load_command(name);
     Problem { kind: ProblemKind::AwaitsLoad, cause: None, text, hint: Some(format!("`{command}` restores it")) }
 }
 

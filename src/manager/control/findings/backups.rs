@@ -40,7 +40,9 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {
         let is_busy = node_is_busy || node_of_recent_job(part, status.now).is_some();
         // A lost node or a missing task is reported by another finding, so the backup needs none.
         let node_is_lost = node.is_some_and(|node| !node.takes_traffic());
-        let is_explained = node_is_lost || lacks_task_for_dump(state, part, troubles);
+        let is_loading = part.has(ProblemKind::AwaitsLoad)
+            && part.state.as_ref().is_some_and(|known| known.loading_until > Some(status.now));
+        let is_explained = node_is_lost || is_loading || lacks_task_for_dump(state, part, troubles);
         let problems = if is_explained { Vec::new() } else { lasting_problems(state, part, is_busy) };
         let node_changed_ms = node.map_or(0, |node| round.clock.node_updated_ms(node));
         let stored_ms = Some(last_attempt_ms(part).max(node_changed_ms));
@@ -106,7 +108,7 @@ fn lasting_problems<'p>(state: &State, part: &'p PartStatus, is_busy: bool) -> V
     let lasting = part.problems.iter().filter(|problem| match problem.kind {
         // An overdue backup may be under way, or be queued behind another job on its node.
         ProblemKind::Overdue => !is_busy,
-        // A restore empties the volume and holds it until the dump is loaded. So this is a problem only without a hold.
+        // A restore holds the volume while it empties it.
         ProblemKind::AwaitsLoad => volumes::find(state, &part.name).is_none_or(|claim| claim.hold.is_none()),
         _ => !problem.cause.is_some_and(is_transient),
     });

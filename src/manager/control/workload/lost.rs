@@ -86,12 +86,11 @@ fn replicated_volumes(state: &State, task: &Task) -> Vec<String> {
 pub(super) fn awaited_dump(state: &State, task: &Task) -> Option<String> {
     volumes::claims(state, task).iter().find_map(|claim| {
         let name = &claim.name;
-let known = backups(state, claim)?;
+        let known = backups(state, claim)?;
         known.awaits_load_from.filter(|from| claim.generation >= *from)?;
-        let at = known.awaited_dump.map(|copy| format!(" --at {:.8}", copy.snapshot)).unwrap_or_default();
         Some(format!(
-            "volume {name} was emptied for a dump that has not been loaded; unless its restore is still running, run `skep volume \
-             restore {name}{at}`"
+            "volume {name} was emptied for a dump that has not been loaded; unless its restore is still running, run `{}`",
+            known.load_command(name)
         ))
     })
 }

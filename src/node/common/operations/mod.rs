@@ -375,11 +375,12 @@ fn variables_action(stack: String, edit: &Edit) -> Action {
 }
 
 fn transfer_action(action: &transfer::Action) -> Rule {
-    use transfer::Action::{DeleteCopy, DeleteReplaced, Inspect, ListReplaced, ReadCopy, Retire, Write};
+    use transfer::Action::{DeleteCopy, DeleteReplaced, Inspect, ListReplaced, ReadCopy, Reinstate, Retire, Write};
     let (verb, name) = match action {
         Inspect { .. } | ListReplaced => return (Administer, None),
         transfer::Action::Read { subject, .. } | ReadCopy { subject, .. } => ("exports", &subject.name),
         Write { subject, .. } => ("imports", &subject.name),
+        Reinstate { subject, .. } => ("puts back a replaced copy of", &subject.name),
         Retire { subject, .. } => ("sets aside", &subject.name),
         DeleteReplaced { name } => ("deletes the replaced copies of", name),
         DeleteCopy { name, .. } => ("deletes a replaced copy of", name),

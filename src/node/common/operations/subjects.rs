@@ -151,6 +151,7 @@ pub(super) fn of_stream(request: &Request) -> Subject {
                 VolumeAction::Transfer(action) => match &**action {
                     transfer::Action::Read { subject, .. }
                     | transfer::Action::Write { subject, .. }
+                    | transfer::Action::Reinstate { subject, .. }
                     | transfer::Action::Retire { subject, .. } => volume(&subject.name),
                     _ => Subject::of(Kind::Volume),
                 },

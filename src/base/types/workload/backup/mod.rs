@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use self::coverage::{Cost, DECIDING_SLOW_BACKUPS, LONG_PAUSE_MS, SlowBackups};
 use self::repository::{GoodCopy, Location, Part, RecoveryKey};
 use crate::types::record::Record;
+use crate::types::workload::volumes::paths::quoted;
 use crate::types::{NodeId, ObjectId, Timestamp};
 
 /// The feature level that managers and nodes need to make backups.
@@ -162,6 +163,12 @@ pub struct BackupState {
     pub awaits_load_from: Option<u64>,
     /// The dump that is still to be loaded into the volume.
     pub awaited_dump: Option<GoodCopy>,
+    /// The other volume whose repository has the awaited dump, after `skep volume restore --from`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaited_source: Option<String>,
+    /// Until this time a restore is known to be at work on the awaited dump. The restore renews it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loading_until: Option<Timestamp>,
     /// Why a backup that is due cannot begin, such as a node that is down.
     pub blocked: Option<Fault>,
     /// A digest of the repository's address and key. When the digest changes, the leader forgets the part's copies and
@@ -184,6 +191,18 @@ impl BackupState {
     /// Returns [`Self::awaits_load_from`], or `None` if `skep backup resume --without` has given up the dump.
     pub fn awaits_known_dump_from(&self) -> Option<u64> {
         self.awaited_dump.as_ref().and(self.awaits_load_from)
+    }
+
+    /// Returns the command that restores the awaited dump into the volume `name`.
+    pub fn load_command(&self, name: &str) -> String {
+        let mut command = format!("skep volume restore {}", quoted(name));
+        if let Some(dump) = &self.awaited_dump {
+            if let Some(source) = &self.awaited_source {
+                command += &format!(" --from {}", quoted(source));
+            }
+            command += &format!(" --at {:.8}", dump.snapshot);
+        }
+        command
     }
 
     /// Returns the reason why the part's backups are too costly to repeat every hour, or `None` if they are not.

@@ -27,6 +27,8 @@ use crate::types::workload::survey::WritingContainer;
 pub const LEVEL: u32 = 5;
 /// The feature level from which a client can read or delete one particular replaced copy.
 pub const COPY_LEVEL: u32 = 6;
+/// The feature level from which a restore can be undone, can load another volume's dump, and says that it is loading.
+pub const RELOAD_LEVEL: u32 = 7;
 /// The time after which the leader ends a hold that was not renewed.
 pub const LEASE_MS: u64 = 15_000;
 
@@ -152,6 +154,9 @@ pub enum Action {
     ReadCopy { subject: Subject, path: String },
     /// Deletes the replaced copy with this path, and answers as `DeleteReplaced` does. It needs [`COPY_LEVEL`].
     DeleteCopy { name: String, path: String },
+    /// Makes the replaced copy with this path the node's copy again, with this generation. The answer is that of step 5
+    /// of `Write`. It needs [`RELOAD_LEVEL`].
+    Reinstate { subject: Subject, path: String, generation: u64 },
 }
 
 /// The volume or path to which an [`Action`] applies.
