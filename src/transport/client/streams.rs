@@ -16,6 +16,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::object::Task;
 use skep_base::types::workload::stream::{MachineUsage, Message, Request, TaskAction, TaskUsage, VolumeAction};
 use skep_base::types::workload::survey::{Query, Survey};
+use skep_base::types::workload::trend::{Subject, Trend};
 use skep_base::types::workload::volumes::transfer;
 use skep_base::types::{Code, NodeId, Status};
 
@@ -124,6 +125,24 @@ impl Dialer {
         ask_nodes("machine-usage", nodes, timeout, move |node| {
             receive_json(&dialer.request(Request::MachineUsage { node }, timeout)?)
         })
+    }
+
+    /// Asks nodes for their figures of the last day, and waits at most `timeout` for them all.
+    pub fn trend(
+        &self,
+        nodes: Vec<NodeId>,
+        subject: Subject,
+        timeout: Duration,
+    ) -> BTreeMap<NodeId, Result<Trend, String>> {
+        let dialer = self.clone();
+        ask_nodes("trend", nodes, timeout, move |node| {
+            receive_json(&dialer.request(Request::Trend { node, subject: subject.clone() }, timeout)?)
+        })
+    }
+
+    /// Connects another client in the same way, with the same rights.
+    pub fn client(&self, timeout: Duration) -> Result<Client, ClientError> {
+        Client::connect(self.0.clone(), timeout)
     }
 
     fn connect(&self, timeout: Duration) -> Result<Stream, Status> {

@@ -40,6 +40,7 @@ mod records;
 mod run;
 mod shutdown;
 mod streams;
+mod trends;
 mod tunnel;
 mod volumes;
 

@@ -17,6 +17,7 @@ use super::machine::{Effect, Machine};
 use super::meters::Meters;
 use super::pulls::Pulls;
 use super::streams::{StreamOptions, Streams};
+use super::trends::Recorder;
 use super::tunnel::Tunnel;
 use crate::executor::access::Helpers;
 use crate::executor::permits::uptime;
@@ -140,6 +141,7 @@ impl TaskManager {
             links: 0,
             manager_access: None,
             meters: Meters::new(metrics),
+            recorder: Recorder::new(&node.data_dir),
             period: DEFAULT_PERIOD,
             pause: Duration::ZERO,
             connect_at: Instant::default(),
@@ -262,6 +264,7 @@ struct Runner {
     /// What the shim was last given to follow the managers.
     manager_access: Option<Arc<Sensitive>>,
     meters: Meters,
+    recorder: Recorder,
     period: Duration,
     /// The longest pause before the next attempt to connect.
     pause: Duration,
@@ -329,6 +332,11 @@ impl Runner {
                 for (_, reporter) in &self.executors {
                     reporter.memo.set(&memo);
                 }
+            }
+            // The heartbeat wakes this loop often enough.
+            if self.recorder.is_due() {
+                let is_entry_node = lock(&self.shared.entry).report().is_some();
+                self.recorder.record(self.machine.running_services(), self.helpers(), is_entry_node);
             }
             self.meters.count_tasks(monotonic(), self.machine.states());
             let deadline = self.meters.deadline().into_iter().fold(self.next_deadline(), Instant::min);
@@ -501,7 +509,9 @@ impl Runner {
                 Assignment::ReadLogs { request, tasks } => self.read_logs(request, tasks)?,
                 Assignment::Devices(wanted) => self.shared.lock().devices.watch(wanted, self.helpers()),
                 Assignment::NodeList(json) => self.admission.follow(&json, self.helpers()),
-                Assignment::OpenStream { ticket } => self.streams.open(ticket, self.helpers()),
+                Assignment::OpenStream { ticket } => {
+                    self.streams.open(ticket, self.helpers(), self.recorder.trends.clone())
+                }
                 Assignment::ReadUsage { request } => {
                     self.streams.read_usage(self.links, request, self.machine.running().collect(), self.helpers());
                 }

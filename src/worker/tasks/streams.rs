@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::doctor::Doctor;
+use super::trends::Trends;
 use super::volumes::NodeVolumes;
 use super::{local_api, reach};
 use crate::backup;
@@ -82,7 +83,7 @@ impl Streams {
     }
 
     /// Does not block. If the node cannot dial back, the manager tells its client that the node did not answer.
-    pub fn open(&self, ticket: u128, helpers: Option<Helpers>) {
+    pub fn open(&self, ticket: u128, helpers: Option<Helpers>, trends: Trends) {
         let (Some(claim), Ok(dialer)) = (self.threads.claim(1), self.manager.dialer()) else { return };
         let options = self.options.clone();
         let served = self.served.claim(1);
@@ -97,7 +98,10 @@ impl Streams {
             stream.guard(move || if is_stopped.load(Relaxed) { Err("the node stops".to_owned()) } else { Ok(()) });
             open.add(1);
             stream.finish(
-                served.as_ref().ok_or_else(busy).and_then(|_| serve(&stream, helpers.as_ref(), &options, &data_dir)),
+                served
+                    .as_ref()
+                    .ok_or_else(busy)
+                    .and_then(|_| serve(&stream, helpers.as_ref(), &options, &data_dir, &trends)),
             );
             open.sub(1);
             drop(claim);
@@ -148,7 +152,13 @@ fn dial_back(dialer: &Dialer, ticket: u128) -> Result<Stream, Status> {
     }
 }
 
-fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, data_dir: &Path) -> Result<(), Status> {
+fn serve(
+    stream: &Stream,
+    helpers: Option<&Helpers>,
+    options: &StreamOptions,
+    data_dir: &Path,
+    trends: &Trends,
+) -> Result<(), Status> {
     // The node has dialled a manager, which has authorized the request.
     let (request, principal) = stream.receive()?.into_request().ok_or_else(unexpected)?;
     let who = principal.map_or_else(|| "a manager".to_owned(), |principal| principal.to_string());
@@ -158,6 +168,9 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, da
     }
     if let Request::MachineUsage { .. } = request {
         return stream.send(&capacity::answer(data_dir));
+    }
+    if let Request::Trend { subject, .. } = &request {
+        return stream.send(&Message::Json(serde_json::json!(trends.of(subject)).to_string()));
     }
     if let Request::TestPaths { node, test } = &request {
         let test = serde_json::from_slice(test.as_bytes()).map_err(|_| unexpected())?;

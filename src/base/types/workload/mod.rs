@@ -50,6 +50,7 @@ pub mod revision;
 pub mod status;
 pub mod stream;
 pub mod survey;
+pub mod trend;
 pub mod tunnel;
 pub mod variables;
 pub mod volumes;

@@ -141,6 +141,12 @@ pub enum Request {
         node: NodeId,
         test: String,
     },
+    /// The node answers with the `Json` of its [`Trend`](super::trend::Trend). Sent only at
+    /// [`trend::LEVEL`](super::trend::LEVEL).
+    Trend {
+        node: NodeId,
+        subject: super::trend::Subject,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ impl Scope {
             Request::Task { task, action, .. } => self.check_task_action(state, *task, action),
             Request::Volumes { action, .. } => self.narrow_volume_action(state, action),
             Request::Entry { action: EntryAction::AccessLog(query), .. } => self.narrow_access_log(state, query),
-            Request::Entry { action: EntryAction::Traffic, .. } if self.is_viewer() => Ok(()),
+            Request::Entry { action: EntryAction::Traffic, .. } | Request::Trend { .. } if self.is_viewer() => Ok(()),
             Request::Blob { digest, .. } => self.check_blob(state, digest),
             Request::Events(json) => {
                 let reading = self.narrow_events(parse(json)?)?;
@@ -31,6 +31,7 @@ impl Scope {
             // A pushed blob is deleted unless a checked write gives it a name.
             Request::Usage { .. } | Request::Push { .. } => Ok(()),
             Request::Entry { action: EntryAction::Traffic, .. }
+            | Request::Trend { .. }
             | Request::Collect
             | Request::Doctor { .. }
             | Request::MachineUsage { .. }

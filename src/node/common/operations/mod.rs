@@ -111,6 +111,7 @@ pub fn of_stream(request: &Request) -> Operation {
         }
         Request::Entry { action: EntryAction::Traffic, .. } => ("reading the traffic of routes", (View, None)),
         Request::Entry { action: EntryAction::AccessLog(_), .. } => ("reading the access log", (Read, None)),
+        Request::Trend { .. } => ("reading the figures of the last day", (View, None)),
         Request::MachineUsage { .. } => ("reading the usage of a machine", (Administer, None)),
         Request::TestPaths { .. } => ("testing the paths between nodes", (Administer, None)),
         Request::Doctor { .. } => ("checking a node", (Administer, None)),

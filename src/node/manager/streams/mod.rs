@@ -297,6 +297,7 @@ impl Server {
             | Request::Volumes { node, .. }
             | Request::Entry { node, .. }
             | Request::TestPaths { node, .. }
+            | Request::Trend { node, .. }
             | Request::Doctor { node } => self.reach_node(stream, node, &request, by),
             Request::Backup { node, order } => {
                 let order = self.store.view(|state| backup::with_access(state, &order))?;

@@ -11,6 +11,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::access::Principal;
 use skep_base::types::object::NodeState;
 use skep_base::types::workload::stream::{DOCTOR_LEVEL, LEVEL, MACHINE_LEVEL, Message, Request, TaskUsage};
+use skep_base::types::workload::trend;
 use skep_base::types::workload::wire::Assignment;
 use skep_base::types::workload::{backup, https, node_list};
 use skep_base::types::{Code, NodeId, Status};
@@ -157,6 +158,7 @@ impl Server {
             Request::Doctor { .. } => DOCTOR_LEVEL,
             Request::TestPaths { .. } => node_list::LEVEL,
             Request::MachineUsage { .. } => MACHINE_LEVEL,
+            Request::Trend { .. } => trend::LEVEL,
             _ => LEVEL,
         };
         let level = self.store.view(|state| state.node(node)?.description.feature_level());

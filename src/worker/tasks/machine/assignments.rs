@@ -82,6 +82,9 @@ impl Machine {
             Assignment::Task(mut assigned) => {
                 self.dirty.insert(assigned.id);
                 let entry = self.tasks.entry(assigned.id).or_default();
+                if let Some(task) = &assigned.task {
+                    entry.service_name = Some(task.service_annotations.name.clone());
+                }
                 let known = entry.assigned.take().and_then(|known| known.task);
                 assigned.task = if assigned.state < TaskState::Starting { assigned.task.or(known) } else { None };
                 entry.assigned = Some(assigned);

@@ -139,6 +139,8 @@ impl ExecutorState {
 #[derive(Debug, Default)]
 struct Entry {
     assigned: Option<AssignedTask>,
+    /// It comes with the whole task. A daemon gets that only for a task that it may start or restart.
+    service_name: Option<String>,
     /// The executor that has the task, or was asked to start it.
     holder: Option<usize>,
     status: Option<TaskStatus>,
@@ -362,6 +364,11 @@ impl Machine {
             entry.status.as_ref().is_some_and(|it| matches!(it.state, TaskState::Starting | TaskState::Running))
         };
         self.tasks.iter().filter(move |(_, entry)| runs(entry)).map(|(id, _)| *id)
+    }
+
+    /// Returns the name of the service of each running task.
+    pub fn running_services(&self) -> BTreeMap<ObjectId, String> {
+        self.running().filter_map(|id| Some((id, self.tasks[&id].service_name.clone()?))).collect()
     }
 
     /// The executor that has a task's log.

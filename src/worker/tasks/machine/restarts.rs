@@ -80,6 +80,9 @@ impl Entry {
     pub(super) fn set_grant(&mut self, grant: Option<Grant>) {
         let sent_before = || self.assigned.as_ref()?.task.clone();
         let grant = grant.and_then(|Grant { task, terms }| Some((task.or_else(sent_before)?, terms)));
+        if let Some((task, _)) = &grant {
+            self.service_name = Some(task.service_annotations.name.clone());
+        }
         if grant.is_some() || self.restarts.is_some() {
             self.restarts.get_or_insert_default().grant = grant;
         }

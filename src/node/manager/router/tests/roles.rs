@@ -28,6 +28,7 @@ use skep_base::types::workload::stream::{
     AccessQuery, EntryAction, ExecSpec, Request, TaskAction, TaskUsage, VolumeAction,
 };
 use skep_base::types::workload::survey::{self, Adoption, AnonymousVolume};
+use skep_base::types::workload::trend;
 use skep_base::types::workload::volumes::{Claim, STACK_LABEL};
 use skep_base::types::workload::wire::{
     NodeCall, NodeReport, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
@@ -631,6 +632,7 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (access_log(&["shop.example"]), OWN),
             (access_log(&["shop-x.example"]), FOREIGN),
             (Request::Entry { node: FIRST, action: EntryAction::Traffic }, [OK, NO_ADMIN, OK]),
+            (Request::Trend { node: FIRST, subject: trend::Subject::Site("shop.example".into()) }, [OK, NO_ADMIN, OK]),
             (Request::Push { blobs: Vec::new() }, OWN),
             (blob('2'), OWN),
             (blob('4'), FOREIGN),
