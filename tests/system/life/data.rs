@@ -2,9 +2,12 @@
 
 use std::time::{Duration, SystemTime};
 
+use serde_json::Value;
+
 use super::judges::{Finding, GRACE, RECOVERY, Verdict, judge_exit, time, within};
 use super::model::now_s;
 use super::play::Life;
+use super::project::PLACES;
 use super::steps::Actor;
 use super::visitor::{Rows, Visitors};
 use super::world::BACKUP_MINUTES;
@@ -27,14 +30,14 @@ impl Life<'_> {
 
     /// The fresh database is saved twice before anybody notices.
     pub fn delete_database(&mut self) -> Verdict {
-        let saved = self.back_up("shop_db")?;
+        let saved = self.await_scheduled_backup("db")?;
         let began_s = now_s();
         self.admin("stack rm --detach=false shop", "an admin can remove a stack")?;
         self.admin("volume rm --yes shop_db", "an admin can delete a volume")?;
         self.create(Actor::FIRST)?;
         self.model.diary.off.push(began_s..now_s());
         for _ in 0..2 {
-            self.back_up("shop_db")?;
+            self.admin("backup now shop_db", "a backup of a working site succeeds")?;
         }
         self.follow_hint(&self.admin("backup ls shop_db", "the copies are listed")?.stdout)?;
         self.model.grows_since_s = now_s();
@@ -44,7 +47,7 @@ impl Life<'_> {
     /// The stack is stopped meanwhile, because the visitors would fill the directory again.
     pub fn empty_uploads(&mut self) -> Verdict {
         let (node, path) = self.uploads()?;
-        let saved = self.back_up(&format!("shop:{path}"))?;
+        let saved = self.await_scheduled_backup("uploads")?;
         let began_s = now_s();
         self.admin("down", "a project can be stopped")?;
         self.world.run(node, &format!("rm -r {path}/*")).ok();
@@ -61,7 +64,13 @@ impl Life<'_> {
 
     pub fn lose_all_machines(&mut self) -> Verdict {
         const RULE: &str = "the key and the repository bring the site back";
-        let saved = self.back_up("")?;
+        // The swarm's own backup must hold the last deploy.
+        self.await_backup_since("swarm", now_s())?;
+        let mut saved = Rows::new();
+        for (place, _) in PLACES {
+            saved.extend(self.await_scheduled_backup(place)?.remove_entry(place));
+        }
+        self.judge_trials()?;
         self.visitors = Visitors::with_rows(saved);
         let restore = format!("skep backup restore --yes --from {}", self.world.repository);
         self.world.replace_nodes();
@@ -77,26 +86,44 @@ impl Life<'_> {
 
     /// Waits until a place has a backup that is as recent as the schedule promises. Returns the rows that it must have.
     pub fn await_scheduled_backup(&self, place: &str) -> Verdict<Rows> {
-        let name = if place == "uploads" { format!("shop:{}", self.uploads()?.1) } else { format!("shop_{place}") };
-        let interval_s = 60 * BACKUP_MINUTES;
-        let oldest_s = self.model.grows_since_s.max(now_s() - interval_s);
-        let patience = Duration::from_secs((oldest_s + interval_s).saturating_sub(now_s())) + RECOVERY;
+        let oldest_s = self.model.grows_since_s.max(now_s() - BACKUP_INTERVAL_S);
+        let made_s = self.await_backup_since(&self.part_of(place)?, oldest_s)?;
+        Ok(self.visitors.rows_before(made_s))
+    }
+
+    /// Returns the time of the backup.
+    fn await_backup_since(&self, name: &str, oldest_s: u64) -> Verdict<u64> {
+        let patience = Duration::from_secs((oldest_s + BACKUP_INTERVAL_S).saturating_sub(now_s())) + RECOVERY;
         within(patience, "backups follow their schedule", || {
-            let listing = self.world.nodes[0].skep("--json backup ls --timeout 1m").json();
-            let part = listing["parts"].as_array().unwrap().iter().find(|part| part["name"] == name);
-            let made = part.and_then(|part| humantime::parse_rfc3339(part["last_good"]["time"].as_str()?).ok());
+            let part = self.listed_part(name);
+            let made = part["last_good"]["time"].as_str().and_then(|time| humantime::parse_rfc3339(time).ok());
             match made.map(|made| made.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs()) {
-                Some(made_s) if made_s >= oldest_s => Ok(self.visitors.rows_before(made_s)),
-                _ => Err(format!("{name} has none since {}: {listing}", time(oldest_s))),
+                Some(made_s) if made_s >= oldest_s => Ok(made_s),
+                _ => Err(format!("{name} has none since {}: {part}", time(oldest_s))),
             }
         })
     }
 
-    /// Returns the rows that the copy must have.
-    fn back_up(&self, name: &str) -> Verdict<Rows> {
-        let rows = self.visitors.rows();
-        self.admin(&format!("backup now {name}"), "a backup of a working site succeeds")?;
-        Ok(rows)
+    /// The restore that follows shows whether the trials have told the truth.
+    fn judge_trials(&self) -> Verdict {
+        for (place, _) in PLACES {
+            let name = self.part_of(place)?;
+            let expected = if place == "db" { "started" } else { "restored" };
+            within(RECOVERY, "each backup is tried without a command", || {
+                let trial = self.listed_part(&name)["trial"].take();
+                if trial["result"] == expected { Ok(()) } else { Err(format!("the trial of {name} is {trial}")) }
+            })?;
+        }
+        Ok(())
+    }
+
+    fn part_of(&self, place: &str) -> Verdict<String> {
+        Ok(if place == "uploads" { format!("shop:{}", self.uploads()?.1) } else { format!("shop_{place}") })
+    }
+
+    fn listed_part(&self, name: &str) -> Value {
+        let listing = self.world.nodes[0].skep("--json backup ls --timeout 1m").json();
+        listing["parts"].as_array().unwrap().iter().find(|part| part["name"] == name).cloned().unwrap_or_default()
     }
 
     fn follow_hint(&self, text: &str) -> Verdict {
@@ -117,3 +144,5 @@ impl Life<'_> {
         judge_exit(&ended, &[0], rule).map(|()| ended)
     }
 }
+
+const BACKUP_INTERVAL_S: u64 = 60 * BACKUP_MINUTES;

@@ -61,10 +61,6 @@ impl Visitors {
         }
     }
 
-    pub fn rows(&self) -> Rows {
-        self.seen.lock().unwrap().rows.clone()
-    }
-
     /// Returns the rows that were acknowledged before that second.
     pub fn rows_before(&self, time_s: u64) -> Rows {
         let seen = self.seen.lock().unwrap();

@@ -19,6 +19,9 @@ services:
     <<: *server
     image: registry.test:5000/store:${DATABASE:-1}
     environment: {SHARED: "${SHARED}"}
+    deploy:
+      labels: {skep.update.deadline: 50s, skep.backup.test: "wget -qO- http://db:8000/cgi-bin/version"}
+      restart_policy: {condition: any, delay: 1s}
     volumes: ["db:/var/lib/store/data"]
     healthcheck: *check
   # It names its data after its host name, as RabbitMQ does.
