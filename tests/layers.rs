@@ -46,15 +46,16 @@ const NODE_SIDE: &[&str] = &[
     "front/daemon",
     "front/docker_api",
     "front/install",
-    "front/web",
+    "front/web/server",
+    "front/web/visitors",
     "front/cli/bench",
     "front/cli/fuzz",
     "front/cli/recovery",
     "front/cli/this_node",
 ];
 
-/// The files that name both sides: one calls every command, and the other has the exports.
-const BOTH_SIDES: &[&str] = &["front/cli/mod.rs", "front/lib.rs"];
+/// The files that name both sides: one calls every command, and the others have exports.
+const BOTH_SIDES: &[&str] = &["front/cli/mod.rs", "front/lib.rs", "front/web/mod.rs"];
 
 /// A path that begins with the folder of its crate, such as `["consensus", "raft"]`.
 type ModulePath = Vec<String>;

@@ -2,7 +2,7 @@
 //! and the status page. This crate reads and changes the swarm through the client of `skep-transport`.
 //!
 //! Most of it is the client, which operates a swarm from any machine. The client imports nothing from `skep-worker` or
-//! `skep-node`, nor from the folders here that do: `daemon`, `docker_api`, `install`, `web`, and `bench`, `fuzz`,
+//! `skep-node`, nor from the folders here that do: `daemon`, `docker_api`, `install`, `web::server`, and `bench`, `fuzz`,
 //! `recovery` and `this_node` in `cli`. Only `cli/mod.rs`, which calls every command, names both sides.
 //!
 //! A folder may import only from folders above it in this table; `tests/layers.rs` reads the table and enforces that.
@@ -40,7 +40,6 @@ pub(crate) mod install;
 pub(crate) mod setup;
 pub mod stack;
 pub(crate) mod syntax;
-#[cfg(node)]
 pub(crate) mod web;
 
 #[cfg(node)]

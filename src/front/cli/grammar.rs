@@ -20,6 +20,7 @@ use super::swarm::raft::{LeaveArgs, RaftCommand};
 use super::swarm::resources::{DataCommand, ExtensionCommand, ResourceCommand};
 use super::swarm::shutdown::ShutdownArgs;
 use super::swarm::tokens::TokenCommand;
+use super::swarm::ui::UiArgs;
 use super::swarm::unlock::UnlockKeyCommand;
 use super::swarm::users::UserCommand;
 use super::swarm::watch::WatchArgs;
@@ -140,6 +141,8 @@ pub enum Command {
     PortForward(ForwardArgs),
     /// Show what the tasks use of processor and memory
     Top(TopArgs),
+    /// Open the status page in a browser, with plots and logs
+    Ui(UiArgs),
     /// Manage the images that the swarm holds without a registry, and find outdated images
     #[command(subcommand)]
     Image(ImageCommand),

@@ -197,6 +197,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         }
 
         Command::Status => connected(&swarm::status::status),
+        Command::Ui(args) => connected(&|context| swarm::ui::run(context, args)),
         Command::Members(format) => connected(&|context| swarm::nodes::members(context, format)),
         Command::Node(command) => connected(&|context| swarm::nodes::node(context, command)),
         Command::Events(args) => connected(&|context| workload::service::events::events(context, args)),

@@ -13,6 +13,7 @@ use super::judgement::{self, Impacts};
 use super::public;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
+use skep_base::types::Code;
 use skep_base::types::alert::Alert;
 use skep_base::types::api::Filter;
 use skep_base::types::event::{Event, Item, Query};
@@ -33,7 +34,11 @@ pub(super) fn read_alerts(client: &mut Client, timeout: Duration) -> Result<Valu
 pub(super) fn read_stacks(client: &mut Client, timeout: Duration) -> Result<Value, ClientError> {
     let routes = client.http_routes(&Filter::default(), true, timeout)?;
     let services = client.services(&Filter::default(), true, timeout)?;
-    let status = client.backup_status(true, timeout)?;
+    let status = match client.backup_status(true, timeout) {
+        // Only an admin may read the state of backups.
+        Err(error) if error.status().code == Code::PermissionDenied => BackupStatus::default(),
+        read => read?,
+    };
     let histories = client.records::<StackHistory>("", true, timeout)?;
     let mut stacks = group(&services, &routes, &status);
     for history in &histories {

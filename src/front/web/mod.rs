@@ -1,12 +1,16 @@
-//! The status page of `skep run --ui`: the sites, the findings, the swarm and Raft, live and read-only.
+//! The status page of `skep ui` and `skep run --ui`: the sites, the findings, the swarm and Raft, live and read-only.
 //!
-//! The `net` thread reads the head of a request for `/` or `/ui/...` and hands over the socket. The `web` thread answers
-//! each request on a thread of its own, up to a limit. The page polls JSON documents, which come from the node's own
-//! control socket.
+//! The page polls JSON documents, which are read from a manager. Two servers offer it, and both answer each request on a
+//! thread of its own, up to a limit. A node's `server` gets its sockets from the `net` thread, and has no login.
+//! The `loopback` server of `skep ui` needs a token and has its user's role, so it adds the documents of `service`.
 //!
 //! | file | job |
 //! |---|---|
-//! | `server` | routes, headers, limits |
+//! | `server` | answers the visitors of a node |
+//! | `loopback` | answers the browser of `skep ui` |
+//! | `documents` | paths and headers |
+//! | `connections` | the way to the manager |
+//! | `service` | the tasks, plots and log of one service |
 //! | `visitors` | refuses the swarm's containers |
 //! | `cache` | shares one document among all browsers |
 //! | `ring` | `ui/raft.json`: every manager's view of Raft |
@@ -19,18 +23,26 @@
 //! Not here: `/healthz`, `/readyz` and `/metrics` (`control`), and `ui/swarm.json`, which a manager computes.
 //!
 //! Invariants: nothing is read while no browser asks, and the managers' work does not grow with the number of browsers.
-//! There is no authentication, so no document holds environment, arguments, labels, logs or secrets. The page sets text
+//! No document that a node serves holds environment, arguments, labels, logs or secrets. The page sets text
 //! only through `textContent`. It judges nothing itself, and is green only while it has a current judgement.
 
 mod cache;
+mod connections;
+mod documents;
 mod glance;
 mod judgement;
+mod loopback;
 mod public;
 mod ring;
 mod routes;
+#[cfg(node)]
 mod server;
+mod service;
 #[cfg(test)]
 mod tests;
+#[cfg(node)]
 mod visitors;
 
+pub(crate) use loopback::LoopbackServer;
+#[cfg(node)]
 pub(crate) use server::start;

@@ -4,9 +4,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::cache::{Cache, Document};
+use super::documents::FILES;
 use super::ring::with_names;
 use super::routes::{Rates, rates};
-use super::server::FILES;
 use super::{glance, judgement, public};
 use skep_base::types::alert::{Alert, Subject};
 use skep_base::types::api::MemberReport;

@@ -39,7 +39,7 @@ const READERS: &[&str] = &[
 ];
 /// The commands that only read, and choose by themselves whether to ask the leader. `--stale` is needless, but no mistake.
 const STALE_IS_NEEDLESS: &[&str] =
-    &["status", "members", "raft status", "events", "doctor", "debug bundle", "service wait", "volume export"];
+    &["status", "ui", "members", "raft status", "events", "doctor", "debug bundle", "service wait", "volume export"];
 
 /// Whether `--stale` suits the command.
 pub fn only_reads(path: &str) -> bool {

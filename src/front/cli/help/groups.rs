@@ -24,6 +24,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "exec",
             "port-forward",
             "top",
+            "ui",
             "image",
             "volume",
             "network",

@@ -5,6 +5,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `status` | `skep status` |
+//! | `ui` | `skep ui` |
 //! | `watch` | `skep watch` |
 //! | `managers` | the hints about the number of managers |
 //! | `tokens` | `skep token` |
@@ -45,6 +46,7 @@ mod retire;
 pub mod shutdown;
 pub mod status;
 pub mod tokens;
+pub mod ui;
 pub mod unlock;
 mod upgrade;
 pub mod users;

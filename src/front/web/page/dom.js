@@ -1,4 +1,4 @@
-// Builds and updates elements. Text from the swarm reaches the page only through `setText` and attributes.
+// Reads documents, and builds and updates elements. Text from the swarm reaches the page only through `setText` and attributes.
 
 export const byId = (id) => document.getElementById(id);
 
@@ -60,4 +60,18 @@ export function duration(ms) {
   if (seconds < 120) return `${seconds} s`;
   if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
   return seconds < 172_800 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86_400)} days`;
+}
+
+/** Rejects with a sentence for the banner. */
+export async function read(path, timeoutMs) {
+  let response, text;
+  try {
+    response = await fetch(path, { signal: AbortSignal.timeout(timeoutMs) });
+    text = await response.text();
+  } catch {
+    throw new Error("the node does not answer");
+  }
+  const isJson = response.headers.get("Content-Type") === "application/json";
+  if (response.ok && isJson) return JSON.parse(text);
+  throw new Error(isJson ? JSON.parse(text).error : `the node is ${text.trim().slice(0, 200) || "busy"}`);
 }

@@ -1,10 +1,11 @@
 // Polls the node that served the page, and shows its judgement, or why there is no current one.
 
-import { byId, clock, duration, setText } from "./dom.js";
+import { byId, clock, duration, read, setText } from "./dom.js";
 import { showEvents, showFindings, showStacks } from "./glance.js";
 import { setJudgement, showTotals } from "./judgement.js";
 import { nameOf } from "./ring.js";
 import { showSites } from "./routes.js";
+import { showChoices } from "./service.js";
 import { setUsage, showSwarm } from "./swarm.js";
 import { record } from "./timeline.js";
 
@@ -28,20 +29,6 @@ const routes = { latest: null, error: null, failures: 0 };
 let arrival = null;
 /** Holds what the lists were last drawn from. */
 let drawn = [];
-
-/** Rejects with a sentence for the banner. */
-async function read(path, timeoutMs) {
-  let response, text;
-  try {
-    response = await fetch(path, { signal: AbortSignal.timeout(timeoutMs) });
-    text = await response.text();
-  } catch {
-    throw new Error("the node does not answer");
-  }
-  const isJson = response.headers.get("Content-Type") === "application/json";
-  if (response.ok && isJson) return JSON.parse(text);
-  throw new Error(isJson ? JSON.parse(text).error : `the node is ${text.trim().slice(0, 200) || "busy"}`);
-}
 
 /** One request at a time, and none while the tab is hidden. */
 async function poll(source, path, pauseMs, timeoutMs, show) {
@@ -117,6 +104,7 @@ function showLists(isCurrent) {
   showEvents(readable(events));
   setUsage(readable(usage), readable(machines));
   if (swarm.latest) showSwarm(swarm.latest);
+  if (judged.latest) showChoices(judged.latest.sites, swarm.latest?.services ?? []);
 }
 
 function showStatus() {

@@ -2,6 +2,7 @@
 
 import { byId, element, number, plural, setAttributes, setText, syncChildren } from "./dom.js";
 import { byImpact, byName, impactOn, setBadge } from "./judgement.js";
+import { openService } from "./service.js";
 
 const PHASES = ["running", "complete", "starting", "stopping", "failing", "lost", "pending"];
 const UPDATES = {
@@ -92,6 +93,7 @@ function createService({ name }) {
   const button = element("button", "name");
   button.onclick = () => {
     chosen = chosen === name ? null : name;
+    if (chosen) openService(chosen);
     showSwarm(latest);
   };
   const heading = element("div", "heading", button, element("span"), element("span", "facts muted"), element("span", "count"));
