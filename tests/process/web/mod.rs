@@ -11,6 +11,7 @@ use super::tools::{free_addr, get};
 use super::workloads::Cluster;
 
 mod browser;
+mod ui;
 
 use browser::Browser;
 
