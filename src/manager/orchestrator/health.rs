@@ -242,7 +242,7 @@ impl Survey<'_> {
 }
 
 fn has_failed(entry: &Entry<'_>) -> bool {
-    ended_by_itself(entry) && entry.task.status.state != TaskState::Complete
+    (ended_by_itself(entry) || entry.record.has_timed_out()) && entry.task.status.state != TaskState::Complete
 }
 
 /// Whether a long restart delay serves as the schedule of a program that exits with 0.

@@ -6,7 +6,7 @@
 
 use super::index::{SlotIndex, Tag};
 use super::plan::Plan;
-use super::record::Record;
+use super::record::{Record, Succession};
 use super::view::{Entry, Slot, SlotKey, View};
 use super::{global, restart, schedule};
 use crate::records;
@@ -143,9 +143,20 @@ fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
     let is_needless = task.status.state < TaskState::Starting && is_completed(view, slot);
     if is_over || is_needless || must_leave || has_old_placement || global::is_evicted(view, slot, task) {
         plan.give_up(entry);
+    } else if is_out_of_time(view, task) {
+        plan.retire(task);
+        plan.set_record(task, &Record { succession: Succession::TimedOut, ..entry.record.clone() });
     } else if task.desired_state == TaskState::Ready && !is_held(view) {
         plan.start_if_due(slot, entry);
     }
+}
+
+/// Returns whether the task has run for as long as `skep.job.timeout` allows. Waiting for a node or an image does not count.
+fn is_out_of_time(view: &View<'_>, task: &Task) -> bool {
+    let has_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
+    // The start of a slot's first task causes no pass, so a timer is needed before it too.
+    let began_ms = if has_started { view.clock.restarted_ms(view.clock.entered_ms(task)) } else { view.clock.now_ms() };
+    view.has_passed(began_ms, view.settings.job_timeout_ms)
 }
 
 /// Returns whether a deploy or a rollback keeps the job from starting a retry, which its next write would cut short.

@@ -295,6 +295,7 @@ fn servers_if_slow(view: &View<'_>, task: &Task) -> String {
 fn exhausted(view: &View<'_>, task: &Task, why: Exhausted) -> Holdup {
     let rule = match why {
         Exhausted::Condition => "its restart condition allows no other".to_owned(),
+        Exhausted::Timeout => "it has run for longer than skep.job.timeout allows".to_owned(),
         Exhausted::Attempts(1) => "its one restart is used up".to_owned(),
         Exhausted::Attempts(attempts) => format!("its {attempts} restarts are used up"),
     };

@@ -90,6 +90,10 @@ pub enum Succession {
     /// It was its slot's newest task when the service was stopped, a hold of its volume or a change of its isolation has
     /// stopped it, or it ran when the restored swarm was saved.
     Stopped,
+    /// The task of a job has run for longer than `skep.job.timeout`, and the slot gets no other in this run.
+    ///
+    /// By default a job is retried without a limit, so a retry that hangs too would keep the next run from beginning.
+    TimedOut,
 }
 
 /// What a rebalance wants of a task.
@@ -180,6 +184,10 @@ impl Record {
         self.ending == Ending::ExitedEarly
     }
 
+    pub fn has_timed_out(&self) -> bool {
+        self.succession == Succession::TimedOut
+    }
+
     pub fn labels(&self) -> BTreeMap<String, String> {
         let positive = |number: u64| (number > 0).then_some(number);
         let began = |wanted| self.replacement.filter(|(cause, _)| *cause == wanted).map(|(_, at_ms)| at_ms);
@@ -253,7 +261,11 @@ pub const MAX_ATTEMPTS_IN_WINDOW: u64 = 1000;
 
 const ORIGINS: &Marks<Origin> = &[(Origin::EarlySuccessor, "skep.early"), (Origin::GlobalJob, GLOBAL_JOB_LABEL)];
 const ENDINGS: &Marks<Ending> = &[(Ending::Lost, "skep.lost"), (Ending::ExitedEarly, "skep.exited-early")];
-const SUCCESSIONS: &Marks<Succession> = &[(Succession::Stopped, WAS_STOPPED), (Succession::Awaited, awaited::LABEL)];
+const SUCCESSIONS: &Marks<Succession> = &[
+    (Succession::Stopped, WAS_STOPPED),
+    (Succession::Awaited, awaited::LABEL),
+    (Succession::TimedOut, "skep.timed-out"),
+];
 const REBALANCES: &Marks<Rebalance> = &[(Rebalance::MustMove, "skep.must-move")];
 const NETWORKINGS: &Marks<Networking> = &[(Networking::Isolated, isolation::LABEL)];
 

@@ -13,12 +13,16 @@ use skep_base::types::object::{RestartCondition, ServiceMode, TaskState};
 pub(super) enum Exhausted {
     Condition,
     Attempts(u64),
+    Timeout,
 }
 
 /// The record of the successor of a task that has ended or was given up.
 pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exhausted> {
     if last.record.succession == Succession::Stopped {
         return Ok(if is_one_off(view, last) { Record::default() } else { view.first_record() });
+    }
+    if last.record.has_timed_out() {
+        return Err(Exhausted::Timeout);
     }
     let policy = settings::restart_policy(&view.service.spec);
     let state = last.task.status.state;

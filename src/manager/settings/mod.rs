@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use skep_base::types::labels::schedule::Schedule;
 use skep_base::types::labels::{
-    self, DISCONNECT_WAIT, Label, RUN_AT_CREATION, SCHEDULE, STOPPED, TIME_ZONE, UPDATE_DEADLINE, duration,
+    self, DISCONNECT_WAIT, JOB_TIMEOUT, Label, RUN_AT_CREATION, SCHEDULE, STOPPED, TIME_ZONE, UPDATE_DEADLINE, duration,
 };
 use skep_base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, Service, ServiceSpec, Task,
@@ -36,6 +36,8 @@ pub struct Settings {
     pub disconnect_wait_ms: u64,
     /// How long a new task of an update may take to run.
     pub update_deadline_ms: u64,
+    /// How long a task of a job may run; `u64::MAX` is for ever.
+    pub job_timeout_ms: u64,
     pub schedule: Option<Schedule>,
     /// It runs no task, whatever its mode says.
     pub is_stopped: bool,
@@ -49,6 +51,7 @@ impl Settings {
         Self {
             disconnect_wait_ms: DISCONNECT_WAIT.of(labels),
             update_deadline_ms: UPDATE_DEADLINE.of(labels),
+            job_timeout_ms: JOB_TIMEOUT.of(labels),
             schedule: SCHEDULE.of(labels),
             is_stopped: STOPPED.of(labels),
             time_zone: TIME_ZONE.of(labels),
@@ -105,9 +108,11 @@ pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Res
     Ok(())
 }
 
-/// The keys and texts of the durations that level 3 had, with its own spellings.
+/// The keys and texts of the durations that may have the spellings of level 3.
 fn durations(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
-    [DISCONNECT_WAIT.key, UPDATE_DEADLINE.key].into_iter().filter_map(|key| Some((key, labels.get(key)?.trim())))
+    [DISCONNECT_WAIT.key, UPDATE_DEADLINE.key, JOB_TIMEOUT.key]
+        .into_iter()
+        .filter_map(|key| Some((key, labels.get(key)?.trim())))
 }
 
 /// From this level on, labels take every duration that flags take.

@@ -6,7 +6,8 @@
 use super::{durations, ports};
 use crate::constraint::Key;
 use skep_base::types::labels::{
-    ALL, DNS_UNREADY, DRAIN, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE, duration,
+    ALL, DNS_UNREADY, DRAIN, JOB_TIMEOUT, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE,
+    duration,
 };
 use skep_base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
@@ -89,6 +90,8 @@ impl Warnings {
         }
         let has_deadline = labels.contains_key(UPDATE_DEADLINE.key);
         self.ignored_if(has_deadline && spec.mode.is_job(), "label skep.update.deadline", "a job has no updates");
+        let has_timeout = labels.contains_key(JOB_TIMEOUT.key);
+        self.ignored_if(has_timeout && !spec.mode.is_job(), "label skep.job.timeout", "the service is not a job");
         let is_proxied =
             ports(spec).iter().any(|it| it.publish_mode == PublishMode::Ingress && it.protocol == Protocol::Tcp);
         let why = "the service has no TCP port in ingress mode";

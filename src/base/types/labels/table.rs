@@ -138,6 +138,20 @@ table! {
         page: Some("reference/services.md#schedules"),
     };
 
+    JOB_TIMEOUT: u64 = Label {
+        key: "skep.job.timeout",
+        reader: Reader::new(deadline_ms, || u64::MAX),
+        level: 7,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "DURATION|never",
+        example: "1h",
+        default: "never",
+        help: "Stops a job's task that runs for longer, and fails the run.",
+        set_by: None,
+        page: Some("reference/services.md#schedules"),
+    };
+
     VOLUMES: bool = Label {
         key: volumes::LABEL,
         reader: Reader::protection(|text| keyword(text, volumes::PIN)),

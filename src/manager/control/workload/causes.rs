@@ -49,6 +49,7 @@ pub(crate) enum Ending {
     Failed,
     Rejected,
     Lost,
+    TimedOut,
     Stopped,
 }
 
@@ -180,6 +181,7 @@ impl Ending {
             TaskState::Complete => Self::Exited(0),
             TaskState::Failed => code.map_or(Self::Failed, Self::Exited),
             TaskState::Rejected => Self::Rejected,
+            TaskState::Shutdown if Record::of(task).has_timed_out() => Self::TimedOut,
             TaskState::Shutdown => Self::Stopped,
             _ => Self::Lost,
         }
@@ -217,6 +219,7 @@ impl fmt::Display for Ending {
             Self::Failed => "failed",
             Self::Rejected => "could not start",
             Self::Lost => "was lost",
+            Self::TimedOut => "ran out of time",
             Self::Stopped => "was stopped",
         })
     }

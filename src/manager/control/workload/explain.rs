@@ -69,7 +69,8 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explaine
         return explainer.finish(format!("{name}: {} of {} tasks running", counts.running, counts.desired));
     }
     let next_run = Settings::of(&service.spec).describe_next_run(now_ms);
-    let next_run = next_run.map(|time| format!("; its next run is at {time}")).unwrap_or_default();
+    let condition = if counts.running > 0 { ", if this one has ended by then" } else { "" };
+    let next_run = next_run.map(|time| format!("; its next run is at {time}{condition}")).unwrap_or_default();
     if service.awaits_first_run() {
         return Explainer::new(state, now_ms).finish(format!("{name}: {}{next_run}", service.first_run_outlook()));
     }

@@ -99,6 +99,7 @@ impl Runs {
         let without_error = if view.is_unreachable(task) { "was lost with its node" } else { "was stopped" };
         let rule = match why {
             Exhausted::Condition => "its restart condition allows no other",
+            Exhausted::Timeout => "it has run for longer than skep.job.timeout allows",
             Exhausted::Attempts(_) => "its restarts are used up",
         };
         self.failed.insert(job.id, iteration);

@@ -93,6 +93,7 @@ const FREE: &[&Label] = &[
     &DNS_UNREADY,
     &DRAIN,
     &FILES_OWNER,
+    &JOB_TIMEOUT,
     &KEEPS_UNHEALTHY,
     &PINNED_BY_SWARM,
     &PROBE,
