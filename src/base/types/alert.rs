@@ -72,6 +72,7 @@ pub enum AlertKind {
     Flapping,
     Receiver,
     Images,
+    Maintenance,
     TooMany,
     /// A kind that only a later version of skep knows.
     #[default]
@@ -123,7 +124,7 @@ impl Alert {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::MajorityLost,
         Self::SiteDown,
         Self::NodeDown,
@@ -138,6 +139,7 @@ impl AlertKind {
         Self::Flapping,
         Self::Receiver,
         Self::Images,
+        Self::Maintenance,
         Self::TooMany,
     ];
 
@@ -158,6 +160,7 @@ impl AlertKind {
             Self::Flapping => "flapping",
             Self::Receiver => "receiver",
             Self::Images => "images",
+            Self::Maintenance => "maintenance",
             Self::TooMany => "too-many",
             Self::Other => "other",
         }

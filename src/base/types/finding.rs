@@ -67,6 +67,12 @@ pub enum FindingKey {
     Node(NodeId),
     /// The disks of a node.
     Disk(NodeId),
+    /// The daily checks of a node.
+    Checkup(NodeId),
+    /// The keys of all users.
+    UserKeys,
+    /// The schedule of a job.
+    Schedule(ObjectId),
     /// The tasks of a service.
     Service(ObjectId),
     /// The last update of a service.
@@ -188,6 +194,12 @@ pub enum Cause {
     /// A deploy has stopped, and its stack is neither deployed nor rolled back.
     DeployUnfinished,
     JobFailed,
+    /// A run of a job lasts so long that the job misses its schedule.
+    RunsMissed,
+    /// A node fails a check of `skep doctor`, or needs a reboot.
+    NodeCheck,
+    /// The key of a user expires soon, or has expired.
+    KeyExpires,
     DiskFull,
     DiskNearlyFull,
     Backup,
@@ -338,6 +350,7 @@ impl FindingKey {
                 Self::AllSites,
                 Self::EntryNodes,
                 Self::Repository,
+                Self::UserKeys,
                 Self::OutdatedImages,
                 Self::UncheckedImages,
                 Self::TooMany,
@@ -347,6 +360,8 @@ impl FindingKey {
         Some(match prefix {
             "node" => Self::Node(rest.parse().ok()?),
             "disk" => Self::Disk(rest.parse().ok()?),
+            "checkup" => Self::Checkup(rest.parse().ok()?),
+            "schedule" => Self::Schedule(rest.parse().ok()?),
             "service" => Self::Service(rest.parse().ok()?),
             "update" => Self::Update(rest.parse().ok()?),
             "stack" => Self::Stack(rest.to_owned()),
@@ -374,6 +389,9 @@ impl fmt::Display for FindingKey {
         match self {
             Self::Node(node) => write!(f, "node/{node}"),
             Self::Disk(node) => write!(f, "disk/{node}"),
+            Self::Checkup(node) => write!(f, "checkup/{node}"),
+            Self::UserKeys => f.write_str("user-keys"),
+            Self::Schedule(job) => write!(f, "schedule/{job}"),
             Self::Service(service) => write!(f, "service/{service}"),
             Self::Update(service) => write!(f, "update/{service}"),
             Self::Stack(name) => write!(f, "stack/{name}"),
@@ -437,7 +455,8 @@ impl Cause {
             Self::CrashLoop => AlertKind::CrashLoop,
             Self::SiteFlaps | Self::LinkFlaps | Self::HealthFlaps | Self::MemoryKills => AlertKind::Flapping,
             Self::UpdatePaused | Self::RolledBack | Self::DeployUnfinished => AlertKind::UpdateFailed,
-            Self::JobFailed => AlertKind::JobFailed,
+            Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
+            Self::NodeCheck | Self::KeyExpires => AlertKind::Maintenance,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
             Self::Backup | Self::SlowBackup => AlertKind::Backup,
             Self::Certificate | Self::LegoUnfit => AlertKind::Certificate,
@@ -467,6 +486,7 @@ impl Cause {
                 Impact::Notice
             }
             Self::SlowBackup => Impact::Notice,
+            Self::KeyExpires => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
             Self::ProxyStuck => Impact::Notice,
             _ => Impact::Degraded,
@@ -514,6 +534,9 @@ mod tests {
         for (key, text) in [
             (FindingKey::Node(node), "node/ID"),
             (FindingKey::Disk(node), "disk/ID"),
+            (FindingKey::Checkup(node), "checkup/ID"),
+            (FindingKey::UserKeys, "user-keys"),
+            (FindingKey::Schedule(id), "schedule/ID"),
             (FindingKey::Service(id), "service/ID"),
             (FindingKey::Update(id), "update/ID"),
             (FindingKey::Stack("shop".to_owned()), "stack/shop"),

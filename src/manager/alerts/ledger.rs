@@ -9,7 +9,7 @@ use crate::records;
 use skep_base::sys::order::Order as _;
 use skep_base::types::Timestamp;
 use skep_base::types::alert::{Alert, AlertKind, MAX_ENDED, MAX_OPEN, Subject};
-use skep_base::types::finding::{self, Cause, Finding, FindingKey, NAMED_SITES};
+use skep_base::types::finding::{self, Cause, Finding, FindingKey, Impact, NAMED_SITES};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::outdated::ImageReport;
 use skep_consensus::store::State;
@@ -75,8 +75,11 @@ impl Ledger<'_, '_> {
             if !may_open(self.round.state, &failure.draft) {
                 continue;
             }
-            // Broken previews must neither use up the room for other alerts, nor open the overflow alert.
-            if self.open_count >= MAX_OF_PREVIEWS && is_of_preview(self.round.state, &key, &failure.draft) {
+            // Broken previews, and a reboot that all nodes need, must neither use up the room for other alerts, nor open
+            // the overflow alert.
+            let draft = &failure.draft;
+            let is_node_notice = draft.cause == Cause::NodeCheck && draft.impact == Impact::Notice;
+            if self.open_count >= MAX_OF_MINOR && (is_node_notice || is_of_preview(self.round.state, &key, draft)) {
                 continue;
             }
             let confirmation = self.wait_for_confirmation(&key);
@@ -318,8 +321,8 @@ fn too_many<'a>(since_ms: u64) -> LastingFailure<'a> {
     LastingFailure { since_ms, draft: Finding::new(Cause::TooMany, Subject::default(), summary, hint), complete: None }
 }
 
-/// A failing preview gets no alert once this many alerts are open.
-const MAX_OF_PREVIEWS: usize = 20;
+/// A failing preview or a notice about a node gets no alert once this many alerts are open.
+const MAX_OF_MINOR: usize = 20;
 /// A failing service gets no alert once this many alerts are open.
 /// The remaining room is kept for alerts about sites, nodes, disks, backups and certificates.
 const MAX_OF_SERVICES: usize = MAX_OPEN - 20;

@@ -320,6 +320,9 @@ fn describe_end(alert: &Alert) -> String {
         Cause::UpdatePaused | Cause::RolledBack | Cause::DeployUnfinished => {
             format!("{name} no longer has a failed update")
         }
+        Cause::RunsMissed => format!("the long run of {name} has ended"),
+        Cause::NodeCheck => format!("no longer true: {}", alert.summary),
+        Cause::KeyExpires => "no user's key needs a renewal any more".to_owned(),
         Cause::JobFailed => format!("a run of {name} has succeeded"),
         Cause::DiskFull | Cause::DiskNearlyFull => format!("{name} has disk space again"),
         Cause::Backup => format!("the backups of {name} work again"),

@@ -12,6 +12,8 @@ use skep_base::types::access::Permission;
 use skep_base::types::alert::{AlertKind, LEVEL};
 use skep_base::types::object::Sensitive;
 use skep_base::types::receiver::{Delivery, Format, Receiver, Silence, SilenceScope, check_level};
+use skep_base::types::record::UPGRADE_HINT;
+use skep_base::types::workload::checkup;
 use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
@@ -87,6 +89,10 @@ impl Rules for Silence {
             )
         {
             check_level(state.feature_level(), &format!("--kind {}", kind.name()))?;
+        }
+        if silence.scope == SilenceScope::Kind(AlertKind::Maintenance) && state.feature_level() < checkup::LEVEL {
+            let message = "--kind maintenance needs this version of skep on every manager";
+            return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
         }
 
         let hint = "compare the clocks of this machine and the leader";

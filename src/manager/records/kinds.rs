@@ -9,6 +9,7 @@ use skep_base::types::preview::Preview;
 use skep_base::types::receiver::{Delivery, Receiver, Silence};
 use skep_base::types::user::{Successions, User};
 use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
+use skep_base::types::workload::checkup::Checkup;
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::disk::DiskReport;
 use skep_base::types::workload::failover::FailoverSettings;
@@ -48,6 +49,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<User>(),
     Entry::of::<Preview>(),
     Entry::of::<Successions>(),
+    Entry::of::<Checkup>(),
     Entry::of::<Claim>(),
     Entry::of::<DiskReport>(),
     Entry::of::<EntryReport>(),

@@ -16,6 +16,7 @@ pub mod addresses;
 pub mod archive;
 pub mod backup;
 pub mod change;
+pub mod checkup;
 mod constructors;
 pub mod defaults;
 pub mod details;

@@ -23,16 +23,19 @@
 
 mod backups;
 mod certificates;
+mod checkups;
 mod dependencies;
 mod deploys;
 mod dns;
 mod flapping;
 mod images;
+mod keys;
 mod mounted;
 mod network;
 mod nodes;
 mod notices;
 pub mod round;
+mod schedules;
 mod services;
 mod sites;
 pub mod tracker;
@@ -47,6 +50,7 @@ use skep_base::sys::order::Order as _;
 use skep_base::types::alert::{AlertSettings, Subject};
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact, Judgement, Site};
 use skep_base::types::receiver::Delivery;
+use skep_base::types::workload::checkup;
 use skep_consensus::store::State;
 
 /// Adds a verdict on each subject to `round`, and returns the state of each site.
@@ -61,6 +65,12 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     dns::judge(round);
     network::judge(round);
     images::judge(round);
+    // An older leader would end the alerts of these, and tell the receivers so.
+    if round.state.feature_level() >= checkup::LEVEL {
+        checkups::judge(round);
+        keys::judge(round);
+        schedules::judge(round, &troubles);
+    }
     judge_receivers(round);
     flapping::judge(round);
     let sites = sites::judge(round, &troubles);

@@ -8,6 +8,7 @@ use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::volumes::{LABEL, PIN, STACK_LABEL};
 use skep_manager::{alerts, records};
 
+mod due;
 mod flapping;
 mod images;
 mod nodes;

@@ -60,6 +60,22 @@ fn a_volume_whose_slow_backups_have_made_it_daily_is_a_notice() {
 }
 
 #[test]
+fn each_new_problem_is_sent_although_the_alert_about_old_backups_never_ends() {
+    let mut world = saved();
+    for (has_failed_check, escalations) in [(false, 0), (true, 1), (true, 1), (false, 1), (true, 2)] {
+        save(&mut world, Part::of_claim("data"), |state, failed| {
+            let retention_fault = Some(Fault::new(Cause::Locked, "QUOTE"));
+            state.last_save = Some(Attempt { retention_fault, ..Attempt::default() });
+            state.last_check = if has_failed_check { failed(Cause::TimedOut) } else { None };
+        });
+        let alert = check(&mut world, 7 * MINUTE, &[(Backup, OPEN)]).remove(0);
+        assert_eq!((alert.summary.contains("the check"), alert.escalations), (has_failed_check, escalations));
+        assert!(alert.summary.ends_with("are not removed"), "{alert:?}");
+        world.change_leader(1000);
+    }
+}
+
+#[test]
 fn a_repository_that_fails_all_backups_is_one_alert() {
     let mut world = saved();
     for part in [Part::swarm(), Part::of_claim("data")] {
