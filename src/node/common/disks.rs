@@ -1,4 +1,4 @@
-//! The thread `disks`: tells the leader which of the node's file systems are nearly full.
+//! The thread `disks`: tells the leader which of the node's file systems are nearly full. It also drives `checkup`.
 //!
 //! A healthy node says so once after its start, which removes an earlier report and otherwise writes nothing.
 //! The daemon measures its own directories. A helper of the shim looks at the tasks' data, which the daemon's sandbox may hide.
@@ -6,9 +6,11 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use super::checkup::Checker;
 use skep_base::sys::backoff::Backoff;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::mutex::lock;
@@ -16,7 +18,8 @@ use skep_base::sys::queue::{Received, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::object::TaskState;
-use skep_base::types::workload::disk::{Disk, DiskReport};
+use skep_base::types::record::Record;
+use skep_base::types::workload::disk::{Content, Disk, DiskReport};
 use skep_base::types::workload::volumes::path_of;
 use skep_base::types::{Code, NodeId, ObjectId, Status, finding};
 use skep_transport::client::{Client, ClientError};
@@ -30,6 +33,7 @@ use skep_worker::tasks::{TaskManager, reach};
 #[derive(Debug)]
 pub struct DiskWatch {
     latest: Arc<Mutex<Option<DiskReport>>>,
+    is_read_only: Arc<AtomicBool>,
     _running: Sender<()>,
 }
 
@@ -44,22 +48,31 @@ pub struct Parts {
 }
 
 impl DiskWatch {
-    pub fn start(parts: Parts) -> io::Result<Self> {
+    pub fn start(parts: Parts, mut checker: Checker) -> io::Result<Self> {
         let (running, stop) = bounded::<()>(1, Gauge::default());
-        let watch = Self { latest: Arc::default(), _running: running };
+        let watch = Self { latest: Arc::default(), is_read_only: Arc::default(), _running: running };
         let latest = watch.latest.clone();
+        let is_read_only = watch.is_read_only.clone();
         thread::spawn("disks", move || {
             let mut runner = Runner::default();
             while !matches!(stop.recv_until(monotonic() + INTERVAL), Received::Closed) {
                 let disks = runner.look(&parts);
-                let news = runner.reports.next(disks);
+                let mut own = disks.iter().filter(|disk| disk.holds.first() != Some(&Content::Mounts));
+                is_read_only.store(own.any(|disk| disk.is_read_only), Relaxed);
+                let news = runner.reports.next(disks.clone());
                 *lock(&latest) = Some(DiskReport { node: parts.node, full: runner.reports.full.clone() });
                 if let Some(full) = news {
                     runner.send(&parts, full);
                 }
+                checker.step(&disks, |checkup| parts.report(checkup));
             }
         })?;
         Ok(watch)
+    }
+
+    /// Returns whether a disk that all tasks need takes no writes.
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only.load(Relaxed)
     }
 
     /// Returns the last measurement, whether or not a leader has stored it.
@@ -175,8 +188,7 @@ impl Runner {
             return;
         }
         let report = DiskReport { node: parts.node, full };
-        let send = |mut manager: Client| manager.report_record(&report, TIMEOUT).map_err(ClientError::into_status);
-        let is_stored = match (parts.connect)().and_then(send) {
+        let is_stored = match parts.report(&report) {
             Ok(()) => true,
             // A swarm that is too old for reports has none to remove.
             Err(status) if status.code == Code::Unimplemented && report.full.is_empty() => true,
@@ -193,6 +205,10 @@ impl Runner {
 }
 
 impl Parts {
+    fn report(&self, record: &impl Record) -> Result<(), Status> {
+        (self.connect)()?.report_record(record, TIMEOUT).map_err(ClientError::into_status)
+    }
+
     fn live_tasks(&self) -> Vec<(ObjectId, TaskState)> {
         self.tasks.upgrade().map(|tasks| tasks.live_tasks()).unwrap_or_default()
     }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::checkup::Checker;
 use super::description::{describe_machine, non_member_hello};
 use super::disks::{self, DiskWatch};
 use super::exposure::Addresses;
@@ -136,13 +137,15 @@ impl TaskHost {
             || TaskManager::start(&node, fields, executors, connector, options.streams, options.tunnel_port, metrics);
         let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
         let reporter = uplink.clone();
-        let disks = DiskWatch::start(disks::Parts {
+        let parts = disks::Parts {
             node: id,
             data_dir: config.data_dir.clone(),
             tasks: manager.as_ref().map(Arc::downgrade).unwrap_or_default(),
             executors: doctor.executors.clone(),
             connect: Box::new(move || reporter.connect()),
-        })?;
+        };
+        let checker = Checker::new(id, description.instance(), doctor.clone(), options.is_installed);
+        let disks = DiskWatch::start(parts, checker)?;
         let doctor = Arc::new(AssertUnwindSafe(doctor));
         let disks = Arc::new(Mutex::new(Some(disks)));
         let fixed = (description.clone(), description.facts());
@@ -175,6 +178,11 @@ impl TaskHost {
         }
         facts.routes = routes.routes();
         let engine_labels = self.manager.as_ref().map(|manager| manager.describe(&mut facts)).unwrap_or_default();
+        if lock(&self.disks).as_ref().is_some_and(DiskWatch::is_read_only) {
+            for readiness in facts.executors.values_mut() {
+                *readiness = Err("its disk is read-only".to_owned());
+            }
+        }
         if facts != latest.1 {
             latest.0.clone_from(&fixed.0);
             latest.0.update_facts(|known| known.clone_from(&facts));

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::paths::MountTable;
+use super::read_only::{refuses_writes, stopped_devices};
 use crate::executor::choice::ContainerKind;
 use crate::executor::stores::engine_roots;
 use crate::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
@@ -37,6 +38,7 @@ pub fn directories(data_dir: &Path, on_error: impl Fn(String)) -> Directories {
 
 /// Measures each file system that has one of the `directories`. The disks are in the order of their first directory.
 pub fn measure(directories: &[(Content, PathBuf)]) -> Vec<Disk> {
+    let stopped = stopped_devices();
     // Each disk with its device number.
     let mut disks: Vec<(u64, Disk)> = Vec::new();
     for (content, path) in directories {
@@ -51,8 +53,9 @@ pub fn measure(directories: &[(Content, PathBuf)]) -> Vec<Disk> {
                 total_inodes: stat.f_files,
                 is_pooled: rustix::fs::statfs(path).is_ok_and(|it| it.f_type as u32 == ZFS_MAGIC),
             };
+            let is_read_only = stopped.contains(&device) || refuses_writes(*content, path);
             let path = path.display().to_string();
-            disks.push((device, Disk { holds: [*content].into(), path, space, consumers: Vec::new() }));
+            disks.push((device, Disk { holds: [*content].into(), path, space, consumers: Vec::new(), is_read_only }));
         }
     }
     disks.into_iter().map(|(_, disk)| disk).collect()

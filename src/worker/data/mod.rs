@@ -16,6 +16,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `paths` | follows a path without touching a network file system |
+//! | `read_only` | finds the file systems that have stopped taking writes |
 //! | `disks` | measures the file systems that the node depends on; it also runs in the daemon |
 //! | `capacity` | the machine's free memory and disk space, for the status page; it runs in the daemon |
 //! | `containers` | an engine's containers, with their mounts |
@@ -37,6 +38,7 @@ pub mod disks;
 mod local_data;
 mod mount_point;
 mod paths;
+mod read_only;
 pub mod stores;
 mod survey;
 #[cfg(test)]

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::containers::text;
 use super::disks::{Directories, measure};
 use super::paths::{MountTable, Resolved};
+use super::read_only::stopped_devices;
 use super::stores::Backing;
 use crate::docker::{Engine, Records};
 use crate::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, WRITABLE};
@@ -183,8 +184,10 @@ impl Inventory {
 
     /// Measures the disks of the `directories` and of the tasks' mounts. See [`examine`] for `counts`.
     fn disks(&self, mut directories: Directories, counts: bool) -> Vec<Disk> {
+        let stopped = stopped_devices();
         for tree in &self.trees {
-            if matches!(tree.kind, ConsumerKind::Volume | ConsumerKind::Path) && can_fill(&tree.path) {
+            let is_of_task = matches!(tree.kind, ConsumerKind::Volume | ConsumerKind::Path);
+            if is_of_task && (stopped.contains(&tree.device) || can_fill(&tree.path)) {
                 directories.push((Content::Mounts, tree.path.clone()));
             }
         }

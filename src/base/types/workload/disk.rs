@@ -30,6 +30,9 @@ pub struct Disk {
     /// What takes the most room, the largest first. Only a disk with little room is searched.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub consumers: Vec<Consumer>,
+    /// Whether it refuses writes although it should take them, as after an error.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_read_only: bool,
 }
 
 /// Something that takes room on a disk.
@@ -302,7 +305,7 @@ mod tests {
                 holds: [Content::Images, Content::Volumes].into(),
                 path: "/srv/x".to_owned(),
                 space,
-                consumers: Vec::new(),
+                ..Disk::default()
             };
             DiskReport { node: NodeId(1), full: vec![disk] }.summary("n1")
         };

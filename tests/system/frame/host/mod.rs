@@ -362,6 +362,7 @@ fn boot(name: &str, dir: &Path, kind: Kind) -> (Child, u32) {
     let engine_settings = engine::settings();
     let script = format!(
         r#"for dir in /run /var/tmp /dev/shm; do mount -t tmpfs tmpfs $dir; done; chmod 755 /run
+        [ ! -d /boot ] || mount -t tmpfs tmpfs /boot # A newer kernel there would ask for a reboot.
         mkdir -p .srv; mount --bind .srv /srv
         mkdir -p /run/.etc/upper /run/.etc/work
         mount -t overlay -o lowerdir=/etc,upperdir=/run/.etc/upper,workdir=/run/.etc/work overlay /etc

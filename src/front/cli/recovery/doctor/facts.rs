@@ -115,8 +115,6 @@ pub struct DirFacts {
     pub lacks_memory_controller: bool,
     /// The file systems that the node depends on. That of the data directory is the first.
     pub disks: Vec<Disk>,
-    /// The file system of the data directory or of the log is mounted read-only.
-    pub read_only: bool,
 }
 
 /// What the machine has for built-in containers.
@@ -332,8 +330,6 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
     }
     // The log may have a disk of its own.
     let own = [(Content::Data, path.to_owned()), (Content::Log, raft)];
-    let mut stats = own.iter().filter_map(|(_, dir)| rustix::fs::statvfs(dir).ok());
-    facts.read_only = stats.any(|stat| stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY));
     let directories = [own.to_vec(), disks::directories(path, drop)].concat();
     facts.disks = usage::examine(path, directories.clone(), true).unwrap_or_else(|_| disks::measure(&directories));
     facts

@@ -2,7 +2,8 @@
 //!
 //! [`facts`] collects data from the control socket, the process and the data directory, which it only reads. It needs
 //! no leader, no majority and not even a running manager. [`checks`] evaluates only those facts. To add a check, add a
-//! row to its table. `swarm::doctor` has every node run this command.
+//! row to its table. `swarm::doctor` has every node run this command. Each daemon also runs it daily, and announces
+//! the failures (`checkup` in the crate `skep-node`).
 
 mod addresses;
 mod checks;

@@ -196,7 +196,9 @@ pub(super) fn certificate(facts: &Facts) -> Vec<Found> {
     }
     let left = identity.not_after_ms - facts.now_ms;
     let said = format!("the node's certificate is valid for another {}", short_duration(left));
-    if left < CERTIFICATE_WARNING_MS {
+    // A short-lived certificate is in trouble only once its renewal is overdue.
+    let lifetime_ms = identity.not_after_ms - identity.not_before_ms;
+    if left < CERTIFICATE_WARNING_MS.min(lifetime_ms / 6) {
         warn(said, "a running node renews its certificate by itself when it reaches a manager")
     } else {
         ok(said)

@@ -7,10 +7,10 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::workload::disk::{Content, Disk, Space};
 
 pub(super) fn disk_space(facts: &Facts) -> Vec<Found> {
-    if facts.dir.read_only {
+    if let Some(disk) = facts.dir.disks.iter().find(|disk| disk.is_read_only) {
         let hint = "the kernel may have made it read-only after an error (see `dmesg`); check the file system, or \
              copy the directory to another disk and start from the copy";
-        return fail("the disk is mounted read-only", hint);
+        return fail(format!("the disk is mounted read-only for {} at {}", disk.contents(), disk.path), hint);
     }
     let low = manager(facts)
         .map(|manager| &manager.diagnosis.raft.disk)

@@ -21,7 +21,7 @@ const NOW: u64 = 1_800_000_000_000;
 
 fn disk(content: Content, free_bytes: u64, free_inodes: u64) -> Disk {
     let space = Space { free_bytes, total_bytes: 20 << 30, free_inodes, total_inodes: 2_000_000, is_pooled: false };
-    Disk { holds: [content].into(), path: "/d".to_owned(), space, consumers: Vec::new() }
+    Disk { holds: [content].into(), path: "/d".to_owned(), space, ..Disk::default() }
 }
 
 fn member(id: u64) -> MemberReport {
@@ -414,7 +414,7 @@ fn what_is_wrong_with_the_disk() {
     check(|facts| facts.dir.disks[0].space.free_bytes = 1 << 20, "disk-space", Fail, &["1 MiB", "free space"]);
     check(|facts| facts.dir.disks[0].space.free_inodes = 0, "disk-space", Fail, &["0 of 2000000 inodes"]);
     check(|facts| facts.dir.disks.push(disk(Content::Volumes, 0, 0)), "disk-space", Warn, &["the volumes at /d"]);
-    check(|facts| facts.dir.read_only = true, "disk-space", Fail, &["read-only", "`dmesg`"]);
+    check(|facts| facts.dir.disks[0].is_read_only = true, "disk-space", Fail, &["read-only", "`dmesg`"]);
     let low = |facts: &mut Facts| manager_mut(facts).diagnosis.raft.disk.level = DiskLevel::Low;
     check(low, "disk-space", Fail, &["writes are refused"]);
     check(
@@ -528,6 +528,7 @@ fn certificates_end() {
         move |facts: &mut Facts| {
             let Some(Ok(identity)) = &mut facts.dir.certificate else { panic!("it is sound") };
             identity.not_after_ms = NOW.checked_add_signed(left).unwrap();
+            identity.not_before_ms = identity.not_after_ms - 90 * DAY_MS;
         }
     };
     check(ends(5 * DAY_MS as i64), "certificate", Severity::Warn, &["another 5d"]);
