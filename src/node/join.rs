@@ -59,9 +59,9 @@ fn failed(addr: &str, status: Status) -> StartError {
 fn explain_unreachable(error: ClientError) -> ClientError {
     match error {
         ClientError::Unreachable(status) if matches!(status.code, Code::Unavailable | Code::DeadlineExceeded) => {
-            let hint = "check that a manager listens there and that no firewall blocks the port; if the manager is \
-                        behind NAT, as on many clouds, run `skep install --advertise PUBLIC-ADDRESS` on it, and join that \
-                        address";
+            let hint = "check that a manager listens there and that no firewall blocks the port (run \
+                        `skep install --open-firewall` on it); if the manager is behind NAT, as on many clouds, run \
+                        `skep install --advertise PUBLIC-ADDRESS` on it, and join that address";
             ClientError::Unreachable(status.with_hint(hint))
         }
         error => error,

@@ -9,7 +9,7 @@ use std::{fs, io};
 use serde_json::json;
 
 use super::changes::Changes;
-use super::firewall::{FirewallChange, Purpose, members};
+use super::firewall::{FirewallChange, Purpose, closed_by_plain_rules, members};
 use super::packages::Package;
 use super::record::Record;
 use super::systemd::{self, Cursor, UnitState, systemctl};
@@ -68,6 +68,7 @@ pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
     if installation.before.is_new {
         joining::name_private_link(&installation.flags, common.json);
     }
+    installation.name_closed_ports(args);
     installation.report(&status, out)?;
     if installation.joins && !args.for_node_add {
         out.flush()?;
@@ -138,12 +139,8 @@ impl Installation {
         // A later upgrade would open it again.
         record.firewall.take_if(|opened| args.no_firewall && opened.is_closed());
         let firewall = before.plan_firewall(args, &record, &flags).map_err(bad_firewall)?;
-        match &firewall {
-            Some(plan) => record.firewall = Some(plan.opened.clone()),
-            None if args.open_firewall.is_some() || args.https && !args.no_firewall => {
-                progress(common.json, "neither ufw nor firewalld closes any port")
-            }
-            None => {}
+        if let Some(plan) = &firewall {
+            record.firewall = Some(plan.opened.clone());
         }
         Ok(Self {
             json: common.json,
@@ -237,6 +234,22 @@ impl Installation {
             progress(self.json, line);
         }
         Ok(())
+    }
+
+    /// Names the operator's rules that close the ports which this run was to open.
+    fn name_closed_ports(&self, args: &InstallArgs) {
+        if args.no_firewall {
+            return;
+        }
+        let further = args.open_firewall.as_deref().unwrap_or_default();
+        let purposes = self.before.asked_purposes(args).into_iter();
+        let warnings: Vec<_> = purposes.flat_map(|it| closed_by_plain_rules(it, &self.flags, further)).collect();
+        for warning in &warnings {
+            warn(self.json, warning);
+        }
+        if warnings.is_empty() && self.firewall.is_none() && (args.open_firewall.is_some() || args.https) {
+            progress(self.json, "found no firewall on this machine that closes skep's ports");
+        }
     }
 
     fn write_units(&mut self) -> Result<(), Failure> {
@@ -454,6 +467,13 @@ impl Before {
         Ok(Self { options, phase, is_new, version, daemon, shim })
     }
 
+    /// Returns what the command is to open ports for.
+    fn asked_purposes(&self, args: &InstallArgs) -> BTreeSet<Purpose> {
+        let for_swarm = args.open_firewall.is_some() || self.is_new;
+        let asked = [(for_swarm, Purpose::Swarm), (args.https, Purpose::Https), (args.floating, Purpose::Vrrp)];
+        asked.into_iter().filter(|it| it.0).map(|it| it.1).collect()
+    }
+
     /// An upgrade opens nothing. A node that moves to another address takes its rules along.
     fn plan_firewall(
         &self,
@@ -465,9 +485,8 @@ impl Before {
         let stored = options::read(&self.options).unwrap_or_default();
         let has_moved =
             opened.is_some() && ["listen", "advertise"].iter().any(|name| flags.get(name) != stored.get(name));
-        let for_swarm = args.open_firewall.is_some() || self.is_new;
-        let asked = [(for_swarm, Purpose::Swarm), (args.https, Purpose::Https), (args.floating, Purpose::Vrrp)];
-        let mut purposes: BTreeSet<_> = asked.into_iter().filter(|it| it.0).map(|it| it.1).collect();
+        let mut purposes = self.asked_purposes(args);
+        let for_swarm = purposes.contains(&Purpose::Swarm);
         if has_moved && let Some(opened) = opened {
             purposes.extend(&opened.purposes);
         }

@@ -26,6 +26,7 @@
 //! | `resolver` | the addresses of the nodes that tasks run on |
 //! | `proxy` | serves the published ports |
 //! | `firewall` | guards the ports of containers: task ports, the ports of routes, and ports in host mode |
+//! | `input` | finds the operator's rules of iptables or nftables that close a port |
 //! | `sandbox` | the network namespaces of built-in containers, their way out and their ports |
 //! | `driver` | the thread that makes `overlay`, `tunnel`, `sandbox` and `dns` match the `state`, and its client |
 //! | `paths` | tests with packets, for `skep doctor` and after a join, what the other parts have built |
@@ -36,6 +37,7 @@ pub mod dns;
 pub mod driver;
 pub mod files;
 pub mod firewall;
+pub mod input;
 pub mod name_files;
 pub mod node_list;
 pub mod overlay;

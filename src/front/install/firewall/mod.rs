@@ -6,6 +6,8 @@
 //! Published ports stay the operator's to open, so `command::port_warnings` says what to type. Those of an entry node are
 //! opened only by `skep install --https`.
 //!
+//! Plain rules of iptables or nftables are never changed. [`closed_by_plain_rules`] names them.
+//!
 //! Not here: the forwarding of the packets of containers (`worker::network`).
 
 use std::collections::BTreeSet;
@@ -27,6 +29,7 @@ use crate::setup::options::Flags;
 use skep_base::sys::lookup;
 use skep_base::types::labels::FIREWALL;
 use skep_worker::linux::programs;
+use skep_worker::network::input::{self, Opening};
 use skep_worker::shim;
 
 pub mod members;
@@ -92,9 +95,8 @@ impl FirewallChange {
         let own = own_addresses(flags);
         let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
         let asked = &supported_purposes(&firewall, asked)?;
-        let subnets = skep_node::addresses().unwrap_or_default().into_iter().filter(|it| own.contains(&it.addr()));
         let earlier = before.iter().flat_map(|it| &it.sources);
-        let sources = Source::merged(subnets.filter_map(Source::of_neighbours).chain(earlier.chain(further).copied()));
+        let sources = Source::merged(neighbours(&own).chain(earlier.chain(further).copied()));
         let mut members = before.and_then(|it| it.members.clone());
         if follows || members.is_some() {
             // The manager of `--join` stands for the list until that arrives.
@@ -103,7 +105,7 @@ impl FirewallChange {
             known.extend(Source::merged(managers.into_iter().map(Source::from)));
             members = Some(members::current(&known));
         }
-        let mut spared = &rules::used_task_ports(flags) - &shim::assigned_ports(Path::new(SYSTEM_DATA_DIR));
+        let mut spared = ports_of_other_programs(flags);
         spared.extend(before.iter().flat_map(|it| &it.spared));
         let purposes = before.map_or_else(|| asked.clone(), |it| &it.purposes | asked);
         let mut opened =
@@ -172,6 +174,40 @@ impl FirewallChange {
         }
         lines
     }
+}
+
+/// Returns a warning for each chain of plain iptables or nftables that closes the ports of a purpose, with the command
+/// that opens them. `further` are the sources that the operator has named.
+pub fn closed_by_plain_rules(purpose: Purpose, flags: &Flags, further: &[Source]) -> Vec<String> {
+    let occasion = match purpose {
+        Purpose::Swarm => "for a swarm of several machines,",
+        Purpose::Https => "no visitor gets a site until you",
+        Purpose::Vrrp => return Vec::new(),
+    };
+    let own = own_addresses(flags);
+    let nodes = members::current(&BTreeSet::new());
+    let sources = neighbours(&own).chain(nodes).chain(further.iter().copied());
+    let sources = Source::merged(sources.filter(|source| source.is_ipv4()));
+    let opening = |rule: &Rule| Opening {
+        protocol: rule.protocol.name(),
+        ports: rule.first..=rule.last,
+        source: rule.from.map(String::from),
+    };
+    let rules = rules::wanted(&[purpose].into(), flags, &sources, &ports_of_other_programs(flags));
+    let wanted: Vec<Opening> = rules.iter().map(opening).collect();
+    let chains = input::closed_ports(&wanted);
+    chains.iter().map(|closed| format!("{}; {occasion} {}", closed.text, closed.remedy(as_root))).collect()
+}
+
+/// Returns the private subnets of the addresses `own`.
+fn neighbours(own: &[IpAddr]) -> impl Iterator<Item = Source> {
+    let subnets = skep_node::addresses().unwrap_or_default().into_iter();
+    subnets.filter(move |subnet| own.contains(&subnet.addr())).filter_map(Source::of_neighbours)
+}
+
+/// Returns the ports in the range of task ports that are in use, and belong to no task.
+fn ports_of_other_programs(flags: &Flags) -> BTreeSet<u16> {
+    &rules::used_task_ports(flags) - &shim::assigned_ports(Path::new(SYSTEM_DATA_DIR))
 }
 
 /// Returns the purposes for which skep is to add rules. An old ufw has no command for VRRP, so the operator must have

@@ -14,11 +14,13 @@ use skep_base::types::workload::backup::Fault;
 use skep_base::types::workload::backup::status::BackupStatus;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
 use skep_base::types::workload::https::status::{Problem, Scope};
+use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
 use skep_manager::https::judge;
 use skep_manager::notify::judgement;
 use skep_transport::client::Client;
 use skep_worker::https::client::ShimClient;
 use skep_worker::https::protocol::{Request, Response};
+use skep_worker::network::input::{self, ClosedPorts, Opening};
 use skep_worker::shim::layout::Layout;
 use skep_worker::{backup, restic};
 
@@ -58,18 +60,24 @@ pub struct HttpsFacts {
     pub others: Vec<Problem>,
     /// Whether this entry node serves HTTP/1.1 where it can.
     pub prefers_http1: bool,
+    /// The chains of this entry node's firewall that close port 80 or 443.
+    pub closed_ports: Vec<ClosedPorts>,
 }
 
 impl HttpsFacts {
     /// `manager` is the control socket, if a manager answers there. The reads are stale, so no leader is needed.
     pub fn collect(dir: &Path, manager: Option<&Path>, timeout: Duration) -> Self {
-        manager.and_then(|socket| Self::of_manager(socket, timeout)).unwrap_or_else(|| {
+        let mut facts = manager.and_then(|socket| Self::of_manager(socket, timeout)).unwrap_or_else(|| {
             let layout = Layout::of(dir);
             let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
             let report = layout.entry_mark().exists().then(|| report(&layout));
             let own = report.as_ref().map(|report| judge::of_report(&name, report));
-            Self { own, others: Vec::new(), prefers_http1: report.is_some_and(|report| report.prefers_http1) }
-        })
+            Self { own, prefers_http1: report.is_some_and(|report| report.prefers_http1), ..Self::default() }
+        });
+        if facts.own.is_some() {
+            facts.closed_ports = input::closed_ports(&[HTTP_PORT, HTTPS_PORT].map(Opening::tcp));
+        }
+        facts
     }
 
     fn of_manager(socket: &Path, timeout: Duration) -> Option<Self> {
@@ -80,7 +88,8 @@ impl HttpsFacts {
         // That HTTPS is off is no problem without routes.
         let is_told = status.settings.is_some() || !routes.is_empty();
         let prefers_http1 = status.entry_nodes.iter().any(|node| node.id == here && node.prefers_http1);
-        let mut facts = Self { own: None, others: if is_told { status.problems } else { Vec::new() }, prefers_http1 };
+        let others = if is_told { status.problems } else { Vec::new() };
+        let mut facts = Self { others, prefers_http1, ..Self::default() };
         if let Some(dns) = &status.dns {
             facts.others.extend(dns.problems().cloned());
         }

@@ -98,6 +98,12 @@ pub(super) fn own_entry(facts: &Facts) -> Vec<Found> {
     found
 }
 
+/// Names the rules that keep all visitors from this entry node. They may be meant, as behind a tunnel.
+pub(super) fn firewall(facts: &Facts) -> Vec<Found> {
+    let chains = facts.https.closed_ports.iter();
+    chains.flat_map(|it| warn(&it.text, format!("as root on that node, {}", it.remedy(str::to_owned)))).collect()
+}
+
 /// Shows the problems of the routes and of the other entry nodes.
 pub(super) fn https(facts: &Facts) -> Vec<Found> {
     let others = &facts.https.others;

@@ -21,7 +21,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Scope, Check); 46] = [
+const CHECKS: [(&str, Scope, Check); 47] = [
     ("daemon", Scope::Node, daemon::daemon),
     ("stopped", Scope::Node, daemon::stopped),
     ("version", Scope::Node, daemon::version),
@@ -41,6 +41,7 @@ const CHECKS: [(&str, Scope, Check); 46] = [
     ("tunnel", Scope::Swarm, tunnel::others),
     ("ports", Scope::Node, ports::published),
     ("https", Scope::Node, features::own_entry),
+    ("firewall", Scope::Node, features::firewall),
     ("https", Scope::Swarm, features::https),
     ("backups", Scope::Node, features::restic),
     ("backups", Scope::Swarm, features::backups),
