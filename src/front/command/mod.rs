@@ -21,6 +21,7 @@
 //! | `remote` | contexts: the swarm that a command goes to |
 //! | `context` | the connection to a node |
 //! | `port_warnings` | what a firewall does with published ports |
+//! | `outside` | whether this machine reaches the port of the sites |
 //! | `terminal` | the size and the raw mode of the user's terminal |
 //! | `text` | text files as people save them |
 //! | `environment` | `--env` and `--env-file` |
@@ -56,6 +57,7 @@ pub mod live_data;
 pub mod nodes;
 pub mod objects;
 pub mod output;
+pub mod outside;
 pub mod parse;
 pub mod passphrase;
 pub mod pinned;

@@ -89,6 +89,21 @@ impl Client {
         self.connection.as_ref().map(|connection| connection.manager)
     }
 
+    /// The name or address by which this machine reaches the connected manager. It is `None` for a local socket, and
+    /// behind a jump host.
+    #[doc(hidden)]
+    pub fn manager_host(&self) -> Option<String> {
+        let target = match &self.target {
+            Target::Any(managers) => managers.targets.get(self.manager_in_use()?)?,
+            only => only,
+        };
+        match target {
+            Target::Ssh(target) => target.direct_host(),
+            Target::Tls(target) => Some(target.addr.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned()),
+            Target::Local(_) | Target::ActingFor(..) | Target::Any(_) => None,
+        }
+    }
+
     /// The record of the viewer or deployer with whose key the client connects. Such a user is shown no other record, and an
     /// admin is also shown its own.
     #[doc(hidden)]

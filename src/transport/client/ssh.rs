@@ -19,8 +19,8 @@ use rustix::net::{RecvFlags, recv};
 use super::ssh_user::{SSH_FAILED, SshStage, SshUser};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::error::describe;
-use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::{child, thread};
 use skep_base::types::{Code, Status};
 
 /// `ssh://[USER@]HOST[:PORT][/SOCKET]`.
@@ -70,6 +70,14 @@ impl SshTarget {
     /// For a machine that may be off. `ssh` would otherwise try for minutes, also after this process has ended.
     pub fn with_connect_timeout(self) -> Self {
         Self { has_connect_timeout: true, ..self }
+    }
+
+    /// Returns the name or address that `ssh` connects to, by its configuration. It is `None` behind a jump host.
+    pub(super) fn direct_host(&self) -> Option<String> {
+        let mut ssh = self.user.get().cloned().unwrap_or_default().command();
+        ssh.args(["-G", "--", &self.destination]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let settings = child::output(ssh.spawn().ok()?, monotonic() + SETTINGS_PATIENCE).ok()?;
+        direct_host_in(&String::from_utf8_lossy(&settings)).map(str::to_owned)
     }
 
     /// Returns once the node has sent its first byte. Without a deadline, `ssh` may ask a person.
@@ -187,6 +195,15 @@ impl SshUser {
     }
 }
 
+/// Reads the output of `ssh -G`.
+fn direct_host_in(settings: &str) -> Option<&str> {
+    let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key));
+    if value("proxyjump ").is_some() || value("proxycommand ").is_some() {
+        return None;
+    }
+    value("hostname ")
+}
+
 /// A directory that only the user can enter, and whose path leaves room for the name of a socket.
 fn control_dir(user: &SshUser) -> Option<PathBuf> {
     let variable = |name| user.variable(name).map(PathBuf::from);
@@ -202,6 +219,7 @@ fn control_dir(user: &SshUser) -> Option<PathBuf> {
     [variable("XDG_RUNTIME_DIR"), variable("HOME").map(|home| home.join(".ssh"))].into_iter().flatten().find(is_usable)
 }
 
+const SETTINGS_PATIENCE: Duration = Duration::from_secs(5);
 const RETRY_SPAN: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A socket's path has 107 bytes on Linux and 103 on macOS.
@@ -212,6 +230,12 @@ const MAX_DIR_BYTES: usize = MAX_PATH_BYTES - 46 - 17;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_machine_behind_a_jump_host_has_no_direct_address() {
+        assert_eq!(direct_host_in("host prod\nhostname 192.0.2.7\n"), Some("192.0.2.7"));
+        assert_eq!(direct_host_in("hostname 10.0.0.7\nproxyjump gate\n"), None);
+    }
 
     #[test]
     fn a_url_is_split_and_nothing_in_it_becomes_an_option() {

@@ -118,3 +118,31 @@ fn a_laptop_upgrades_the_managers_of_its_context_and_outlives_the_first() {
     m1.sh("systemctl stop skep.service").ok();
     assert_eq!(laptop.until("env -u SKEP_DATA_DIR skep config ls -q"), "");
 }
+
+#[test]
+#[ignore = "slow: it installs a machine"]
+fn a_laptop_notices_a_closed_port_and_the_printed_commands_open_it() {
+    let Some(lan) = Lan::start_with(&["sshd", "haproxy", "iptables"]) else { return };
+    let (laptop, [m]) = &laptop_and(&lan, ["m"]);
+    m.sh("rm -f /usr/sbin/netfilter-persistent
+          iptables -A INPUT ! -i lo -p tcp -m multiport --dports 80,443 -j REJECT --reject-with icmp-host-prohibited")
+        .ok();
+    let unreached = format!("cannot connect to port 443 of {}", m.address);
+    let follow_hint = |output: &str, chain: &str| {
+        let (_, hint) = output.split_once(chain).unwrap_or_else(|| panic!("{chain} in {output}"));
+        m.sh(hint.split('`').nth(1).unwrap()).ok();
+    };
+    let init = sh(laptop, &format!("skep cluster init --binary old root@{} -- --https --containers none", m.address));
+    says(&init, 0, &[&unreached, "the server's own firewall probably"]);
+    follow_hint(&init.stderr, "the chain INPUT of iptables closes 80/tcp 443/tcp");
+
+    let own = "table inet own { chain in { type filter hook input priority 0; policy drop;
+        ct state vmap { established : accept, invalid : drop }; iif lo accept; tcp dport { 22, 80 } accept; }; }";
+    m.sh(&format!("echo '{own}' | nft -f -")).ok();
+    sh(laptop, "skep https enable").ok();
+    let doctor = || sh(laptop, "skep doctor").stdout;
+    laptop.until_eq(true, || doctor().contains("your provider's firewall"));
+    follow_hint(&doctor(), "the chain `in` of the nft table `inet own` closes 443/tcp");
+    let found = doctor();
+    assert!(!found.contains(&unreached) && !found.contains("the chain"), "{found}");
+}

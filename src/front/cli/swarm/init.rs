@@ -20,6 +20,7 @@ use crate::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
 use crate::command::escape::clean;
 use crate::command::exit::{DONE, Ended, Failure, refusal};
 use crate::command::output::{Output, warn};
+use crate::command::outside;
 use crate::command::remote::{Context, SavedContexts, Selected};
 use crate::setup::options::{self, Flags};
 use crate::setup::{VERSION, is_newer};
@@ -27,6 +28,7 @@ use skep_base::types::api::{Answer, QueryKind, ReportedState, StatusReport};
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::{ClusterId, Code};
 use skep_manager::backup::standby::notice_of;
+use skep_transport::client::Client;
 
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
@@ -54,6 +56,7 @@ pub fn init(common: &Common, args: &InitArgs, out: &mut Output) -> Ended {
 fn set_up(common: &Common, args: &InitArgs, out: &mut Output) -> Ended {
     let json = out.json;
     let request = Request::of(args)?;
+    let is_for_https = request.flags.has("https");
     let mut sources = Sources::new(&args.sources, json)?;
     let saved = SavedContexts::of_user()?;
     let mut url = logins::url_of(&args.host, &request.flags)?;
@@ -93,7 +96,7 @@ fn set_up(common: &Common, args: &InitArgs, out: &mut Output) -> Ended {
         saved.write(&name, &context)?;
     }
     let managers = context.managers.clone();
-    let (status, standby) =
+    let (client, status, standby) =
         ask_through(&Selected { name: Some(name.clone()), context }, common).map_err(|failure| {
             with_remedy(failure, &name, &managers, &url)
                 .while_attempting(|| format!("the manager runs, but the context {name} does not reach it"))
@@ -115,6 +118,10 @@ fn set_up(common: &Common, args: &InitArgs, out: &mut Output) -> Ended {
     } else {
         let node = format!("{} is ready: a manager with skep {}", clean(&status.name), clean(&status.version));
         out.text(&format!("{node}; commands now go to it, through the context {name}\n{NEXT_STEPS}"))?;
+    }
+    out.flush()?;
+    if is_for_https && let Some(unreached) = outside::call_new_node(&client) {
+        unreached.warn(json);
     }
     DONE
 }
@@ -236,8 +243,8 @@ fn check_name(name: &str, earlier: Option<&Context>, swarm: Option<ClusterId>) -
     Err(Failure::refused(Code::AlreadyExists, why).with_hint(hint))
 }
 
-/// Connects as every later command will. Returns the status, and the standby of a swarm that was restored.
-fn ask_through(selected: &Selected, common: &Common) -> Result<(Box<StatusReport>, Option<Standby>), Failure> {
+/// Connects as every later command will. Also returns the status, and the standby of a swarm that was restored.
+fn ask_through(selected: &Selected, common: &Common) -> Result<(Client, Box<StatusReport>, Option<Standby>), Failure> {
     let mut client = selected.connect(common.timeout, common.json)?;
     let Answer::Status(status) = client.query(QueryKind::Status, false, common.timeout)? else {
         return Err(unexpected());
@@ -250,7 +257,7 @@ fn ask_through(selected: &Selected, common: &Common) -> Result<(Box<StatusReport
         Err(error) if error.status().code == Code::Unimplemented => None,
         found => found?.map(|record| record.value),
     };
-    Ok((status, standby))
+    Ok((client, status, standby))
 }
 
 fn not_ready(state: &str) -> Failure {

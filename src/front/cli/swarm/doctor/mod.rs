@@ -16,6 +16,7 @@ use crate::command::context::{CommandContext, unexpected};
 use crate::command::escape::clean;
 use crate::command::exit::{Ended, Failure};
 use crate::command::output::tell;
+use crate::command::outside;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, Filter, QueryKind};
@@ -61,7 +62,8 @@ pub fn run_for_context(context: &mut CommandContext) -> Ended {
         return run(context);
     }
 
-    let findings = findings_of_swarm(context)?;
+    let mut findings = findings_of_swarm(context)?;
+    findings.extend(call_from_outside(context));
     if context.out.json {
         context.out.document(&rows(&findings))?;
     } else {
@@ -127,7 +129,8 @@ pub fn run(context: &mut CommandContext) -> Ended {
         Report { node: name(node, &nodes), findings }
     };
     let mut reports: Vec<_> = nodes.iter().map(report).collect();
-    let swarm = take_swarm(&mut reports);
+    let mut swarm = take_swarm(&mut reports);
+    swarm.extend(call_from_outside(context));
     reports.order_by(|one, other| one.node.cmp(&other.node));
     if context.out.json {
         let of_nodes = reports.iter().map(|report| (Some(&report.node), &report.findings));
@@ -143,6 +146,19 @@ pub fn run(context: &mut CommandContext) -> Ended {
         context.out.text(&text(&swarm, &reports))?;
     }
     Ok(exit(swarm.iter().chain(reports.iter().flat_map(|report| &report.findings))))
+}
+
+/// The one check that runs on this machine.
+fn call_from_outside(context: &mut CommandContext) -> Option<Finding> {
+    let unreached = outside::call_entry_node(context)?;
+    let hint = unreached.hint().to_owned();
+    Some(Finding {
+        check: "outside".into(),
+        scope: Scope::Swarm,
+        severity: Severity::Warn,
+        text: unreached.text(),
+        hint,
+    })
 }
 
 fn is_old(node: &Node) -> bool {

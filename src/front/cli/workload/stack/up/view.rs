@@ -12,6 +12,7 @@ use crate::command::error::CommandError;
 use crate::command::escape::clean;
 use crate::command::exit::Failure;
 use crate::command::output::{tell, warn};
+use crate::command::outside;
 use crate::command::progress::Board;
 use crate::deploy::mounts;
 use crate::deploy::observer::Observer;
@@ -124,7 +125,11 @@ impl<'a> UpView<'a> {
             return Vec::new();
         }
         let filter = Filter { labels: stack_labels(Some(&self.stack)), ..Filter::default() };
-        sites::announce(context, &filter, self.may_change_routes, is_quiet)
+        let routes = sites::announce(context, &filter, self.may_change_routes, is_quiet);
+        if let Some(unreached) = outside::call_entry_node(context) {
+            unreached.warn(context.out.json);
+        }
+        routes
     }
 
     /// Prints the harmless warnings. They are held back to keep the output short when a deploy changes nothing.
