@@ -78,7 +78,7 @@ pub use managers::ManagerAddress;
 pub use root::{given_root, own_root};
 pub use session::Session;
 pub use ssh::SshTarget;
-pub use ssh_user::{SSH_FAILED, SshStage, SshUser};
+pub use ssh_user::{SSH_FAILED, SshStage, SshUser, last_lines};
 pub use streams::{Dialer, ask_nodes, of_manager};
 pub use target::TlsTarget;
 pub use usage::{Figures, GroupFigures, UsageReport, UsageSampler};

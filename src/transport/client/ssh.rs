@@ -16,7 +16,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvFlags, recv};
 
-use super::ssh_user::{SSH_FAILED, SshStage, SshUser};
+use super::ssh_user::{SSH_FAILED, SshStage, SshUser, last_lines};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::error::describe;
 use skep_base::sys::time::{Instant, monotonic};
@@ -112,14 +112,16 @@ impl SshTarget {
         })?;
         let timeout = deadline.and_then(|deadline| Timespec::try_from(deadline.since(monotonic())).ok());
         let is_ready = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&socket, PollFlags::IN)], timeout.as_ref()));
-        let mut first = [0; 4];
+        let mut first = [0; 200];
         if is_ready == Ok(1)
             && let Ok((count @ 1.., _)) = recv(&socket, &mut first, RecvFlags::PEEK)
         {
             // A frame begins with its length, which has a zero byte.
-            if !first[..count].contains(&0) {
+            if !first[..count.min(4)].contains(&0) {
                 let _ = (ssh.kill(), ssh.wait());
-                let message = format!("the shell on {} prints text before skep answers", self.destination);
+                let text = String::from_utf8_lossy(&first[..count]);
+                let line = text.trim_start().lines().next().unwrap_or_default();
+                let message = format!("the shell on {} prints text before skep answers: {line}", self.destination);
                 let hint = "make its startup files, such as ~/.bashrc, print only on a terminal";
                 return Err((SshStage::Command, Status::new(Code::Unavailable, message).with_hint(hint)));
             }
@@ -167,7 +169,8 @@ impl SshTarget {
         }
         let text = String::from_utf8_lossy(&bytes);
         let line = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
-        let why = line("skep: ").or(text.lines().rfind(|line| !line.trim().is_empty())).unwrap_or("no answer in time");
+        let said = last_lines(&text);
+        let why = line("skep: ").unwrap_or(if said.is_empty() { "no answer in time" } else { &said });
         let destination = &self.destination;
         let hint = match (code, line("hint: ")) {
             (Some(2), _) => "upgrade skep on that machine".to_owned(),
@@ -179,7 +182,7 @@ impl SshTarget {
         let is_dropped = code == Some(SSH_FAILED) && text.contains("kex_exchange_identification");
         let stage = SshStage::of(code, why);
         let code = if is_dropped { Code::ResourceExhausted } else { Code::Unavailable };
-        (stage, Status::new(code, format!("cannot reach {destination}: {:.300}", why.trim())).with_hint(hint))
+        (stage, Status::new(code, format!("cannot reach {destination}: {:.600}", why.trim())).with_hint(hint))
     }
 }
 

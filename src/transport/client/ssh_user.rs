@@ -83,6 +83,13 @@ impl SshUser {
     pub const QUIET: [&str; 2] = ["-oBatchMode=yes", "-oConnectTimeout=15"];
 }
 
+/// Returns the last few lines of a failed command that are not empty, as one line. The very last seldom says enough:
+/// cloud-init ends with an empty line, and sudo-rs with a summary.
+pub fn last_lines(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    lines[lines.len().saturating_sub(LAST_LINES)..].join(" / ")
+}
+
 /// Tries users 0 and 1 without questions, and then with them. The error is that of user 0, unless only user 1 has logged in.
 fn first_success<T, E>(
     may_ask: bool,
@@ -176,6 +183,7 @@ fn has_root_used_ssh() -> bool {
 
 /// The exit code of `ssh` for its own errors.
 pub const SSH_FAILED: i32 = 255;
+const LAST_LINES: usize = 3;
 /// They lead to the user's agent, tickets and control sockets.
 const SESSION_VARIABLES: [&str; 3] = ["SSH_AUTH_SOCK", "KRB5CCNAME", "XDG_RUNTIME_DIR"];
 

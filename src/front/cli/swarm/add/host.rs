@@ -7,7 +7,7 @@ use crate::command::escape::clean;
 use crate::command::exit::{Failure, refusal};
 use crate::command::output::progress;
 use skep_base::types::Code;
-use skep_transport::client::{SSH_FAILED, SshStage, SshUser};
+use skep_transport::client::{SSH_FAILED, SshStage, SshUser, last_lines};
 
 pub struct Host<'a> {
     pub destination: &'a str,
@@ -128,22 +128,30 @@ impl<'a> Host<'a> {
         let spawned = self.command("-T", script).stdin(Stdio::piped()).stdout(writer).stderr(errors).spawn();
         let mut ssh = spawned.map_err(no_ssh)?;
         let stdin = ssh.stdin.take();
-        let mut last = String::new();
+        let mut said = String::new();
         let mut error = None;
         let mut hint = String::new();
         std::thread::scope(|scope| {
             // If the other end stops reading, its exit code and its output say why.
             scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(input)));
             for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-                String::from_utf8_lossy(&line).trim().clone_into(&mut last);
-                match last.split_once(": ") {
+                let line = String::from_utf8_lossy(&line);
+                let line = line.trim();
+                if !line.contains(ANSWER) {
+                    said.extend([line, "\n"]);
+                }
+                match line.split_once(": ") {
                     Some(("skep", why)) if !why.starts_with("warning: ") => error = Some(why.to_owned()),
                     Some(("hint", text)) => text.clone_into(&mut hint),
-                    _ => on_line(&last),
+                    _ => on_line(line),
                 }
             }
         });
         let code = ssh.wait().map_err(no_ssh)?.code();
+        let mut last = last_lines(&said);
+        if last.is_empty() {
+            last.push_str("the command has failed there without a message");
+        }
         let stage = SshStage::of(code, &last);
         self.outcome(code, error.unwrap_or(last), hint).map_err(|failure| (stage, failure))
     }
@@ -153,7 +161,8 @@ impl<'a> Host<'a> {
         match code {
             Some(0) => Ok(()),
             Some(SSH_FAILED) => Err(Failure::refused(Code::Unavailable, why).with_hint(format!(
-                "`ssh {}` must work for {}",
+                "`ssh {}` must work for {}; if it needs `-i FILE`, run `ssh-add FILE`, or set IdentityFile in \
+                 ~/.ssh/config",
                 self.destination,
                 SshUser::name_under_sudo().map_or("this user".to_owned(), |name| format!("{name}, or for root"))
             ))),
@@ -177,3 +186,17 @@ fn no_ssh(error: io::Error) -> (SshStage, Failure) {
 
 const ANSWER: &str = "skep-answer ";
 const SHARED_LOGIN_IDLE_S: u32 = 60;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_shows_what_the_machine_has_said() {
+        let check = |script| Host::local(false).ask(script, b"").unwrap_err().message;
+        assert_eq!(check("echo Please login as ubuntu.; echo; exit 142"), "Please login as ubuntu.");
+        assert_eq!(check("printf '%s\\n' one two '' three four; exit 1"), "two / three / four");
+        assert_eq!(check("echo banner; echo skep: the disk is full; exit 1"), "the disk is full");
+        assert_eq!(check("exit 1"), "the command has failed there without a message");
+    }
+}
