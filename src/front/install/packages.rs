@@ -3,12 +3,14 @@
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use super::systemd;
 use crate::command::exit::Failure;
 use crate::command::output::{progress, tell, warn};
 use crate::command::sudo::as_root;
 use skep_base::sys::child::find_program;
+use skep_base::sys::time::{Instant, monotonic};
 use skep_worker::restic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +35,7 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
     let names: Vec<_> = packages.iter().map(|package| package.name(found.as_ref().map(|it| it.0))).collect();
     let list = names.join(" ");
     let restart = as_root("systemctl restart skep");
-    let command = found.as_ref().map(|(it, _)| as_root(&format!("{} {} {list}", it.program, it.install)));
+    let command = found.as_ref().map(|(manager, _)| manager.command(packages));
     let is_for_https = |package: &Package| matches!(package, Package::Haproxy | Package::Keepalived);
     let (is_only_https, needs) = match packages.iter().filter(|it| is_for_https(it)).count() {
         0 => (false, "Containers need"),
@@ -41,9 +43,8 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
         _ => (false, "Containers and HTTPS need"),
     };
     let is_agreed = || is_requested || !json && agrees(&format!("{needs} the packages {list}. Install them? [Y/n]"));
-    let possible = found.zip(command.clone());
-    let agreed = if possible.is_some() && is_agreed() { possible } else { None };
-    let Some(((manager, program), command)) = agreed else {
+    let agreed = if found.is_some() && is_agreed() { found } else { None };
+    let Some((manager, program)) = agreed else {
         match (is_only_https, command) {
             _ if packages == [Package::Restic] => warn(json, "no package manager is known here to install restic"),
             (true, None) => warn(json, &format!("before this node serves HTTPS, install the packages {list}")),
@@ -57,8 +58,7 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
         return Ok(false);
     };
     progress(json, &format!("installing the packages {list}"));
-    let installed = manager.install(&program, &names);
-    installed.map_err(|it| it.with_hint(format!("make `{command}` work, and repeat the command")))?;
+    manager.install(&program, packages, json)?;
     // Debian starts a service with the package, but the shim runs these programs itself.
     for (_, name) in packages.iter().zip(names).filter(|(package, _)| is_for_https(package)) {
         if let Err(failure) = systemd::systemctl(&["disable", "--now", &format!("{name}.service")]) {
@@ -85,6 +85,23 @@ pub fn add_restic(json: bool) {
 }
 
 impl Package {
+    /// Says what the package is for, if the installation goes on without it.
+    const fn optional_use(self) -> Option<&'static str> {
+        match self {
+            Self::Catatonit => Some("only services with `init` need it"),
+            _ => None,
+        }
+    }
+
+    /// The repository that has the package on RHEL 9 and its relatives, if that is off by default.
+    const fn extra_repository(self) -> Option<&'static str> {
+        match self {
+            Self::Catatonit => Some("CRB"),
+            Self::Restic => Some("EPEL"),
+            _ => None,
+        }
+    }
+
     fn name(self, manager: Option<&Manager>) -> &'static str {
         match self {
             Self::Crun => "crun",
@@ -109,20 +126,80 @@ struct Manager {
     unattended: &'static str,
     /// Fetches the list of packages, which a new machine lacks.
     refresh: Option<&'static str>,
+    /// A part of its error if another process holds one of its locks. `None` if it waits by itself.
+    locked: Option<&'static str>,
     iproute: &'static str,
 }
 
 impl Manager {
-    fn install(&self, program: &Path, names: &[&str]) -> Result<(), Failure> {
-        let run = |arguments: &str, names: &[&str]| {
+    /// Returns what a person types. It leaves out the optional packages, because one unknown name fails the whole command.
+    fn command(&self, packages: &[Package]) -> String {
+        let needed = packages.iter().filter(|package| package.optional_use().is_none());
+        let names: Vec<_> = needed.map(|package| package.name(Some(self))).collect();
+        as_root(&format!("{} {} {}", self.program, self.install, names.join(" ")))
+    }
+
+    /// Installs the packages together, or else one by one. runc stands in for a crun that the distribution lacks.
+    fn install(&self, program: &Path, packages: &[Package], json: bool) -> Result<(), Failure> {
+        let deadline = monotonic() + LOCK_PATIENCE;
+        let run = |arguments: &str, packages: &[Package]| {
             let mut command = Command::new(program);
             // needrestart would restart services, among them a shim that has no exception yet.
             command.envs([("DEBIAN_FRONTEND", "noninteractive"), ("NEEDRESTART_SUSPEND", "1")]);
-            systemd::output(command.args(arguments.split(' ')).args(names)).map(drop)
+            command.args(arguments.split(' ')).args(packages.iter().map(|package| package.name(Some(self))));
+            self.run_when_unlocked(&mut command, deadline, json)
         };
         // It fails if any one source is away, and the packages may come from another.
-        let _ = self.refresh.map(|refresh| run(refresh, &[]));
-        run(self.unattended, names)
+        let failed_refresh = self.refresh.and_then(|refresh| run(refresh, &[]).err());
+        if packages.len() > 1 && run(self.unattended, packages).is_ok() {
+            return Ok(());
+        }
+        for &package in packages {
+            let Err(mut failure) = run(self.unattended, &[package]) else { continue };
+            if package == Package::Crun && run(self.unattended, &[Package::Runc]).is_ok() {
+                progress(json, "installed runc, because crun is not available");
+                continue;
+            }
+            if let Some(refresh) = &failed_refresh {
+                failure.message += &format!("; before that, {}", refresh.message);
+            }
+            if self.program == "dnf"
+                && let Some(repository) = package.extra_repository()
+            {
+                failure.message += &format!("; RHEL and its relatives have it in the repository {repository}");
+            }
+            let Some(optional_use) = package.optional_use() else {
+                return Err(
+                    failure.with_hint(format!("make `{}` work, and repeat the command", self.command(&[package])))
+                );
+            };
+            let name = package.name(Some(self));
+            warn(json, &format!("going on without {name}, because {optional_use}: {}", failure.message));
+        }
+        Ok(())
+    }
+
+    /// A new server upgrades itself in its first minutes. apt's own `DPkg::Lock::Timeout` covers neither the lock of the
+    /// lists nor that of the downloads.
+    fn run_when_unlocked(&self, command: &mut Command, deadline: Instant, json: bool) -> Result<(), Failure> {
+        let mut has_said = false;
+        loop {
+            let Err(failure) = systemd::output(command) else { return Ok(()) };
+            let is_locked = self.locked.is_some_and(|text| failure.message.contains(text));
+            if !is_locked || monotonic() >= deadline {
+                return Err(failure);
+            }
+            if !has_said {
+                let minutes = LOCK_PATIENCE.as_secs() / 60;
+                let program = self.program;
+                progress(
+                    json,
+                    &format!("another process holds the lock of {program}; waiting up to {minutes} minutes"),
+                );
+                has_said = true;
+            }
+            std::thread::sleep(LOCK_POLL);
+        }
     }
 }
 
@@ -138,6 +215,8 @@ fn agrees(question: &str) -> bool {
         && ["", "y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
 }
 
+const LOCK_PATIENCE: Duration = Duration::from_secs(600);
+const LOCK_POLL: Duration = Duration::from_secs(2);
 const NO_CONTAINERS: &str = "this node cannot run containers yet";
 const RPM_DATABASES: &[&str] = &["/var/lib/rpm", "/usr/lib/sysimage/rpm"];
 const MANAGERS: [Manager; 4] = [
@@ -145,9 +224,10 @@ const MANAGERS: [Manager; 4] = [
         program: "apt-get",
         databases: &["/var/lib/dpkg/info/dpkg.list"],
         install: "install",
-        // The automatic upgrades of a new machine may hold the lock.
-        unattended: "install -y --no-remove --no-install-recommends -o DPkg::Lock::Timeout=300",
-        refresh: Some("update"),
+        unattended: "install -y --no-remove --no-install-recommends",
+        // Without the option, a mirror that cannot be reached is only a warning.
+        refresh: Some("update -o APT::Update::Error-Mode=any"),
+        locked: Some("Could not get lock"),
         iproute: "iproute2",
     },
     Manager {
@@ -156,6 +236,7 @@ const MANAGERS: [Manager; 4] = [
         install: "install",
         unattended: "--non-interactive install",
         refresh: None,
+        locked: Some("System management is locked"),
         iproute: "iproute2",
     },
     Manager {
@@ -164,6 +245,7 @@ const MANAGERS: [Manager; 4] = [
         install: "install",
         unattended: "install -y",
         refresh: None,
+        locked: None,
         iproute: "iproute",
     },
     Manager {
@@ -173,6 +255,46 @@ const MANAGERS: [Manager; 4] = [
         unattended: "-S --needed --noconfirm",
         // Arch supports none without an upgrade of the whole machine.
         refresh: None,
+        locked: Some("unable to lock database"),
         iproute: "iproute2",
     },
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Installs crun and catatonit with a `script` in the place of apt. Returns the calls that have succeeded.
+    fn check(script: &str) -> Result<String, Failure> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("apt");
+        let script =
+            format!("cd {}; fail() {{ echo \"$@\" >&2; exit 100; }}\n{script}\necho $* >>calls", dir.path().display());
+        std::fs::write(&path, script).unwrap();
+        let arguments = |verb: &str| -> &'static str { format!("{} {verb}", path.display()).leak() };
+        let [apt, ..] = MANAGERS;
+        let apt = Manager { unattended: arguments("install"), refresh: Some(arguments("update")), ..apt };
+        apt.install(Path::new("/bin/sh"), &[Package::Crun, Package::Catatonit], false)?;
+        Ok(std::fs::read_to_string(dir.path().join("calls")).unwrap())
+    }
+
+    #[test]
+    fn a_missing_package_is_left_out_or_replaced_if_the_node_can_do_without() {
+        let without = |name: &str| check(&format!("case $* in *{name}*) fail unknown; esac")).unwrap();
+        assert_eq!(without("catatonit"), "update\ninstall crun\n");
+        assert_eq!(without("crun"), "update\ninstall runc\ninstall catatonit\n");
+    }
+
+    #[test]
+    fn a_lock_is_waited_for() {
+        let calls = check("[ -e free ] || { touch free; fail E: Could not get lock; }");
+        assert_eq!(calls.unwrap(), "update\ninstall crun catatonit\n");
+    }
+
+    #[test]
+    fn a_failed_refresh_is_shown_only_if_the_installation_fails() {
+        assert!(check("[ $1 = install ] || fail no mirror").is_ok());
+        let message = check("[ $1 = install ] || fail no mirror; fail unknown").unwrap_err().message;
+        assert!(message.contains("unknown; before that") && message.ends_with("no mirror"), "{message}");
+    }
+}

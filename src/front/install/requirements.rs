@@ -40,8 +40,9 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
     }
     let tools = [("ip", Package::Iproute), ("nft", Package::Nftables)].into_iter();
     missing.packages.extend(tools.filter(|(program, _)| !machine.has(program)).map(|(_, package)| package));
-    // Only `--init` needs it, so it is not offered alone. Each distribution whose crun will do has it.
-    let lacks_init = missing.packages.contains(&Package::Crun) && !machine.has("catatonit");
+    // Only `--init` needs it, so it is not offered alone.
+    let lacks_runtime = missing.packages.iter().any(|package| matches!(package, Package::Crun | Package::Runc));
+    let lacks_init = lacks_runtime && !machine.has("catatonit");
     missing.packages.extend(lacks_init.then_some(Package::Catatonit));
     missing
 }
@@ -166,7 +167,7 @@ mod tests {
         assert_eq!(check("", &["bin/runc", "bin/ip"]), "[Nftables]");
         assert_eq!(check("", &["run/docker.sock", "bin/ip"]), "[Nftables]");
         assert_eq!(check("--containers builtin", &["run/docker.sock", "bin/ip", "bin/nft"]), "[Crun, Catatonit]");
-        assert_eq!(check("", &["etc/os-release:VERSION_CODENAME=jammy", "bin/ip", "bin/nft"]), "[Runc]");
+        assert_eq!(check("", &["etc/os-release:VERSION_CODENAME=jammy", "bin/ip", "bin/nft"]), "[Runc, Catatonit]");
         assert_eq!([check("--executor process", &[]), check("--containers none", &[])], ["[]", "[]"]);
     }
 
