@@ -72,7 +72,7 @@ pub use common::{Config, Options, StartError, StartFailure};
 pub use datadir::open::{forget_failed_start, has_raft_log};
 pub use datadir::purge::purge;
 pub use datadir::{
-    NodeFile, Phase, first_advertised, has_current_defaults, is_just_restored, is_member, is_worker, joined_through,
+    NodeFile, Phase, defaults_to_builtin, first_advertised, is_just_restored, is_member, is_worker, joined_through,
     lock_data_dir, phase, retired_logs,
 };
 pub use lifecycle::is_locked;

@@ -21,7 +21,7 @@ impl ExecutorArgs {
                 let is_builtin = self.engine_socket.is_none()
                     && !docker::has_records(data_dir)
                     && !Discovery::is_engine_installed()
-                    && skep_node::has_current_defaults(data_dir)
+                    && skep_node::defaults_to_builtin(data_dir, Discovery::has_podman())
                     && rustix::process::geteuid().is_root()
                     && runtime::installed().is_some();
                 if is_builtin { ContainerKind::Builtin } else { ContainerKind::Engine }

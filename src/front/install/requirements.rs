@@ -61,15 +61,15 @@ impl Machine<'_> {
     fn container_kind(&self, flags: &Flags) -> Option<ContainerKind> {
         let socket = flags.get("engine-socket");
         let data_dir = self.path(SYSTEM_DATA_DIR);
-        let has_engine =
-            || self.has_engine_socket() || self.has("dockerd") || self.has("podman") || self.path(SNAP).exists();
+        let has_engine = || self.has_engine_socket() || self.has("dockerd") || self.path(SNAP).exists();
         match flags.get("containers").unwrap_or("auto").to_ascii_lowercase().as_str() {
             _ if flags.get("executor").is_some_and(|names| !names.contains("docker")) => None,
             "builtin" => Some(ContainerKind::Builtin),
             kind if kind == "none" || socket == Some("none") => None,
             "engine" => Some(ContainerKind::Engine),
             _ => ContainerKind::load(&data_dir).or_else(|| {
-                let is_builtin = socket.is_none() && !has_engine() && skep_node::has_current_defaults(&data_dir);
+                let is_builtin =
+                    socket.is_none() && !has_engine() && skep_node::defaults_to_builtin(&data_dir, self.has("podman"));
                 Some(if is_builtin { ContainerKind::Builtin } else { ContainerKind::Engine })
             }),
         }
@@ -80,7 +80,9 @@ impl Machine<'_> {
             Some(path) => (!self.path(path).exists()).then_some("start the engine that --engine-socket names"),
             None if self.has_engine_socket() => None,
             None if self.has("dockerd") => Some("run `systemctl enable --now docker`"),
-            None if self.has("podman") => Some("run `systemctl enable --now podman.socket`"),
+            None if self.has("podman") => {
+                Some("run `systemctl enable --now podman.socket`, or give `--containers builtin`")
+            }
             None if self.path(SNAP).exists() => Some("run `snap start docker`"),
             None => Some("install the package docker.io or podman, or give `--containers builtin`"),
         }
@@ -176,6 +178,17 @@ mod tests {
         let files = ["bin/dockerd", "bin/crun", "bin/ip", "bin/nft", "var/lib/skep/container-executor:->builtin"];
         assert!(check("", &files[..4]).ends_with("run `systemctl enable --now docker`"));
         assert_eq!(check("", &files), "[]");
+    }
+
+    #[test]
+    fn an_unused_podman_counts_only_on_request_or_on_a_node_of_an_earlier_release() {
+        let with_podman =
+            |flags: &str, files: &[&str]| check(flags, &[&["bin/podman", "bin/ip", "bin/nft"], files].concat());
+        assert_eq!(with_podman("", &[]), "[Crun, Catatonit]");
+        assert_eq!(with_podman("", &["var/lib/skep/node.json", "var/lib/skep/defaults:0.6.0"]), "[Crun, Catatonit]");
+        assert_eq!(with_podman("", &["run/podman/podman.sock"]), "[]");
+        assert!(with_podman("--containers engine", &[]).contains("podman.socket"));
+        assert!(with_podman("", &["var/lib/skep/node.json", "var/lib/skep/defaults:0.3.0"]).contains("podman.socket"));
     }
 
     #[test]

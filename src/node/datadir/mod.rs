@@ -206,9 +206,9 @@ impl DataDir {
         self.path.join("raft")
     }
 
-    /// Marks a new directory (one without `node.json`) as using the current port defaults, not those of version 0.1.0.
+    /// Marks a new directory (one without `node.json`) with the last version that has changed the defaults of a node.
     pub fn mark_new(&self) -> Result<(), StartError> {
-        self.replace(DEFAULTS_FILE, b"0.3.0\n")
+        self.replace(DEFAULTS_FILE, b"0.6.0\n")
     }
 
     /// Replaces a file of the directory, durably.
@@ -251,9 +251,13 @@ pub fn lock_data_dir(path: &Path) -> Result<impl Sized + use<>, StartError> {
     DataDir::lock(Arc::new(RealDisk), path)
 }
 
-/// False for the data directory of a node that version 0.1.0 has created.
-pub fn has_current_defaults(dir: &Path) -> bool {
-    dir.join(DEFAULTS_FILE).exists() || !dir.join(NODE_FILE).exists()
+/// Whether the node runs built-in containers if nobody has chosen and no engine is in use. A node keeps the default that it
+/// was created with: version 0.1.0 had no such containers, and until 0.6.0 an installed Podman counted as a choice.
+pub fn defaults_to_builtin(dir: &Path, has_podman: bool) -> bool {
+    if !dir.join(NODE_FILE).exists() {
+        return true;
+    }
+    std::fs::read(dir.join(DEFAULTS_FILE)).is_ok_and(|version| !(has_podman && version.starts_with(b"0.3.0")))
 }
 
 fn cannot_use(path: &Path) -> String {

@@ -40,9 +40,12 @@ impl Discovery {
     pub fn is_engine_installed() -> bool {
         let has_socket =
             Self::usual().candidates.iter().any(|it| it.symlink_metadata().is_ok_and(|file| !file.is_symlink()));
-        has_socket
-            || Path::new("/snap/bin/docker").exists()
-            || ["dockerd", "podman"].iter().any(|it| find_program(it).is_ok())
+        has_socket || Path::new("/snap/bin/docker").exists() || find_program("dockerd").is_ok()
+    }
+
+    /// Whether the program is installed. Many images of servers have it, so only its socket shows that somebody uses it.
+    pub fn has_podman() -> bool {
+        find_program("podman").is_ok()
     }
 
     pub fn skipping(self, own_socket: PathBuf) -> Self {

@@ -178,7 +178,10 @@ impl Shared {
     /// Creates the engine's networks that a task needs, and keeps them until it leaves.
     pub fn join(&self, engine: &Engine, member: &Member) -> Result<Joined, Obstacle> {
         if engine.is_podman {
-            return Err(Obstacle::Reject(format!("overlay networks need Docker, and the node has {}", engine.name)));
+            return Err(Obstacle::Reject(format!(
+                "overlay networks need Docker or `--containers builtin`, and the node has {}",
+                engine.name
+            )));
         }
         let overlays = lock(&self.state).overlays_of(member, self.node);
         let overlays = overlays.ok_or_else(|| {

@@ -120,11 +120,11 @@ pub struct DirFacts {
 /// What the machine has for built-in containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerSupport {
-    /// Neither Docker nor Podman is installed, and root runs the command.
+    /// The machine has neither Docker nor a socket of Podman, and root runs the command.
     pub lacks_engine: bool,
     pub has_runtime: bool,
     pub runtime_flaws: Vec<Flaw>,
-    /// Version 0.1.0 has created the data directory.
+    /// An earlier version has created the data directory, and would not have chosen built-in containers.
     pub has_old_defaults: bool,
     pub lacks_init: bool,
     pub lacks_apparmor_parser: bool,
@@ -138,7 +138,7 @@ impl ContainerSupport {
             lacks_engine: !Discovery::is_engine_installed() && rustix::process::geteuid().is_root(),
             has_runtime: runtime::installed().is_some(),
             runtime_flaws: runtimes::flaws(),
-            has_old_defaults: !skep_node::has_current_defaults(data_dir),
+            has_old_defaults: !skep_node::defaults_to_builtin(data_dir, Discovery::has_podman()),
             lacks_init: runtime::init_program().is_err(),
             lacks_apparmor_parser: apparmor::lacks_parser(),
             lacks_filters: filters::are_missing(),
