@@ -376,10 +376,10 @@ fn the_rest_is_passed_to_the_engine_and_networks_and_events_are_merged() {
     docker.ok(&format!("network connect near {container}"));
     docker.ok(&format!("network disconnect near {container}"));
     docker.ok(&format!("run -d --name alone {IMAGE} sleep 1000"));
-    docker.ok("network connect --alias friend --ip 10.0.1.99 far alone");
-    assert!(docker.ok("exec alone ip address").contains("10.0.1.99/24"));
+    docker.ok("network connect --alias friend --ip 10.213.0.99 far alone");
+    assert!(docker.ok("exec alone ip address").contains("10.213.0.99/24"));
     docker.ok("network disconnect far alone");
-    assert!(!docker.ok("exec alone ip address").contains("10.0.1.99/24"));
+    assert!(!docker.ok("exec alone ip address").contains("10.213.0.99/24"));
     docker.ok("network rm near far");
     let until = docker.ok("info -f '{{.SystemTime}}'");
     let past = docker

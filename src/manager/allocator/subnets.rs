@@ -5,14 +5,16 @@
 //! and each sees all subnets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
 use super::links;
 use super::networks::{self, INGRESS_ID, subnet, vxlan_id};
+use crate::records;
 use skep_base::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
 use skep_base::types::workload::addresses::is_relative;
-use skep_base::types::workload::network::{LEAST_VXLAN_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION};
+use skep_base::types::workload::network::{LEAST_VXLAN_ID, OVERLAY_DRIVER, PoolStart, VXLAN_ID_OPTION};
 use skep_base::types::{Code, Expect, Kind, Operation, Selector, Status};
 use skep_consensus::store::State;
 
@@ -85,9 +87,10 @@ fn next_default(state: &State) -> Result<Ipv4Net, Status> {
         }
         avoided.extend(node.description.routes());
     }
+    let start = records::get::<PoolStart>(state, PoolStart::KEY).map(|start| start.address);
     let beside = |shortest_prefix: u8| {
         let narrow = avoided.iter().filter(|network| network.prefix_len() >= shortest_prefix);
-        first_free(state.cluster()?, &Ipv4Net::aggregate(&narrow.chain(&needed).copied().collect()))
+        first_free(state.cluster()?, start, &Ipv4Net::aggregate(&narrow.chain(&needed).copied().collect()))
     };
     // No prefix has 33 bits, so the last attempt avoids only what it must.
     let prefixes: BTreeSet<u8> = avoided.iter().map(Ipv4Net::prefix_len).chain([33]).collect();
@@ -98,11 +101,11 @@ fn next_default(state: &State) -> Result<Ipv4Net, Status> {
     })
 }
 
-/// `taken` is sorted, and its subnets do not overlap.
-fn first_free(cluster: &Cluster, taken: &[Ipv4Net]) -> Option<Ipv4Net> {
+/// `taken` is sorted, and its subnets do not overlap. In a pool that contains `start`, the subnets before that come last.
+fn first_free(cluster: &Cluster, start: Option<Ipv4Addr>, taken: &[Ipv4Net]) -> Option<Ipv4Net> {
     let prefix_len = u8::try_from(cluster.subnet_size).ok()?;
-    let in_pool = |pool: Ipv4Net| {
-        let mut candidate = pool.subnets(prefix_len).ok()?.next()?;
+    let search = |pool: Ipv4Net, from: Ipv4Addr| {
+        let mut candidate = Ipv4Net::new(from, prefix_len).ok()?.trunc();
         for other in taken {
             if overlap(*other, candidate) {
                 let next = other.broadcast().max(candidate.broadcast()).to_bits().checked_add(1)?;
@@ -110,6 +113,10 @@ fn first_free(cluster: &Cluster, taken: &[Ipv4Net]) -> Option<Ipv4Net> {
             }
         }
         pool.contains(&candidate).then_some(candidate)
+    };
+    let in_pool = |pool: Ipv4Net| {
+        let preferred = start.filter(|start| pool.contains(start)).and_then(|start| search(pool, start));
+        preferred.or_else(|| search(pool, pool.network()))
     };
     cluster.default_address_pool.iter().filter_map(|pool| pool.parse().ok()).find_map(in_pool)
 }

@@ -18,6 +18,7 @@ use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, E
 use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::workload::network::PoolStart;
 use skep_base::types::workload::outdated::ImageReport;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
@@ -56,6 +57,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<FailoverSettings>(),
     Entry::of::<Flaps>(),
     Entry::of::<ImageReport>(),
+    Entry::of::<PoolStart>(),
     Entry::of::<ProtectedStack>(),
     Entry::of::<PushedImage>(),
     Entry::of::<RevisionSpec>(),
@@ -146,6 +148,19 @@ impl Rules for ServiceDefaults {
 
     fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
         Ok(())
+    }
+}
+
+impl Rules for PoolStart {
+    const NOUN: &'static str = "address pool setting";
+    const LEVEL: u32 = 7;
+    const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "`skep cluster update` changes the pool" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { address: _ } = &self;
+        self
     }
 }
 

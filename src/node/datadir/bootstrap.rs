@@ -13,6 +13,7 @@ use skep_base::sys::files::RealDisk;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
 use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::workload::network::PoolStart;
 use skep_base::types::{
     Change, ChangeId, ClusterId, Lineage, NodeId, Object, Operation, Outcome, RaftId, Revision, Term, Timestamp,
 };
@@ -71,6 +72,7 @@ pub fn create_swarm(
         Operation::Create(Object::Node(Box::new(node))),
     ];
     operations.extend(records::put_admitted(&state, &FailoverSettings { early_successors: true }));
+    operations.extend(records::put_admitted(&state, &PoolStart::OF_NEW_SWARM));
     let id = ChangeId(entropy.next_u128());
     let change = Change { id, after: Revision(0), time: Timestamp(now_ms), term: None, operations };
     let (outcome, _) = state.apply_change(change, Term(1));

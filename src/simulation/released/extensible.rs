@@ -20,7 +20,7 @@ use skep_base::types::workload::https::{certificate, dns, entry, renewal};
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
 use skep_base::types::workload::{
-    backup, defaults, disk, failover, https, node_list, outdated, path_test, pushed, revision, stream, survey,
+    backup, defaults, disk, failover, https, network, node_list, outdated, path_test, pushed, revision, stream, survey,
     variables, volumes,
 };
 use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, preview, receiver, user};
@@ -79,6 +79,7 @@ fn formats() -> Vec<Format> {
         record::<failover::FailoverSettings>(),
         record::<flaps::Flaps>(),
         record::<https::HttpsSettings>(),
+        record::<network::PoolStart>(),
         record::<outdated::ImageReport>(),
         record::<preview::Preview>(),
         record::<pushed::PushedImage>(),

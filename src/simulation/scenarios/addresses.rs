@@ -2,8 +2,10 @@
 
 use super::*;
 use skep_base::types::workload::addresses::AddressCheck;
+use skep_base::types::workload::network::PoolStart;
 use skep_base::types::{Code, Operation, Status};
 use skep_manager::allocator::{links, networks};
+use skep_manager::records;
 
 fn add_links(world: &mut World, node: usize, addresses: &[&str]) {
     let addresses: Vec<ipnet::IpNet> = addresses.iter().map(|address| address.parse().unwrap()).collect();
@@ -18,6 +20,18 @@ fn next_subnet(world: &mut World) -> String {
 fn set_pool(world: &mut World, pools: &[&str], mask_length: Option<u32>) -> Result<(), Status> {
     let pools = pools.iter().map(|pool| (*pool).to_owned()).collect();
     world.try_write(WorkloadWrite::SetAddressPool { pools, mask_length, if_version: None })
+}
+
+#[test]
+fn a_new_swarm_begins_high_in_its_pool_and_can_use_all_of_it() {
+    let mut world = World::new(1, 2);
+    let operations = records::put_admitted(&world.state(), &PoolStart::OF_NEW_SWARM);
+    world.commit(operations);
+    assert_eq!([next_subnet(&mut world), next_subnet(&mut world)], ["10.213.0.0/24", "10.213.1.0/24"]);
+    add_links(&mut world, 2, &["10.128.0.2/9"]);
+    assert_eq!(next_subnet(&mut world), "10.0.1.0/24");
+    set_pool(&mut world, &["172.20.0.0/16"], None).unwrap();
+    assert_eq!(next_subnet(&mut world), "172.20.1.0/24");
 }
 
 #[test]

@@ -151,11 +151,11 @@ fn a_new_overlay_avoids_the_routes_of_a_node_and_doctor_names_an_overlap() {
     m.start_node("--containers none");
     m.skep("network create early").ok();
     // A VPN may keep its routes in a table of its own.
-    m.sh("ip route add 10.0.0.0/16 via 10.90.0.254; ip route add 10.1.0.0/24 via 10.90.0.254 table 52").ok();
-    m.until_says("doctor", "of network early overlaps the route to 10.0.0.0/16 of node m");
-    m.until_says("node inspect self", "10.1.0.0/24");
+    m.sh("ip route add 10.213.0.0/16 via 10.90.0.254; ip route add 10.214.0.0/24 via 10.90.0.254 table 52").ok();
+    m.until_says("doctor", "of network early overlaps the route to 10.213.0.0/16 of node m");
+    m.until_says("node inspect self", "10.214.0.0/24");
     m.skep("network create late").ok();
-    says(&m.skep("network inspect late"), 0, &["10.1.1.0/24"]);
+    says(&m.skep("network inspect late"), 0, &["10.214.1.0/24"]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::DOCKER_EXECUTOR;
 use super::tunnel::{Encryption, off_the_wire};
 use crate::types::object::{Network, NetworkAttachment, Task};
+use crate::types::record::Record;
 use crate::types::{NodeId, ObjectId};
 
 /// The driver of networks that span nodes.
@@ -25,6 +26,28 @@ pub const VXLAN_ID_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_lis
 pub const LEAST_VXLAN_ID: u32 = 1 << 20;
 /// The driver option that sets a network's MTU.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
+
+/// Where in its address pool a swarm begins to look for a free subnet. A new swarm is created with this record. An upgraded
+/// swarm has none, and begins at the start of the pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolStart {
+    pub address: Ipv4Addr,
+}
+
+impl PoolStart {
+    pub const KEY: &'static str = "default";
+    /// The private networks of clouds mostly begin at 10.0.0.0. A node often reaches their other subnets by its default
+    /// route, so its routes do not show them.
+    pub const OF_NEW_SWARM: Self = Self { address: Ipv4Addr::new(10, 213, 0, 0) };
+}
+
+impl Record for PoolStart {
+    const KIND: &'static str = " skep.pool-start";
+
+    fn key(&self) -> String {
+        Self::KEY.to_owned()
+    }
+}
 
 impl Network {
     /// Its name, or for a removed network its former name.
