@@ -21,6 +21,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, QueryKind, RaftState, StatusReport};
 use skep_base::types::workload::addresses::is_public;
 use skep_base::types::workload::path_test::PathTest;
+use skep_node::LinkAddress;
 use skep_transport::client::Client;
 
 /// Makes a new node listen on IPv6 if it needs that. The daemon's default is IPv4 alone.
@@ -46,14 +47,19 @@ pub fn name_private_link(flags: &Flags, json: bool) {
         return;
     }
     let usable = advertise::without_local_links(advertise::interfaces(), None);
-    if let Some(note) = private_link_note(&firewall::own_addresses(flags), &usable) {
+    let mut links = skep_node::link_addresses().unwrap_or_default();
+    links.retain(|address| usable.contains(&address.ip));
+    if let Some(note) = private_link_note(&firewall::own_addresses(flags), &links) {
         progress(json, &note);
     }
 }
 
-fn private_link_note(chosen: &[IpAddr], usable: &[IpAddr]) -> Option<String> {
+fn private_link_note(chosen: &[IpAddr], usable: &[LinkAddress]) -> Option<String> {
     let public = chosen.iter().find(|ip| is_public(**ip))?;
-    let private = usable.iter().find(|ip| !is_public(**ip))?;
+    // A private address on the public link may lead to no other machine, as DigitalOcean's anchor address does.
+    let is_public_link = |link: &str| usable.iter().any(|other| other.ip == *public && other.link == link);
+    let candidates = usable.iter().filter(|address| !is_public(address.ip));
+    let private = candidates.min_by_key(|address| is_public_link(&address.link))?.ip;
     Some(format!(
         "the swarm uses the public address {public}, and this machine also has the private address {private}; to keep \
          the traffic between nodes on that network, run here: {}",
@@ -133,10 +139,12 @@ mod tests {
 
     #[test]
     fn a_private_link_is_named_only_beside_a_public_address_that_was_chosen() {
-        let public: IpAddr = "198.18.7.1".parse().unwrap();
-        let private: IpAddr = "10.0.0.2".parse().unwrap();
-        assert!(private_link_note(&[public], &[private, public]).unwrap().ends_with("skep install --listen 10.0.0.2"));
-        assert_eq!(private_link_note(&[private], &[private, public]), None);
-        assert_eq!(private_link_note(&[public], &[public]), None);
+        let links = [("198.18.7.1", "eth0"), ("10.19.0.5", "eth0"), ("10.0.0.2", "eth1")]
+            .map(|(ip, link)| LinkAddress { ip: ip.parse().unwrap(), link: link.to_owned(), is_up: true });
+        let public = links[0].ip;
+        assert!(private_link_note(&[public], &links).unwrap().ends_with("skep install --listen 10.0.0.2"));
+        assert!(private_link_note(&[public], &links[..2]).unwrap().ends_with("skep install --listen 10.19.0.5"));
+        assert_eq!(private_link_note(&[links[2].ip], &links), None);
+        assert_eq!(private_link_note(&[public], &links[..1]), None);
     }
 }

@@ -42,7 +42,8 @@ fn send_mail(Job { receiver, message, .. }: &Job, timeout: Duration) -> Result<(
     let mail = account.compose(&body.headers, &body.text, message.now, OsEntropy.next_u128());
     smtp::submit(&account, &mail, trust(receiver), timeout).map_err(|error| match error {
         SmtpError::Io(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => {
-            "the mail server did not answer in time; its port may be blocked, or need smtps://".to_owned()
+            "the mail server did not answer in time; its port may need smtps://, or your provider blocks it (try 2525)"
+                .to_owned()
         }
         SmtpError::Io(error) => outbound::cannot_reach("the mail server", None, &Error::Io(error), describe_tls_error),
         error => error.to_string(),

@@ -6,6 +6,7 @@ mod grant;
 mod update;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -25,12 +26,14 @@ use crate::stack::stack_labels;
 use skep_base::pki::user::{Claim, certify};
 use skep_base::pki::{self, PrivateKey};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::lookup;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, Filter, QueryKind};
 use skep_base::types::duration::short_duration;
 use skep_base::types::preview::{Preview, host_pattern};
 use skep_base::types::record::Versioned;
 use skep_base::types::user::{self, FormerKey, User, UserRole};
+use skep_base::types::workload::addresses::is_public;
 use skep_base::types::{Code, Expect, Kind, Object, ObjectId, Timestamp};
 use skep_manager::users::fields::reaches_node;
 use skep_transport::client::{ClientError, Written};
@@ -308,6 +311,12 @@ impl NewKey {
         let chosen = chosen_addresses(&args.manager, context.out.json)?;
         let Answer::Members(members) = context.query(QueryKind::Members)? else { return Err(unexpected()) };
         let advertised: Vec<String> = members.into_iter().map(|member| member.addr).take(MAX_MANAGERS).collect();
+        if chosen.is_empty()
+            && let Some(host) = context.client.manager_host()
+            && let Some(warning) = warning_of_private_addresses(&advertised, &host, &args.name)
+        {
+            warn(context.out.json, &warning);
+        }
         let managers = if chosen.is_empty() { advertised.clone() } else { chosen };
 
         let key = pki::generate_key(&mut OsEntropy);
@@ -337,6 +346,19 @@ impl NewKey {
         let line = Context { swarm: claim.cluster_id, managers, user: Some(user_key), advertised }.to_line();
         print_context(context, user, &line)
     }
+}
+
+/// Behind a cloud's NAT the managers know only their private addresses. `host` is the one by which this command has come.
+fn warning_of_private_addresses(advertised: &[String], host: &str, user: &str) -> Option<String> {
+    let is_private = |address: &String| address.parse::<SocketAddr>().is_ok_and(|address| !is_public(address.ip()));
+    if !advertised.iter().all(is_private) || !lookup::host(host).ok()?.into_iter().any(is_public) {
+        return None;
+    }
+    Some(format!(
+        "the context has only private addresses ({}), and this machine reaches the swarm at {host}; for a key that works \
+         from outside, run `skep user renew {user} --manager {host}`",
+        advertised.join(", ")
+    ))
 }
 
 /// Prints a user's context, which is one line, and says when the user's keys expire.
@@ -432,3 +454,16 @@ const LIST_HINT: &str = "`skep user ls` lists the users";
 const TTL: Duration = Duration::from_secs(365 * 86_400);
 const MAX_TTL: Duration = Duration::from_secs(3650 * 86_400);
 const OVERLAP: Duration = Duration::from_secs(7 * 86_400);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_addresses_get_a_warning_only_if_the_command_has_come_by_a_public_one() {
+        let check = |advertised: &str, host: &str| warning_of_private_addresses(&[advertised.to_owned()], host, "ci");
+        assert!(check("10.0.0.11:4242", "203.0.113.1").unwrap().ends_with("renew ci --manager 203.0.113.1`"));
+        assert_eq!(check("10.0.0.11:4242", "10.0.0.11"), None);
+        assert_eq!(check("m1.example:4242", "203.0.113.1"), None);
+    }
+}
