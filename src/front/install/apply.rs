@@ -170,6 +170,9 @@ impl Installation {
         }
         let is_installed = packages::offer(&[for_containers, &for_https].concat(), args.install_packages, self.json)?;
         self.has_new_packages = is_installed && !for_containers.is_empty();
+        if let Some(fault) = requirements::fault_of_crun(&self.flags) {
+            self.has_new_packages |= packages::add_runc(&fault, args.install_packages || is_installed, self.json);
+        }
         Ok(())
     }
 

@@ -84,6 +84,18 @@ pub fn add_restic(json: bool) {
     }
 }
 
+/// Adds runc beside a crun that has failed its trial with `fault`, and returns whether that has worked. A failure only
+/// warns, because crun may still run most containers.
+pub fn add_runc(fault: &str, is_requested: bool, json: bool) -> bool {
+    let why = format!("crun cannot run containers with no-new-privileges here ({fault})");
+    if !is_requested {
+        warn(json, &format!("{why}; `{}` adds runc", as_root("skep install --install-packages")));
+        return false;
+    }
+    progress(json, &why);
+    offer(&[Package::Runc], true, json).inspect_err(|failure| warn(json, &failure.message)).unwrap_or(false)
+}
+
 impl Package {
     /// Says what the package is for, if the installation goes on without it.
     const fn optional_use(self) -> Option<&'static str> {

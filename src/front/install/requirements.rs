@@ -8,6 +8,7 @@ use crate::command::context::SYSTEM_DATA_DIR;
 use crate::setup::options::Flags;
 use skep_worker::executor::choice::ContainerKind;
 use skep_worker::network::sandbox::passage;
+use skep_worker::oci::trial;
 
 #[derive(Debug, Default)]
 pub struct Missing {
@@ -45,6 +46,15 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
     let lacks_init = lacks_runtime && !machine.has("catatonit");
     missing.packages.extend(lacks_init.then_some(Package::Catatonit));
     missing
+}
+
+/// Tries crun, if it is this machine's only runtime and the node will use it. Returns why the node needs runc too.
+pub fn fault_of_crun(flags: &Flags) -> Option<String> {
+    let machine = Machine(Path::new("/"));
+    if machine.container_kind(flags) != Some(ContainerKind::Builtin) || !machine.has("crun") || machine.has("runc") {
+        return None;
+    }
+    trial::try_crun(Path::new("/dev/shm")).err()
 }
 
 /// Which of HAProxy and keepalived are wanted and not installed.

@@ -68,6 +68,7 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
             Ok(code) => return code,
             Err(error) => Err(error),
         },
+        [role] if role == oci::trial::ROLE => oci::trial::open_socket(),
         [role] if role == "keep" => keeper::keep(),
         [role] if role == "relay" => terminal::relay(),
         [role, until_ms] if role == "thaw" => {
@@ -94,7 +95,7 @@ fn answer() -> io::Result<()> {
     let early = reader.buffer().to_vec();
     let connection = reader.into_inner();
     match job {
-        Job::ChooseRuntime => send(&connection, &runtime::choose()),
+        Job::ChooseRuntime => send(&connection, &oci::trial::choose_runtime()),
         Job::Layer(job) => send(&connection, &image::run_job(&Path::new("..").join(IMAGES_DIR), &job)),
         Job::Signal(task, signal) => send(&connection, &enter(task).and_then(|()| runtime::kill(signal))),
         Job::Usage(tasks) => {

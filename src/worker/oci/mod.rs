@@ -22,7 +22,8 @@
 //! | `apparmor` | the default profile |
 //! | `config` | the runtime's `config.json` |
 //! | `devices` | the node's devices that a container gets |
-//! | `runtime` | chooses crun or runc |
+//! | `runtime` | the installed crun and runc |
+//! | `trial` | chooses between them |
 //! | `copy_up` | gives an empty volume the files of the image, or of another volume |
 //! | `targets` | follows the links in the targets of mounts, and keeps them out of the kernel's file systems |
 //! | `volumes` | named volumes, and the options of the `local` driver |
@@ -53,4 +54,5 @@ mod seccomp;
 mod syscalls;
 pub mod targets;
 pub mod terminal;
+pub mod trial;
 pub mod volumes;

@@ -1,6 +1,5 @@
-//! Chooses the OCI runtime: crun if it can start a container on this machine, else runc.
+//! The installed OCI runtimes, and what else a machine needs for containers.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -8,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use rustix::fs::CWD;
-use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
+use rustix::mount::{MoveMountFlags, OpenTreeFlags};
 
-use super::bundle::{Bundle, CONFIG, ROOTFS, RUNTIME_STATE};
-use super::config::{self, Config, Linux, Mount, Process, Root};
+use super::bundle::{Bundle, RUNTIME_STATE};
+use super::config::Mount;
 use super::paths::cannot;
 use crate::linux::procfs::kernel_version;
 use crate::linux::spawn;
@@ -80,46 +79,6 @@ pub fn kill(signal: i32) -> Result<(), String> {
         succeeded(&output)
     };
     run().map_err(cannot("send the signal"))
-}
-
-/// For a helper process in the shim's directory. crun refuses some layouts of cgroups.
-pub fn choose() -> Result<PathBuf, String> {
-    check_requirements()?;
-    let runc = find_program("runc");
-    let Ok(crun) = find_program("crun") else { return runc.map_err(|error| error.to_string()) };
-    match try_start(&crun) {
-        Ok(()) => Ok(crun),
-        Err(error) => {
-            runc.map_err(|_| format!("crun cannot start a container on this node: {error}; install the package runc"))
-        }
-    }
-}
-
-/// Runs the runtime's own `--version` in a container whose root is the host's.
-fn try_start(runtime: &Path) -> io::Result<()> {
-    spawn::unshare_mounts()?;
-    rustix::mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)?;
-    // Only this process sees the tmpfs, so the trial leaves no file and needs no free space.
-    rustix::mount::mount("trial", "tasks", "tmpfs", MountFlags::empty(), None)?;
-    std::env::set_current_dir("tasks")?;
-    fs::create_dir(ROOTFS)?;
-    rustix::mount::mount_bind_recursive("/", ROOTFS)?;
-    let name = format!("skep-trial-{}", std::process::id());
-    let args = vec![runtime.display().to_string(), "--version".to_owned()];
-    let config = Config {
-        oci_version: config::VERSION,
-        root: Root { path: ROOTFS, readonly: true },
-        hostname: "trial".to_owned(),
-        process: Process { args, cwd: "/".into(), ..Process::default() },
-        // `/proc` and `/dev`. A second sysfs cannot be mounted on top of the host's.
-        mounts: Mount::standard(&Default::default()).into_iter().take(3).collect(),
-        linux: Linux::new(&Path::new("/").join(&name), None),
-        annotations: BTreeMap::new(),
-    };
-    fs::write(CONFIG, serde_json::to_vec(&config)?)?;
-    let state = std::path::absolute("state")?;
-    let output = Command::new(runtime).arg("--root").arg(state).args(["run", &name]).stdin(Stdio::null()).output()?;
-    succeeded(&output)
 }
 
 fn succeeded(output: &Output) -> io::Result<()> {

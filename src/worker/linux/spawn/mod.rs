@@ -214,7 +214,7 @@ pub fn close(descriptor: OwnedFd) -> io::Result<()> {
     if unsafe { libc::close(number) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Gives this process a mount namespace of its own. It must have only one thread.
+/// Gives the calling thread a mount namespace and a working directory of its own.
 pub fn unshare_mounts() -> io::Result<()> {
     // SAFETY: the table of descriptors is not unshared, so every descriptor stays valid.
     Ok(unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNS) }?)
