@@ -79,6 +79,9 @@ pub struct GenerationState {
     stores: u64,
     /// How many certificates were removed at run time. Each removal leaks memory in HAProxy.
     removals: usize,
+    /// Whether a library of the process was replaced on disk. The next shim finds that out again.
+    #[serde(skip)]
+    pub has_old_library: bool,
     pub started_ms: u64,
     /// When the generation was told to stop.
     pub retired_ms: Option<u64>,
@@ -251,9 +254,9 @@ impl Generation {
         let Some(running_fixed) = &self.state.fixed else { return false };
         let Some(table) = &self.state.table else { return false };
 
-        // An outdated configuration and leaked memory matter only if a new process can start.
+        // An outdated configuration, an old library and leaked memory matter only if a new process can start.
         if let Some(wanted_fixed) = wanted_fixed
-            && (wanted_fixed != running_fixed || self.has_leaked())
+            && (wanted_fixed != running_fixed || self.state.has_old_library || self.has_leaked())
         {
             return false;
         }

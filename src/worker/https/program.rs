@@ -69,6 +69,21 @@ impl Program {
     }
 }
 
+/// Returns the path of a library that the process still runs, although its file was replaced or deleted.
+pub fn replaced_library(pid: i32) -> Option<String> {
+    let maps = std::fs::read(format!("/proc/{pid}/maps")).ok()?;
+    String::from_utf8_lossy(&maps).lines().find_map(deleted_library).map(str::to_owned)
+}
+
+/// Reads one line in the format of proc_pid_maps(5). Shared memory and the code of a JIT compiler are marked as deleted
+/// from the start, so only the code of shared objects counts.
+fn deleted_library(line: &str) -> Option<&str> {
+    let line = line.strip_suffix(" (deleted)")?;
+    let (fields, path) = line.split_at(line.find('/')?);
+    let is_library = fields.contains(" r-xp ") && path.contains(".so") && !path.starts_with("/memfd:");
+    is_library.then_some(path)
+}
+
 /// Whether HAProxy accepts this line in a `listen` section. HAProxy only checks the configuration, and binds no port.
 fn accepts(line: &str) -> bool {
     let configuration = format!("listen probe\n mode http\n bind 127.0.0.1:80\n timeout client 1s\n {line}\n");
@@ -136,6 +151,18 @@ mod tests {
         assert!(check("2.2.9-2", all).is_err_and(|why| why.contains("too old")));
         assert!(check("3.0.1", "+LIBCRYPT -OPENSSL +THREAD").is_err_and(|why| why.contains("USE_OPENSSL")));
         assert!(check_version("").is_err());
+    }
+
+    #[test]
+    fn only_the_code_of_a_deleted_shared_object_is_a_replaced_library() {
+        let check = |mode: &str, name: &str| {
+            deleted_library(&format!("7f00-7f10 {mode} 0001f000 fe:01 1234     {name}")).map(str::to_owned)
+        };
+        assert_eq!(check("r-xp", "/my lib/libssl.so.3 (deleted)").as_deref(), Some("/my lib/libssl.so.3"));
+        assert_eq!(check("r-xp", "/lib/libssl.so.3"), None);
+        assert_eq!(check("r--p", "/etc/ld.so.cache (deleted)"), None);
+        assert_eq!(check("rw-s", "/dev/zero (deleted)"), None);
+        assert_eq!(check("r-xp", "/memfd:jit.so (deleted)"), None);
     }
 
     #[test]

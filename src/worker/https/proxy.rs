@@ -19,7 +19,7 @@ use super::options::Compression;
 use super::outages::{MAX_VISITS, Outages, VisitKey};
 use super::pool::Pool;
 use super::probe::{Probe, ProbeFailure};
-use super::program::{Program, ProgramFile};
+use super::program::{Program, ProgramFile, replaced_library};
 use super::protocol::{Plan, Request, Response, Server, Status};
 use super::sites::{self, Map, RouteConfigs};
 use super::visit::Visit;
@@ -67,6 +67,8 @@ pub struct EntryProxy {
     chosen_at: Timestamp,
     /// When [`Self::check`] last ran.
     checked_ms: u64,
+    /// When [`Self::examine_libraries`] last looked.
+    libraries_checked_ms: u64,
     /// The time at which the listeners close. It is set once the shim shuts down.
     close_ms: Option<u64>,
 }
@@ -111,6 +113,7 @@ impl EntryProxy {
             is_behind: false,
             chosen_at: Timestamp::default(),
             checked_ms: 0,
+            libraries_checked_ms: 0,
             close_ms: None,
         }
     }
@@ -273,6 +276,7 @@ impl EntryProxy {
     /// Looks for changes that the daemon does not announce: an upgrade of HAProxy, a new namespace, a certificate that
     /// becomes valid or expires, an HAProxy that hangs, and lost nodes.
     fn check(&mut self, now_ms: u64) {
+        self.examine_libraries(now_ms);
         self.examine_program(now_ms);
         let Some((_, plan)) = &self.received.plan else { return };
 
@@ -298,6 +302,24 @@ impl EntryProxy {
             }
         }
         self.health.judge(now_ms);
+    }
+
+    /// Has HAProxy replaced once one of its libraries was, such as OpenSSL in a security update.
+    fn examine_libraries(&mut self, now_ms: u64) {
+        if now_ms < self.libraries_checked_ms + LIBRARY_CHECK_MS {
+            return;
+        }
+        self.libraries_checked_ms = now_ms;
+        if let Some(serving) = &mut self.fleet.serving
+            && !serving.state.has_old_library
+            && let Some(library) = replaced_library(serving.child.pid())
+        {
+            info!("replacing haproxy, because {library} has changed");
+            serving.state.has_old_library = true;
+            // The binary is examined again. If it does not run with the new library, the old process goes on serving.
+            self.program = None;
+            self.received.keys.forget_refusals();
+        }
     }
 
     /// Examines the HAProxy binary if it has changed. An unfit binary is examined again about every ten seconds,
@@ -505,6 +527,7 @@ impl EntryProxy {
 }
 
 const CHECK_MS: u64 = 1000;
+const LIBRARY_CHECK_MS: u64 = 10_000;
 /// How long open requests may go on when the node stops being an entry node.
 pub const STOP_MS: u64 = 30_000;
 /// How long the health path fails before a shutdown closes the ports.
