@@ -22,16 +22,8 @@ use crate::types::object::Sensitive;
 /// What `docker login` has stored in `config_dir` for an image's registry, in the form of a spec's `registry_auth`.
 pub fn stored_registry_auth(config_dir: &Path, image: &str) -> Result<Option<Sensitive>, PullError> {
     let Reference { registry, repository, .. } = Reference::parse(image).map_err(PullError::Invalid)?;
-    Ok(Login::from_dir(config_dir, &registry, &repository, monotonic() + HELPER_TIMEOUT)?.map(|login| {
-        let mut auth = json!({ "username": login.username, "password": login.password });
-        auth["serveraddress"] = server_address(&registry).into();
-        for (key, token) in [("identitytoken", login.identity_token), ("registrytoken", login.registry_token)] {
-            if !token.is_empty() {
-                auth[key] = token.into();
-            }
-        }
-        Sensitive(base64::encode(auth.to_string().as_bytes()).replace('+', "-").replace('/', "_").into_bytes())
-    }))
+    let login = Login::from_dir(config_dir, &registry, &repository, monotonic() + HELPER_TIMEOUT)?;
+    Ok(login.map(|login| login.into_registry_auth(&registry)))
 }
 
 /// The entries of `auths` or `credHelpers` for a repository, with their keys, best first.
@@ -50,6 +42,18 @@ pub fn entries_for<'a>(table: &'a Value, host: &str, repository: &str) -> Vec<(&
 }
 
 impl Login {
+    /// Returns the login in the form of a spec's `registry_auth`.
+    pub fn into_registry_auth(self, registry: &str) -> Sensitive {
+        let mut auth = json!({ "username": self.username, "password": self.password });
+        auth["serveraddress"] = server_address(registry).into();
+        for (key, token) in [("identitytoken", self.identity_token), ("registrytoken", self.registry_token)] {
+            if !token.is_empty() {
+                auth[key] = token.into();
+            }
+        }
+        Sensitive(base64::encode(auth.to_string().as_bytes()).replace('+', "-").replace('/', "_").into_bytes())
+    }
+
     /// Reads a spec's `registry_auth`. `None` if it holds no login, or one for another host than `registry`, as it does
     /// after a service has got an image from elsewhere.
     pub fn from_spec(credentials: &Sensitive, registry: &str) -> Result<Option<Self>, PullError> {

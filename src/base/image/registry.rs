@@ -60,6 +60,15 @@ impl Patience {
     }
 }
 
+/// The login with which a server is asked.
+#[derive(Clone)]
+pub enum LoginChoice {
+    Service(Login),
+    /// This machine's own login for the server, if it has one.
+    Machine,
+    Anonymous,
+}
+
 pub struct Registry {
     pub endpoint: Endpoint,
     repository: String,
@@ -75,12 +84,11 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Without `login`, the node's own for the endpoint is used.
     pub fn new(
         settings: &Arc<PullSettings>,
         endpoint: &Endpoint,
         repository: &str,
-        login: Option<Login>,
+        login: LoginChoice,
         patience: &Patience,
     ) -> Result<Self, PullError> {
         Ok(Self {
@@ -90,9 +98,18 @@ impl Registry {
             settings: settings.clone(),
             patience: patience.clone(),
             scheme: OnceLock::new(),
-            login: login.map_or_else(OnceLock::new, |login| Ok(Some(login)).into()),
+            login: match login {
+                LoginChoice::Service(login) => OnceLock::from(Ok(Some(login))),
+                LoginChoice::Machine => OnceLock::new(),
+                LoginChoice::Anonymous => OnceLock::from(Ok(None)),
+            },
             authorizations: Mutex::default(),
         })
+    }
+
+    /// Whether a login was given, or was found when the server asked for one.
+    pub fn has_login(&self) -> bool {
+        matches!(self.login.get(), Some(Ok(Some(_))))
     }
 
     /// `path` follows the repository, such as `manifests/latest`. The answer has a status of success, or 416.
@@ -220,7 +237,7 @@ impl Registry {
         let is_exposed = transport::is_plain(&realm) && host != self.endpoint.host && !self.settings.is_insecure(host);
         if is_exposed && has_login {
             let why = "which is not among the `insecure-registries`";
-            return Err(PullError::Unauthorized(format!("the login would go by plain HTTP to {host}, {why}")));
+            return Err(PullError::Local(format!("the login would go by plain HTTP to {host}, {why}")));
         }
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.extend_pairs(challenge.parameters.get_key_value("service"));
@@ -280,7 +297,10 @@ impl Registry {
             )),
             401 | 403 => PullError::Unauthorized(match self.login.get() {
                 Some(Ok(Some(_))) => {
-                    format!("{host} refuses the login for {repository}{detail}; check the name, and renew the login")
+                    format!(
+                        "{host} refuses the login for {repository}{detail}; check the name, or renew the login and pass \
+                     `--with-registry-auth`"
+                    )
                 }
                 Some(Err(error)) => format!("{host} wants a login for {repository}{detail}, but {error}"),
                 _ => format!(

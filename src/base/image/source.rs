@@ -8,7 +8,7 @@ use ureq::http::Method;
 
 use super::error::{PullError, printable};
 use super::manifest::{self, ACCEPT, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
-use super::registry::{Patience, Registry};
+use super::registry::{LoginChoice, Patience, Registry};
 use super::settings::{Endpoint, PullSettings, SettingsDirs};
 use super::transport::header;
 use crate::image::digest::Digest;
@@ -44,15 +44,15 @@ pub struct Source {
     pub reference: Reference,
     pub patience: Patience,
     settings: Arc<PullSettings>,
-    login: Option<Login>,
-    /// The registry itself is last.
+    /// The mirrors, and then the registry itself: with the service's login, with this machine's, and with none.
     servers: Vec<Server>,
 }
 
 struct Server {
     endpoint: Endpoint,
+    login: LoginChoice,
     registry: OnceLock<Result<Registry, PullError>>,
-    /// Why this mirror is not asked again.
+    /// Why this mirror or this login is not tried again.
     failure: OnceLock<PullError>,
 }
 
@@ -105,9 +105,20 @@ impl Source {
         let reference = Reference::parse(name).map_err(PullError::Invalid)?;
         let settings = Arc::new(PullSettings::read(dirs)?);
         let login = Login::from_spec(credentials, &reference.registry)?;
-        let server = |endpoint| Server { endpoint, registry: OnceLock::new(), failure: OnceLock::new() };
-        let servers = settings.endpoints(&reference.registry).into_iter().map(server).collect();
-        Ok(Self { reference, patience, settings, login, servers })
+        let mut servers = Vec::new();
+        for endpoint in settings.endpoints(&reference.registry) {
+            // A mirror never gets the login for the registry.
+            let logins = match &login {
+                _ if endpoint.is_mirror => vec![LoginChoice::Machine],
+                Some(login) => vec![LoginChoice::Service(login.clone()), LoginChoice::Machine, LoginChoice::Anonymous],
+                None => vec![LoginChoice::Machine, LoginChoice::Anonymous],
+            };
+            for login in logins {
+                let endpoint = endpoint.clone();
+                servers.push(Server { endpoint, login, registry: OnceLock::new(), failure: OnceLock::new() });
+            }
+        }
+        Ok(Self { reference, patience, settings, servers })
     }
 
     pub fn within(
@@ -176,28 +187,41 @@ impl Source {
         mirror.map_or(&self.reference.registry, |it| &it.endpoint.host)
     }
 
-    /// Asks each mirror until one succeeds, and then the registry. Its error follows those of the mirrors.
+    /// Asks each mirror until one succeeds, and then the registry with each login that it has not refused.
     pub fn ask<T>(&self, question: impl Fn(&Registry) -> Result<T, PullError>) -> Result<T, PullError> {
-        for Server { endpoint, registry, failure } in self.servers.iter().filter(|it| it.failure.get().is_none()) {
-            // A mirror never gets the login for the registry.
-            let login = if endpoint.is_mirror { None } else { self.login.clone() };
-            let connect = || Registry::new(&self.settings, endpoint, &self.reference.repository, login, &self.patience);
-            match registry.get_or_init(connect).as_ref().map_err(Clone::clone).and_then(&question) {
+        for Server { endpoint, login, registry, failure } in self.servers.iter().filter(|it| it.failure.get().is_none())
+        {
+            let repository = &self.reference.repository;
+            let connect = || Registry::new(&self.settings, endpoint, repository, login.clone(), &self.patience);
+            let registry = registry.get_or_init(connect).as_ref();
+            match registry.map_err(Clone::clone).and_then(&question) {
                 Err(error @ (PullError::Cancelled | PullError::OutOfSpace(_))) => return Err(error),
                 Err(error) if endpoint.is_mirror => {
                     info!("a mirror does not give {}: {error}", self.reference.familiar());
                     failure.get_or_init(|| error);
                 }
-                answer => return answer.map_err(|error| error.after(&self.mirror_failures())),
+                Err(error @ PullError::Unauthorized(_)) if registry.is_ok_and(Registry::has_login) => {
+                    failure.get_or_init(|| error);
+                }
+                answer => return answer.map_err(|error| self.root_cause(error).after(&self.mirror_failures())),
             }
         }
-        unreachable!("the last server is no mirror")
+        unreachable!("the last server is no mirror, and has no login")
+    }
+
+    /// Returns the first refusal of a login, if that explains `error`. Some registries hide a private image with a 404.
+    fn root_cause(&self, error: PullError) -> PullError {
+        let refusal = self.servers.iter().filter(|it| !it.endpoint.is_mirror).find_map(|it| it.failure.get());
+        match (refusal, error) {
+            (Some(refusal), PullError::Unauthorized(_) | PullError::NotFound(_)) => refusal.clone(),
+            (_, error) => error,
+        }
     }
 
     fn mirror_failures(&self) -> String {
         let text =
             |it: &Server| Some(format!("the mirror {} has failed ({}), and ", it.endpoint.host, it.failure.get()?));
-        self.servers.iter().filter_map(text).collect()
+        self.servers.iter().filter(|it| it.endpoint.is_mirror).filter_map(text).collect()
     }
 
     pub fn manifest(&self, version: &str, kept: &KeptManifests) -> Result<(Digest, Manifest), PullError> {

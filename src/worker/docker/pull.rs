@@ -14,9 +14,10 @@ use super::table::Shared;
 use crate::executor::pool::{Limits, Pool, await_pull};
 use skep_base::http::{Query, Request, encode_path};
 use skep_base::image::emulation::emulated;
-use skep_base::image::login::is_for_registry;
+use skep_base::image::login::{Login, holds_login, is_for_registry};
 use skep_base::image::platform::Platform;
 use skep_base::image::reference::Reference;
+use skep_base::image::settings::SettingsDirs;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::object::{ContainerSpec, Sensitive, Task};
@@ -85,7 +86,7 @@ impl Pulls {
         self.pool.submit(&spec.image, move || {
             let result = match weak.upgrade().and_then(|pull| pull.pushed.clone()) {
                 Some((tag, digest)) => run_load(&engine, shared.node.manager.clone(), &tag, &digest, &weak),
-                None => run(&engine, &weak),
+                None => run_with_logins(&engine, &weak),
             };
             let Some(pull) = weak.upgrade() else { return };
             let failed = |error: EngineError| Progress::Failed(redact(error.to_string(), &pull.credentials));
@@ -104,7 +105,7 @@ impl Pull {
         lock(&self.progress).clone()
     }
 
-    fn request(&self) -> Result<Request, EngineError> {
+    fn request(&self, credentials: &Sensitive) -> Result<Request, EngineError> {
         if pushed::is_reserved(&self.image) {
             return Err(refused(pushed::NOT_PUSHED.to_owned()));
         }
@@ -115,10 +116,10 @@ impl Pull {
         }
         let request = Request::new("POST", format!("/images/create?{query}"));
         // The engine sends a login to any registry.
-        if Reference::parse(&self.image).is_ok_and(|it| !is_for_registry(&self.credentials, &it.registry)) {
+        if Reference::parse(&self.image).is_ok_and(|it| !is_for_registry(credentials, &it.registry)) {
             return Ok(request);
         }
-        match str::from_utf8(self.credentials.0.trim_ascii()) {
+        match str::from_utf8(credentials.0.trim_ascii()) {
             Ok("") => Ok(request),
             Ok(header) if header.bytes().all(|byte| byte.is_ascii_graphic()) => {
                 Ok(request.with("X-Registry-Auth", header))
@@ -188,9 +189,40 @@ fn run_load(
     load::load(engine, &source, tag, progress).map_err(refused)
 }
 
+/// Pulls with the service's login. If the registry refuses that, tries the node's login, and then none.
+fn run_with_logins(engine: &Engine, weak: &Weak<Pull>) -> Result<(), EngineError> {
+    let Some((image, credentials)) = weak.upgrade().map(|pull| (pull.image.clone(), pull.credentials.clone())) else {
+        return Ok(());
+    };
+    let denial = match run(engine, weak, &credentials) {
+        Err(error) if is_denial(&error) => error,
+        result => return result,
+    };
+    let anonymous = holds_login(&credentials).then(Sensitive::default);
+    for other in login_of_node(&image).into_iter().chain(anonymous) {
+        match run(engine, weak, &other) {
+            Err(error) if is_denial(&error) => {}
+            result => return result.map_err(|error| refused(redact(error.to_string(), &other))),
+        }
+    }
+    Err(denial)
+}
+
+fn login_of_node(image: &str) -> Option<Sensitive> {
+    let Reference { registry, repository, .. } = Reference::parse(image).ok()?;
+    let login = Login::from_node(&SettingsDirs::from_environment(), &registry, &repository, None).ok()??;
+    Some(login.into_registry_auth(&registry))
+}
+
+/// Whether the registry seems to want another login. Engines report that with various statuses, so only the words tell.
+fn is_denial(error: &EngineError) -> bool {
+    let message = error.to_string().to_ascii_lowercase();
+    ["auth", "denied", "forbidden", "password"].iter().any(|word| message.contains(word))
+}
+
 /// A failure may come as a line of an answer with status 200.
-fn run(engine: &Engine, weak: &Weak<Pull>) -> Result<(), EngineError> {
-    let Some(request) = weak.upgrade().map(|pull| pull.request()) else { return Ok(()) };
+fn run(engine: &Engine, weak: &Weak<Pull>, credentials: &Sensitive) -> Result<(), EngineError> {
+    let Some(request) = weak.upgrade().map(|pull| pull.request(credentials)) else { return Ok(()) };
     let (mut stream, _) = engine.open(request?, None, SILENCE_TIMEOUT)?;
     let mut layers = Layers::default();
     let mut line = Vec::new();
@@ -310,7 +342,7 @@ mod tests {
                 progress: Progress::Done.into(),
                 tasks: Mutex::default(),
             };
-            pull.request().map(|request| request.headers.get("X-Registry-Auth").is_some())
+            pull.request(&pull.credentials).map(|request| request.headers.get("X-Registry-Auth").is_some())
         };
         assert_eq!(["team/app", "other.test/team/app"].map(has_login), [Ok(true), Ok(false)]);
     }

@@ -84,6 +84,26 @@ fn without_a_login_in_the_spec_that_of_the_node_is_used() {
 }
 
 #[test]
+fn after_a_refused_login_that_of_the_node_is_tried_and_then_none() {
+    let expired = json!({ "username": "me", "password": "expired" });
+    for (accepted, node_login) in [(basic(), "me:hunter2"), (String::new(), "me:stale")] {
+        let registry = Mock::new(move |request, reply| {
+            match (request.path.starts_with("/token"), request.header("authorization")) {
+                (true, sent) if sent == accepted => Reply::new(200, json!({ "token": "good" })),
+                (true, _) => Reply::new(403, ""),
+                (false, "Bearer good") => reply,
+                (false, _) => Reply::new(401, "").with("WWW-Authenticate", r#"Bearer realm="/token""#),
+            }
+        });
+        let node = Node::new();
+        let auths = json!({ registry.host.clone(): { "auth": base64::encode(node_login.as_bytes()) } });
+        node.configure("config.json", json!({ "auths": auths }));
+        node.pull_as(&registry.push("1", &[b"a", b"b"]), expired.clone()).unwrap();
+        assert!(registry.requests("/token").len() <= 3, "no login is tried twice");
+    }
+}
+
+#[test]
 fn a_redirect_keeps_the_login_only_on_the_same_server() {
     let storage = Mock::plain();
     storage.push("1", &[b"a"]);
