@@ -530,6 +530,7 @@ fn a_deploy_replaces_tasks_only_if_the_tag_has_a_new_image() {
         nft add rule ip cut in tcp dport 5000 drop")
         .ok();
     assert!(deploy("").stderr.contains("cannot look up the digest"));
+    assert!(deploy("--resolve-image always").stderr.contains("cannot look up the newest image"));
     assert_eq!(ids(), second);
     for pid in pids(&running) {
         signal(pid, Signal::KILL);

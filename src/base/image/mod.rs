@@ -29,6 +29,7 @@
 //! | `registry` | authenticated requests to one repository |
 //! | `source` | a repository and its mirrors: manifests, and resolving tags |
 //! | `declared` | reads an image's configuration without its layers |
+//! | `lookup` | looks up several images at once |
 //! | `outdated` | asks registries whether tags have moved, within their rate limits |
 //! | `saved` | reads the archive of `docker save`, an OCI layout, or what an engine has pushed |
 
@@ -43,6 +44,7 @@ pub mod emulation;
 pub mod error;
 mod json;
 pub mod login;
+pub mod lookup;
 pub mod manifest;
 pub mod outdated;
 pub mod platform;

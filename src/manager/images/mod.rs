@@ -6,4 +6,5 @@
 //! Not here: how blobs travel (`node`), and what they hold (`base::image`).
 
 pub mod blobs;
+pub mod logins;
 pub mod names;

@@ -8,12 +8,13 @@ use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError, Connection, Target, TlsTarget};
 use crate::stream::{Stream, naming, unexpected};
+use skep_base::image::lookup::{Answers, FoundImage};
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
-use skep_base::types::object::Task;
+use skep_base::types::object::{Sensitive, Task};
 use skep_base::types::workload::stream::{MachineUsage, Message, Request, TaskAction, TaskUsage, VolumeAction};
 use skep_base::types::workload::survey::{Query, Survey};
 use skep_base::types::workload::trend::{Subject, Trend};
@@ -98,6 +99,16 @@ impl Dialer {
             let json = dialer.ask_for_volumes::<serde_json::Value>(node, query.action(levels[&node]), timeout)?;
             Survey::decode(levels[&node], &json.to_string()).ok_or_else(unexpected)
         })
+    }
+
+    /// Has the manager ask the registries. `timeout` is for connecting.
+    pub fn look_up_images(
+        &self,
+        images: BTreeMap<String, Sensitive>,
+        reads_config: bool,
+        timeout: Duration,
+    ) -> Result<Answers<FoundImage>, Status> {
+        receive_json(&self.request(Request::LookUpImages { images, reads_config }, timeout)?)
     }
 
     /// Asks nodes what their tasks use, and waits at most `timeout` for them.

@@ -147,6 +147,12 @@ pub enum Request {
         node: NodeId,
         subject: super::trend::Subject,
     },
+    /// Has the manager ask the registries about these images, each with a `registry_auth` that may be empty. Answered with
+    /// the `Json` of what `image::lookup::look_up` returns. Sent only at feature level 7.
+    LookUpImages {
+        images: BTreeMap<String, Sensitive>,
+        reads_config: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,5 +1,7 @@
 //! Pins the images of a stack to digests, and reads the platforms and volumes that the new images declare.
 
+use std::collections::BTreeSet;
+
 use super::pin;
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
@@ -8,6 +10,7 @@ use crate::deploy::queries::{services_of, swarm};
 use crate::stack::images::{PullPolicy, image_of};
 use crate::stack::{IMAGE_LABEL, Stack};
 use skep_base::types::object::ServiceSpec;
+use skep_base::types::workload::image::is_pinned;
 
 /// Pins the tags of `stack` to digests, and reads the platforms and volumes of its new images. `flag` is the policy
 /// from the command line, if it gives one.
@@ -63,18 +66,28 @@ fn pin_tags(
 ) -> Result<Vec<String>, Failure> {
     // By default `skep up` looks up only new tags. It is meant to deploy the user's own changes, and not a newer image
     // that a registry has under the same tag.
-    let default_policy = if stack.is_up() { PullPolicy::Missing } else { PullPolicy::Always };
+    let is_up = stack.is_up();
+    let default_policy = if is_up { PullPolicy::Missing } else { PullPolicy::Always };
     let keys_by_service = stack.image_keys.clone();
 
     // Sort the specs by where their tags are looked up. The pushed images are searched for both lists.
     let mut for_registries = Vec::new();
     let mut for_pushed_images_only = Vec::new();
+    let mut required = BTreeSet::new();
     for spec in stack.specs_mut() {
         let service_policy = keys_by_service.get(&spec.annotations.name).and_then(|keys| keys.pull_policy);
         let policy = flag.or(service_policy).unwrap_or(default_policy);
+        let same_tag = deployed_with_same_tag(spec, deployed);
+        // Without a digest, such a service would keep its old image. Scripts for Docker Swarm also pass `always` for
+        // images that exist only on the nodes, and those never had a digest.
+        if flag.or(service_policy) == Some(PullPolicy::Always)
+            && same_tag.is_some_and(|stored| is_up || is_pinned(image_of(stored)))
+        {
+            required.insert(image_of(spec).to_owned());
+        }
         let needs_registry = match policy {
             PullPolicy::Always => true,
-            PullPolicy::Missing => !is_tag_deployed(spec, deployed),
+            PullPolicy::Missing => same_tag.is_none(),
             PullPolicy::Never => false,
         };
         // Unlike the flag, `pull_policy` applies only to registries. A user who pushes an image again wants it deployed.
@@ -86,14 +99,14 @@ fn pin_tags(
         }
     }
 
-    let mut warnings = pin::pin(context, for_pushed_images_only, false)?;
-    warnings.extend(pin::pin(context, for_registries, asks_registries)?);
+    let mut warnings = pin::pin(context, for_pushed_images_only, false, &required)?;
+    warnings.extend(pin::pin(context, for_registries, asks_registries, &required)?);
     Ok(warnings)
 }
 
-/// Returns whether the service of `spec` is already deployed with the same image tag.
-fn is_tag_deployed(spec: &ServiceSpec, deployed: &[ServiceSpec]) -> bool {
+/// Returns the deployed spec of the same service, if it has the same image tag.
+fn deployed_with_same_tag<'a>(spec: &ServiceSpec, deployed: &'a [ServiceSpec]) -> Option<&'a ServiceSpec> {
     let name = &spec.annotations.name;
     let tag = spec.annotations.labels.get(IMAGE_LABEL);
-    deployed.iter().any(|stored| stored.annotations.name == *name && stored.annotations.labels.get(IMAGE_LABEL) == tag)
+    deployed.iter().find(|stored| stored.annotations.name == *name && stored.annotations.labels.get(IMAGE_LABEL) == tag)
 }

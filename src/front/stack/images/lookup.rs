@@ -1,15 +1,12 @@
 //! Reads the platforms and the `VOLUME` paths of images, from the managers or from registries.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use super::{Declared, KnownImages};
 use crate::stack::{Swarm, stack_labels};
-use skep_base::image::declared::declared_in_registry;
+use skep_base::image::lookup::{self, Answers, FoundImage, ask_at_once};
 use skep_base::image::platform::Platform;
-use skep_base::sys::thread;
-use skep_base::sys::time::monotonic;
 use skep_base::types::object::{ContainerSpec, Sensitive};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::image::{is_pinned, without_digest};
@@ -20,10 +17,35 @@ use skep_transport::client::ClientError;
 use skep_transport::manager_slot::ManagerSlot;
 use skep_transport::pushed::{Pushed, config_of_pushed};
 
-/// The result of a look-up for each image, by the image's name. An error is a reason to show to the user.
-pub type Answers<T> = BTreeMap<String, Result<T, String>>;
-
 impl Swarm<'_> {
+    /// Works like [`lookup::look_up`], and has the manager repeat each look-up that fails on this machine. The manager may
+    /// have a login, or a way to the registry, that this machine lacks.
+    pub fn ask_registries(
+        &self,
+        images: BTreeMap<String, Sensitive>,
+        reads_config: bool,
+        timeout: Duration,
+    ) -> Answers<FoundImage> {
+        let mut answers = lookup::look_up(images.clone(), reads_config, timeout);
+        if self.client.hello().feature_level < lookup::LEVEL {
+            return answers;
+        }
+        let failed: Vec<_> = images.into_iter().filter(|(name, _)| answers[name].is_err()).collect();
+        for batch in failed.chunks(lookup::MAX_IMAGES) {
+            let of_manager =
+                self.client.dialer().look_up_images(batch.iter().cloned().collect(), reads_config, self.timeout);
+            // If the manager cannot be asked, this machine's errors stay.
+            for (name, second) in of_manager.unwrap_or_default() {
+                let answer = match (answers.remove(&name), second) {
+                    (Some(Err(own)), Err(why)) if own != why => Err(format!("{own}; and on the manager: {why}")),
+                    (_, second) => second,
+                };
+                answers.insert(name, answer);
+            }
+        }
+        answers
+    }
+
     /// Adds the images of `containers` to `known`, and returns a warning for each image that could not be read.
     ///
     /// A registry is asked only about images that have a digest. An image can lack a digest because its registry has
@@ -52,9 +74,18 @@ impl Swarm<'_> {
         asks_registry: impl Fn(&str) -> bool,
         known: &mut KnownImages,
     ) -> Result<Vec<String>, ClientError> {
-        let mut warnings = Vec::new();
         let sources = self.find_sources(logins_of_unread(containers, known), asks_registry)?;
-        for (name, answer) in ask_at_once(sources, TIMEOUT, read_image) {
+        let mut answers =
+            ask_at_once(sources.pushed, TIMEOUT, |_, (image, manager)| Ok(read_pushed_image(&image, manager)));
+        let reads_config = true;
+        for (name, answer) in self.ask_registries(sources.in_registries, reads_config, TIMEOUT) {
+            answers.insert(
+                name,
+                answer.map(|found| Declared { platforms: found.platforms, volumes: Some(found.volumes) }),
+            );
+        }
+        let mut warnings = Vec::new();
+        for (name, answer) in answers {
             match answer {
                 Ok(declared) => {
                     known.insert(name, declared);
@@ -75,7 +106,7 @@ impl Swarm<'_> {
         &mut self,
         logins: BTreeMap<String, Sensitive>,
         asks_registry: impl Fn(&str) -> bool,
-    ) -> Result<BTreeMap<String, ImageSource>, ClientError> {
+    ) -> Result<Sources, ClientError> {
         // Ask the managers which images were pushed to the swarm. The answers are in the same order as `logins`.
         let names: Vec<String> = logins.keys().cloned().collect();
         let mut pushed_images = Vec::new();
@@ -85,12 +116,12 @@ impl Swarm<'_> {
 
         let manager = ManagerSlot::default();
         manager.set(self.client.dialer());
-        let mut sources = BTreeMap::new();
+        let mut sources = Sources::default();
         for ((name, login), pushed_image) in logins.into_iter().zip(pushed_images) {
             if let Some(image) = pushed_image {
-                sources.insert(name, ImageSource::Managers { image, manager: manager.clone() });
+                sources.pushed.insert(name, (image, manager.clone()));
             } else if asks_registry(&name) && !name.starts_with("sha256:") {
-                sources.insert(name, ImageSource::Registry { login });
+                sources.in_registries.insert(name, login);
             }
         }
         Ok(sources)
@@ -129,12 +160,12 @@ impl Swarm<'_> {
     }
 }
 
-/// The place from which an image is read.
-enum ImageSource {
-    /// The image was pushed to the swarm.
-    Managers { image: ImageSummary, manager: ManagerSlot },
-    /// The image is in a registry.
-    Registry { login: Sensitive },
+/// The places from which images are read, by the images' names.
+#[derive(Default)]
+struct Sources {
+    pushed: BTreeMap<String, (ImageSummary, ManagerSlot)>,
+    /// The login for each of the other images.
+    in_registries: BTreeMap<String, Sensitive>,
 }
 
 /// Returns the registry login for each image of `containers` that `known` lacks, by the image's name.
@@ -148,17 +179,6 @@ fn logins_of_unread(containers: &[ContainerSpec], known: &KnownImages) -> BTreeM
     logins
 }
 
-/// Reads what the image `name` declares. An error is a reason to show to the user.
-fn read_image(name: &str, source: ImageSource) -> Result<Declared, String> {
-    match source {
-        ImageSource::Managers { image, manager } => Ok(read_pushed_image(&image, manager)),
-        ImageSource::Registry { login } => {
-            let (platforms, config) = declared_in_registry(name, &login, TIMEOUT).map_err(|error| error.to_string())?;
-            Ok(Declared { platforms, volumes: Some(volume_targets(&config.volumes)) })
-        }
-    }
-}
-
 /// Reads the platforms and the `VOLUME` paths of a pushed image from the managers.
 fn read_pushed_image(image: &ImageSummary, manager: ManagerSlot) -> Declared {
     let first_platform = image.platforms.first().map(String::as_str);
@@ -169,38 +189,7 @@ fn read_pushed_image(image: &ImageSummary, manager: ManagerSlot) -> Declared {
     Declared { platforms, volumes }
 }
 
-/// Calls `ask` for each image on a thread of its own, and returns the answers.
-///
-/// All calls share one deadline. A call that hangs, for example in a DNS query, is abandoned. Its thread then runs
-/// until the process exits.
-pub fn ask_at_once<Q: Send + 'static, T: Send + 'static>(
-    wanted: BTreeMap<String, Q>,
-    timeout: Duration,
-    ask: fn(&str, Q) -> Result<T, String>,
-) -> Answers<T> {
-    let deadline = monotonic() + timeout + GRACE;
-    let (sender, receiver) = sync_channel(wanted.len());
-    let mut answers = Answers::new();
-    for (name, question) in wanted {
-        answers.insert(name.clone(), Err(format!("its registry did not answer within {} s", timeout.as_secs())));
-        let sender = sender.clone();
-        // If the thread cannot be started, the timeout error that was just inserted remains the image's answer.
-        let _ = thread::spawn("resolve", move || {
-            let answer = ask(&name, question);
-            let _ = sender.send((name, answer));
-        });
-    }
-    drop(sender);
-    while let Ok((name, answer)) = receiver.recv_timeout(deadline.since(monotonic())) {
-        answers.insert(name, answer);
-    }
-    answers
-}
-
 /// The maximum number of image names in one query to a manager. This many names fit, even at their maximum length.
 pub const NAMES_AT_ONCE: usize = 64;
 /// The timeout for looking up one image, which fetches a token, an index, a manifest and a configuration.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The extra time to wait after the timeout, so that a look-up can report its own error. That error is more useful than
-/// a plain timeout, because it names the mirror or the proxy.
-const GRACE: Duration = Duration::from_millis(200);

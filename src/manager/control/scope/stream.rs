@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Scope;
-use crate::images::names;
+use crate::images::{logins, names};
 use skep_base::types::event::{self, Reading};
 use skep_base::types::object::{ServiceSpec, Task};
 use skep_base::types::workload::https::route;
@@ -22,6 +22,12 @@ impl Scope {
             Request::Entry { action: EntryAction::AccessLog(query), .. } => self.narrow_access_log(state, query),
             Request::Entry { action: EntryAction::Traffic, .. } | Request::Trend { .. } if self.is_viewer() => Ok(()),
             Request::Blob { digest, .. } => self.check_blob(state, digest),
+            // The manager dials the registry from its own network, and with logins that the user does not have.
+            Request::LookUpImages { images, .. } => {
+                images
+                    .retain(|image, _| self.own_services(state).any(|service| logins::uses_repository(service, image)));
+                Ok(())
+            }
             Request::Events(json) => {
                 let reading = self.narrow_events(parse(json)?)?;
                 *json = serde_json::json!(reading).to_string();

@@ -96,6 +96,7 @@ pub fn of_stream(request: &Request) -> Operation {
         Request::Blob { .. } => ("fetching a blob", (Pull, None)),
         Request::Push { .. } => ("a push", does(Push, "pushes", "an image")),
         Request::Replicate { .. } => ("replicating blobs", (Manager, None)),
+        Request::LookUpImages { .. } => ("looking up images", (Deploy, None)),
         Request::Collect => ("deleting blobs", does(Administer, "deletes", "unused blobs")),
         Request::Volumes { action: VolumeAction::Measure(_), .. } => ("measuring volumes", (Observe, None)),
         Request::Volumes { action: VolumeAction::Remove(name), .. } => {

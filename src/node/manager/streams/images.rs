@@ -1,5 +1,6 @@
 //! Receives the blobs of a push, has the other managers fetch them, and serves them to nodes.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Seek as _};
 use std::time::Duration;
 
@@ -7,13 +8,15 @@ use crossbeam_channel::unbounded;
 
 use super::{Admitted, Requester, Server};
 use skep_base::image::digest::Hasher;
+use skep_base::image::lookup;
 use skep_base::sys::error::describe;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::monotonic;
+use skep_base::types::object::Sensitive;
 use skep_base::types::workload::pushed::Blob;
 use skep_base::types::workload::stream::{Message, Request};
 use skep_base::types::{Code, MemberRole, NodeId, Status};
-use skep_manager::images::names;
+use skep_manager::images::{logins, names};
 use skep_transport::access::audit;
 use skep_transport::stream::{Stream, naming, relay, unexpected};
 
@@ -141,6 +144,24 @@ impl Server {
         stream.send(&Message::End)
     }
 
+    /// Asks the registries for a client whose own look-ups have failed.
+    pub(super) fn look_up_images(
+        &self,
+        stream: &Stream,
+        mut images: BTreeMap<String, Sensitive>,
+        reads_config: bool,
+    ) -> Result<(), Status> {
+        if images.len() > lookup::MAX_IMAGES {
+            return Err(Status::new(Code::InvalidArgument, format!("ask for at most {} images", lookup::MAX_IMAGES)));
+        }
+        let _session = self.claim_session()?;
+        for (image, login) in images.iter_mut().filter(|(_, login)| login.0.is_empty()) {
+            *login = logins::stored_for(&self.store.snapshot(), image);
+        }
+        let answers = lookup::look_up(images, reads_config, LOOKUP_TIMEOUT);
+        stream.send(&Message::Json(serde_json::json!(answers).to_string()))
+    }
+
     pub(super) fn collect(&self, stream: &Stream, mut by: Admitted) -> Result<(), Status> {
         let relays = by.relays();
         self.wake_upkeep(true);
@@ -223,3 +244,6 @@ impl<R: Read> Read for Hashed<R> {
 
 const BUSY_PATIENCE: Duration = Duration::from_secs(120);
 const BUSY_PAUSE: Duration = Duration::from_millis(250);
+
+/// It includes the time of a credential helper, and of the logins that are refused.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);

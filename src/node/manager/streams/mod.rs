@@ -15,7 +15,7 @@
 //! | `backups` | carries the leader's jobs on backups to the nodes |
 //! | `events` | reads the history of events, and copies it between managers |
 //! | `outages` | asks the other managers who has sent the alert about a lost majority |
-//! | `images` | receives, replicates and serves blobs |
+//! | `images` | receives, replicates and serves blobs, and asks registries for clients |
 //! | `upkeep` | the thread `blobs`: catches up, and deletes |
 //! | `scrapes` | adds the tasks' usage to `/metrics` |
 
@@ -317,6 +317,7 @@ impl Server {
             }
             Request::Push { blobs } => self.receive_push(stream, &blobs, by),
             Request::Replicate { blobs } => self.replicate_from(stream, from, &blobs),
+            Request::LookUpImages { images, reads_config } => self.look_up_images(stream, images, reads_config),
             Request::Collect => self.collect(stream, by),
             Request::Events(json) => self.send_events(stream, &json, by.principal),
             Request::CopyEvents(summary) => self.serve_exchange(stream, from, &summary),

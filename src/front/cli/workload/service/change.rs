@@ -1,5 +1,7 @@
 //! The commands that change services: `skep service create`, `update`, `scale`, `rollback`, `rebalance` and `rm`.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
@@ -47,7 +49,8 @@ pub fn create(
     let mut unresolved = Vec::new();
     if resolves {
         let _heartbeat = Heartbeat::start(args.change.wait.quiet || context.out.json, "looking up the image");
-        unresolved = pin::pin(context, [&mut spec], asks_registries).map_err(cannot("create service", &name))?;
+        unresolved = pin::pin(context, [&mut spec], asks_registries, &BTreeSet::new())
+            .map_err(cannot("create service", &name))?;
         let followed = image::follow(context, None, &mut spec, asks_registries);
         unresolved.extend(followed.map_err(cannot("create service", &name))?);
     }
@@ -199,8 +202,7 @@ fn edit_spec(
         image::note_written_digest(spec);
     }
     if flags.image.is_some() && resolves {
-        let stored_image = read.task.container().map(|container| container.image.clone()).unwrap_or_default();
-        warnings.extend(pin::pin_or_keep(context, spec, stored_image, asks_registries)?);
+        warnings.extend(pin::pin_or_keep(context, spec, read, asks_registries)?);
     }
     warnings.extend(image::follow(context, Some(read), spec, asks_registries)?);
     drop(heartbeat);
