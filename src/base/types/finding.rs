@@ -111,6 +111,8 @@ pub enum FindingKey {
     /// The backup repository as a whole.
     Repository,
     Receiver(ObjectId),
+    /// All services whose image no second node can keep.
+    SpareImages,
     /// All services whose tag names a newer image.
     OutdatedImages,
     /// All services for which the weekly check of the images fails.
@@ -210,6 +212,8 @@ pub enum Cause {
     ReceiverFails,
     /// A volume is saved daily instead of hourly, because its backups are slow.
     SlowBackup,
+    /// No second node has the image of some services, so their failover depends on a registry.
+    NoSpareImage,
     /// The weekly check cannot find out whether some services have the newest image of their tag.
     UncheckedImages,
     /// The tags of some services name newer images.
@@ -351,6 +355,7 @@ impl FindingKey {
                 Self::EntryNodes,
                 Self::Repository,
                 Self::UserKeys,
+                Self::SpareImages,
                 Self::OutdatedImages,
                 Self::UncheckedImages,
                 Self::TooMany,
@@ -412,6 +417,7 @@ impl fmt::Display for FindingKey {
             Self::BackupSchedule(part) => write!(f, "backup-schedule/{part}"),
             Self::Repository => f.write_str("repository"),
             Self::Receiver(receiver) => write!(f, "receiver/{receiver}"),
+            Self::SpareImages => f.write_str("spare-images"),
             Self::OutdatedImages => f.write_str("outdated-images"),
             Self::UncheckedImages => f.write_str("unchecked-images"),
             Self::Flaps(cause, subject) => write!(f, "{}/{subject}", cause.name()),
@@ -461,7 +467,7 @@ impl Cause {
             Self::Backup | Self::SlowBackup => AlertKind::Backup,
             Self::Certificate | Self::LegoUnfit => AlertKind::Certificate,
             Self::ReceiverFails => AlertKind::Receiver,
-            Self::UncheckedImages | Self::OutdatedImages => AlertKind::Images,
+            Self::NoSpareImage | Self::UncheckedImages | Self::OutdatedImages => AlertKind::Images,
             Self::TooMany => AlertKind::TooMany,
             Self::Other => AlertKind::Other,
         }
@@ -482,9 +488,12 @@ impl Cause {
             | Self::DiskFull => Impact::Down,
             // While one of these failures lasts, a site may go down without an alert of its own.
             Self::MajorityLost | Self::NoRoom | Self::TooMany => Impact::Down,
-            Self::RolledBack | Self::UncheckedImages | Self::OutdatedImages | Self::GuardIgnored | Self::LoginOpen => {
-                Impact::Notice
-            }
+            Self::RolledBack
+            | Self::NoSpareImage
+            | Self::UncheckedImages
+            | Self::OutdatedImages
+            | Self::GuardIgnored
+            | Self::LoginOpen => Impact::Notice,
             Self::SlowBackup => Impact::Notice,
             Self::KeyExpires => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
@@ -558,6 +567,7 @@ mod tests {
             (FindingKey::Receiver(id), "receiver/ID"),
             (FindingKey::Flaps(Cause::SiteFlaps, id), "site-flaps/ID"),
             (FindingKey::Flaps(Cause::MemoryKills, id), "memory-kills/ID"),
+            (FindingKey::SpareImages, "spare-images"),
             (FindingKey::OutdatedImages, "outdated-images"),
             (FindingKey::UncheckedImages, "unchecked-images"),
             (FindingKey::TooMany, "too-many"),

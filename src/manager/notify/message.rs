@@ -330,6 +330,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::Certificate => format!("{name} has a good certificate"),
         Cause::LegoUnfit => format!("{name} has a lego for the DNS provider"),
         Cause::ReceiverFails => format!("{name} works again"),
+        Cause::NoSpareImage => "no service lacks a second copy of its image any more".to_owned(),
         Cause::UncheckedImages => "the weekly check of the images no longer fails".to_owned(),
         Cause::OutdatedImages => "no running service has an image that the last check found outdated".to_owned(),
         Cause::TooMany => "each failure has an alert of its own again".to_owned(),

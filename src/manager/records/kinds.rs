@@ -23,6 +23,7 @@ use skep_base::types::workload::outdated::ImageReport;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
+use skep_base::types::workload::spare::{MissingSpares, SpareImage};
 use skep_base::types::workload::stream;
 use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::paths::StackData;
@@ -60,6 +61,8 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<PoolStart>(),
     Entry::of::<ProtectedStack>(),
     Entry::of::<PushedImage>(),
+    Entry::of::<SpareImage>(),
+    Entry::of::<MissingSpares>(),
     Entry::of::<RevisionSpec>(),
     Entry::of::<StackData>(),
     Entry::of::<StackHistory>(),

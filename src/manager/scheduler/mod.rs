@@ -33,6 +33,7 @@ mod filter;
 mod held;
 mod load;
 pub mod rebalance;
+pub mod spares;
 mod spread;
 
 pub use filter::{Needs, Obstacle};

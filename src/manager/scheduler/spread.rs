@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::filter::Needs;
 use super::load::Loads;
+use super::spares;
 use crate::constraint::Key;
 use skep_base::types::NodeId;
 use skep_base::types::object::{GenericResource, Node, Task};
@@ -22,6 +23,8 @@ pub(super) struct Placer<'a> {
     now_ms: u64,
     /// How many replicas each node had before a rebalance took them all out.
     former: BTreeMap<NodeId, i64>,
+    /// The nodes that keep the task's image.
+    keepers: Vec<NodeId>,
     root: Branch<'a>,
 }
 
@@ -32,6 +35,8 @@ struct Rank {
     replicas: i64,
     /// In a rebalance, one more replica here would be a move.
     is_move: bool,
+    /// The node's place among those that keep the image.
+    keeper: usize,
     tasks: i64,
     node: NodeId,
 }
@@ -53,6 +58,9 @@ pub(super) fn place_quickly(
     now_ms: u64,
 ) -> Option<(NodeId, Vec<GenericResource>)> {
     if task.node_id.is_some() || task.spec.placement.as_ref().is_some_and(|it| !it.preferences.is_empty()) {
+        return None;
+    }
+    if !spares::preferred_nodes(state, task).is_empty() {
         return None;
     }
     let needs = Needs::of(state, task);
@@ -101,8 +109,17 @@ impl<'a> Placer<'a> {
     ) -> Self {
         let preferences = task.spec.placement.iter().flat_map(|placement| &placement.preferences);
         let preferences = preferences.filter_map(|text| Key::of_preference(text)).collect();
-        let mut placer =
-            Self { state, task, needs: Needs::of(state, task), preferences, now_ms, former, root: Branch::default() };
+        let keepers = spares::preferred_nodes(state, task);
+        let mut placer = Self {
+            state,
+            task,
+            needs: Needs::of(state, task),
+            preferences,
+            now_ms,
+            former,
+            keepers,
+            root: Branch::default(),
+        };
         for node in placer.needs.nodes(state) {
             placer.offer(node, loads, loads.of(node.id).replicas(task.service_id), None);
         }
@@ -141,6 +158,7 @@ impl<'a> Placer<'a> {
                 is_failing: load.is_failing(service, self.now_ms),
                 replicas,
                 is_move: replicas >= self.former.get(&node.id).copied().unwrap_or(0),
+                keeper: spares::position(&self.keepers, node.id),
                 tasks: load.tasks,
                 node: node.id,
             });

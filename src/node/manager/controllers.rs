@@ -40,6 +40,7 @@ use skep_manager::notify::outage::{ManagerView, Trouble};
 use skep_manager::notify::{DeliveryRunner, Notifier, OutageWatch, Peers};
 use skep_manager::orchestrator::{self, EventLog, FlapCounter};
 use skep_manager::outdated::{CheckRunner, ImageChecker};
+use skep_manager::scheduler::spares::SparePlanner;
 use skep_manager::term::Ended;
 use skep_manager::volumes::Surveys;
 use skep_manager::{records, revisions};
@@ -194,6 +195,7 @@ impl Runner {
         if leads {
             let mut controllers = orchestrator::controllers(self.surveys.clone());
             controllers.push(Box::new(revisions::StackLeaseReaper::default()));
+            controllers.push(Box::new(SparePlanner::default()));
             controllers.push(Box::new(Finisher::default()));
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));

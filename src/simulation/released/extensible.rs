@@ -17,6 +17,7 @@ use skep_base::types::object::{NodeDescription, Task, TaskState, TaskStatus};
 use skep_base::types::record::{self, Record};
 use skep_base::types::workload::facts::NodeFacts;
 use skep_base::types::workload::https::{certificate, dns, entry, renewal};
+use skep_base::types::workload::spare;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
 use skep_base::types::workload::{
@@ -91,6 +92,8 @@ fn formats() -> Vec<Format> {
         record::<revision::RevisionSpec>(),
         record::<revision::StackHistory>(),
         record::<revision::StackLease>(),
+        record::<spare::MissingSpares>(),
+        record::<spare::SpareImage>(),
         record::<user::Successions>(),
         record::<user::User>(),
         record::<variables::StackVariables>(),

@@ -44,6 +44,7 @@ mod routes;
 mod scale;
 mod scheduled_jobs;
 mod shutdowns;
+mod spare_images;
 mod standby;
 mod tools;
 mod unplaced;

@@ -28,6 +28,7 @@ use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
 use skep_manager::finisher::Finisher;
 use skep_manager::orchestrator::{EventLog, FlapCounter, audit, controllers, progress};
 use skep_manager::revisions;
+use skep_manager::scheduler::spares::SparePlanner;
 use skep_manager::term::Ended;
 use skep_manager::volumes::Surveys;
 use skep_transport::net::requests::Step;
@@ -205,6 +206,7 @@ impl World {
         audit::enable();
         let mut all = controllers(self.surveys.clone());
         all.push(Box::new(revisions::StackLeaseReaper::default()));
+        all.push(Box::new(SparePlanner::default()));
         all.push(Box::new(Finisher::default()));
         if self.has_alerts {
             self.absence_watch = AbsenceWatch::default();

@@ -39,6 +39,7 @@ pub mod reach;
 mod records;
 mod run;
 mod shutdown;
+mod spares;
 mod streams;
 mod trends;
 mod tunnel;

@@ -13,9 +13,10 @@ use super::announced::Announced;
 use super::devices::Devices;
 use super::entry::EntryThread;
 use super::lease::LeaseRequest;
-use super::machine::{Effect, Machine};
+use super::machine::{Effect, Machine, PullKey};
 use super::meters::Meters;
 use super::pulls::Pulls;
+use super::spares::Spares;
 use super::streams::{StreamOptions, Streams};
 use super::trends::Recorder;
 use super::tunnel::Tunnel;
@@ -26,6 +27,7 @@ use crate::linux::freezer::Freezer;
 use crate::oci::runtime;
 use crate::shim::ManagerAccess;
 use crate::shim::layout::Layout;
+use skep_base::image::space::is_low_on_space;
 use skep_base::sys::backoff::{self, Backoff};
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::metrics::Metrics;
@@ -40,9 +42,11 @@ use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::facts::NodeFacts;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::instance::Instance;
+use skep_base::types::workload::pull::PullState;
+use skep_base::types::workload::spare::MissingSpares;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
-use skep_base::types::workload::{LogPage, LogPosition, log_details};
+use skep_base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, log_details};
 use skep_base::types::{Code, Lineage, ObjectId, Status};
 use skep_transport::client::{AssignmentStream, Client, ClientError};
 
@@ -130,6 +134,9 @@ impl TaskManager {
         let runner = Runner {
             streams,
             pulls: Pulls::default(),
+            spares: Spares::new(node.id),
+            spare_pull: Pulls::default(),
+            data_dir: node.data_dir.clone(),
             admission: Admission::new(node),
             machine,
             freezer: Layout::of(&node.data_dir).freezer(),
@@ -254,6 +261,9 @@ struct Runner {
     announced: Announced,
     streams: Streams,
     pulls: Pulls,
+    spares: Spares,
+    spare_pull: Pulls,
+    data_dir: PathBuf,
     admission: Admission,
     executors: Vec<(Arc<dyn Executor>, Reporter)>,
     connector: Box<dyn Connector>,
@@ -281,6 +291,8 @@ struct Link {
     heartbeat_at: Instant,
     /// The last one that was sent, unless the leader has refused it.
     entry_report: Option<EntryReport>,
+    /// The same for the report about spare images.
+    spare_report: Option<MissingSpares>,
 }
 
 struct LogRead {
@@ -321,6 +333,7 @@ impl Runner {
             for effect in self.machine.decide(uptime(), wall_ms()) {
                 self.carry_out(effect);
             }
+            self.keep_spares();
             if let Some(tasks) = self.machine.take_announced() {
                 self.announced.save(&tasks);
             }
@@ -344,6 +357,30 @@ impl Runner {
             let timeout = self.machine.next_restart().map_or(timeout, |at| timeout.min(at.since(uptime())));
             is_readable =
                 self.shared.wake.wait(self.link.as_ref().map(|link| (link.stream.socket(), PollFlags::IN)), timeout);
+        }
+    }
+
+    /// Pulls the spare images. It needs no timer, because the loop wakes for each heartbeat.
+    fn keep_spares(&mut self) {
+        if let Some(wanted) = self.machine.records.take_changed() {
+            self.spares.set_wanted(wanted);
+        }
+        if let Some(reports) = self.machine.records.take_changed() {
+            self.spares.set_stored(reports);
+        }
+        for (_, state) in self.spare_pull.take_states() {
+            match state {
+                PullState::Pulling(_) => {}
+                PullState::Pulled => self.spares.finish(monotonic(), Ok(())),
+                PullState::Failed(why) => self.spares.finish(monotonic(), Err(why)),
+            }
+        }
+        let is_ready = matches!(self.shared.lock().readiness.get(DOCKER_EXECUTOR), Some(Some(Ok(()))));
+        if is_ready
+            && let Some((executor, _)) = self.executors.iter().find(|(executor, _)| executor.name() == DOCKER_EXECUTOR)
+            && let Some(task) = self.spares.next_pull(monotonic(), || is_low_on_space(&self.data_dir))
+        {
+            self.spare_pull.begin(PullKey::default(), executor.clone(), Box::new(task), self.shared.wake.clone());
         }
     }
 
@@ -581,11 +618,19 @@ impl Runner {
         }
         if link.stream.take_record_refusal() {
             link.entry_report = None;
+            link.spare_report = None;
         }
         let report = lock(&self.shared.entry).report();
         if link.stream.can_report_record() && report != link.entry_report {
             report.iter().try_for_each(|report| link.stream.report_record(report)).map_err(ClientError::into_status)?;
             link.entry_report = report;
+        }
+        let report = self.spares.report();
+        if link.stream.can_report_record() && report != link.spare_report {
+            if let Some(report) = &report {
+                link.stream.report_record(report).map_err(ClientError::into_status)?;
+            }
+            link.spare_report = report;
         }
         while let Some((asked_on, answer)) = self.log_answers.try_recv().or_else(|| self.streams.take_answer()) {
             if let NodeCall::Logs { result: Ok(pages), .. } = &answer {
@@ -625,6 +670,7 @@ impl Runner {
                     lineage,
                     heartbeat_at: monotonic() + self.period / 2,
                     entry_report: None,
+                    spare_report: None,
                 });
             }
             Err(status) => self.disconnect(&status),

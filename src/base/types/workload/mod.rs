@@ -48,6 +48,7 @@ pub mod pushed;
 pub mod readiness;
 pub mod restart;
 pub mod revision;
+pub mod spare;
 pub mod status;
 pub mod stream;
 pub mod survey;

@@ -1,16 +1,22 @@
-//! Turns the leader's weekly check of the images into two findings: outdated images, and images that cannot be checked.
+//! Makes the findings about images: those that are outdated, that cannot be checked, or that no second node has.
 //!
-//! All services share the two findings. An alert for each service could take the room of the alerts about failures.
+//! All services share these findings. An alert for each service could take the room of the alerts about failures.
+
+use std::collections::BTreeSet;
 
 use super::round::{Round, list};
 use super::services::is_switched_off;
 use crate::outdated::select;
 use crate::records;
+use crate::scheduler::spares::why_missing;
 use skep_base::sys::order::Order as _;
+use skep_base::types::Selector;
 use skep_base::types::alert::{AlertSettings, Subject};
 use skep_base::types::finding::{Cause, Finding, FindingKey};
+use skep_base::types::object::TaskState;
 use skep_base::types::workload::image::without_digest;
 use skep_base::types::workload::outdated::{CheckFailure, ImageReport};
+use skep_base::types::workload::spare::SpareImage;
 
 /// A service, and what the detail of its finding says about it.
 type Affected<'a> = (&'a str, String);
@@ -51,6 +57,35 @@ pub(super) fn judge(round: &mut Round<'_>) {
                 login; the leader asks again within a day";
     let finding = describe(Cause::UncheckedImages, "the leader cannot check for a newer image of", hint, unchecked);
     round.conclude(FindingKey::UncheckedImages, report.checked_at.0, finding);
+}
+
+/// Adds the verdict on the services whose image is on only one node, because the other keepers cannot get it.
+pub(super) fn judge_spares(round: &mut Round<'_>) {
+    let state = round.state;
+    let mut affected = Vec::new();
+    for spare in records::list::<SpareImage>(state) {
+        let Some(service) = state.service(spare.service).filter(|service| !is_switched_off(service)) else { continue };
+        let mut holders = BTreeSet::new();
+        let mut reason = None;
+        for node in spare.keepers.iter().filter_map(|id| state.node(*id)) {
+            if let Some(why) = why_missing(state, node.id, &spare.image) {
+                reason = Some(format!("on {}: {why}", node.description.hostname));
+            } else {
+                holders.insert(node.id);
+            }
+        }
+        let Some(reason) = reason else { continue };
+        let running = state.tasks(Selector::Service(service.id)).filter(|task| task.status.state == TaskState::Running);
+        holders.extend(running.filter_map(|task| task.node_id));
+        // If no node has the image, the service has a finding of its own.
+        if holders.len() == 1 {
+            affected.push((service.spec.annotations.name.as_str(), reason));
+        }
+    }
+    let words = "a failover may fail, because no second node can keep the image of";
+    let hint = "deploy with `--with-registry-auth` to renew the login, or free space on the other nodes; they try again \
+                by themselves";
+    round.conclude_undated(FindingKey::SpareImages, describe(Cause::NoSpareImage, words, hint, affected));
 }
 
 /// Returns whether a failure is worth a message. A registry that is down or busy for a few hours is not.

@@ -71,6 +71,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
         keys::judge(round);
         schedules::judge(round, &troubles);
     }
+    images::judge_spares(round);
     judge_receivers(round);
     flapping::judge(round);
     let sites = sites::judge(round, &troubles);
