@@ -124,6 +124,20 @@ pub fn remove(state: &State, references: &[String]) -> Result<Vec<Operation>, St
     Ok(changed.values().flat_map(write).collect())
 }
 
+/// Returns the operations that remove the unused versions which the next push of their name would remove anyway. They
+/// change at most one name, so that they fit into a change.
+pub fn remove_outdated(state: &State) -> Vec<Operation> {
+    let users = Users::of(state);
+    for image in records::list::<PushedImage>(state) {
+        let stays = |(at, version): &(usize, &Version)| *at < 2 || !users.of_version(&image, version).is_empty();
+        let versions: Vec<_> = image.versions.iter().enumerate().filter(stays).map(|(_, it)| it.clone()).collect();
+        if versions.len() < image.versions.len() {
+            return records::put_admitted(state, &PushedImage { name: image.name, versions });
+        }
+    }
+    Vec::new()
+}
+
 /// Returns the ids of the images that are used by a service whose name does not begin with `STACK_`.
 pub fn used_outside(state: &State, stack: &str) -> BTreeSet<ObjectId> {
     let prefix = format!("{stack}_");

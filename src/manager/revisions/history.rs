@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::services;
 use crate::allocator::networks;
 use crate::https;
+use crate::images::names;
 use crate::orchestrator::{progress, readiness};
 use crate::records::{self, Rules as _};
 use crate::settings::changed_fields;
@@ -320,14 +321,44 @@ fn has_closed_login(state: &State, lease: &StackLease) -> bool {
 }
 
 /// Drops revisions until the history is within its limits. Returns false if that is not possible.
-///
-/// These revisions are never dropped:
+fn trim(history: &mut StackHistory, restored: Option<u64>) -> bool {
+    let spared_numbers = spared_revisions(history, restored);
+    while history.revisions.len() > MAX_REVISIONS || history.to_json().0.len() > StackHistory::LIMIT.bytes {
+        let Some(number) = next_to_drop(history, &spared_numbers) else { return false };
+        drop_revision(history, number);
+    }
+    true
+}
+
+/// Returns the operations that drop the old revisions which alone keep a pushed image. The revision to which
+/// `skep rollback` would return stays.
+pub(super) fn release_images(state: &State, stored: &StackHistory) -> Vec<Operation> {
+    let spared = spared_revisions(stored, stored.previous());
+    let needed: BTreeSet<&String> =
+        spared.iter().flat_map(|number| stored.specs_of(*number)).map(|kept| &kept.image).collect();
+    let is_releasable = |kept: &KeptSpec| !needed.contains(&kept.image) && names::look_up(state, &kept.image).is_some();
+    let mut updated = stored.clone();
+    for revision in &stored.revisions {
+        if stored.specs_of(revision.number).any(is_releasable) {
+            drop_revision(&mut updated, revision.number);
+        }
+    }
+    if updated == *stored {
+        return Vec::new();
+    }
+    let mut operations = remove_unused_specs(state, stored, &updated);
+    operations.extend(records::put_admitted(state, &updated));
+    operations.push(records::require_absent::<StackLease>(&stored.stack));
+    operations
+}
+
+/// Returns the revisions that are never dropped:
 ///
 /// - the newest revision;
 /// - the newest good revision, to which a failed deploy is rolled back;
 /// - the newest revision with the outcome `Succeeded` (a good revision may also be one that nobody waited for);
-/// - the revision `restored`, which a running rollback returns to.
-fn trim(history: &mut StackHistory, restored: Option<u64>) -> bool {
+/// - the revision `restored`, which a rollback returns to.
+fn spared_revisions(history: &StackHistory, restored: Option<u64>) -> Vec<u64> {
     let newest = history.revisions.last();
     let newest_good = history.revisions.iter().rfind(|revision| revision.is_good());
     let newest_succeeded = history.revisions.iter().rfind(|revision| revision.outcome == DeployOutcome::Succeeded);
@@ -336,12 +367,7 @@ fn trim(history: &mut StackHistory, restored: Option<u64>) -> bool {
     if let Some(restored_number) = restored {
         spared_numbers.push(restored_number);
     }
-
-    while history.revisions.len() > MAX_REVISIONS || history.to_json().0.len() > StackHistory::LIMIT.bytes {
-        let Some(number) = next_to_drop(history, &spared_numbers) else { return false };
-        drop_revision(history, number);
-    }
-    true
+    spared_numbers
 }
 
 /// Removes revision `number` from the history, with the specs that no other revision uses.

@@ -19,10 +19,12 @@ mod leases;
 pub mod migrations;
 mod risks;
 pub mod rollback;
+mod room;
 mod rules;
 
 pub use handover::{mark_written, note_write};
 pub use leases::StackLeaseReaper;
+pub use room::RevisionReaper;
 
 use std::collections::BTreeSet;
 

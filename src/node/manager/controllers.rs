@@ -195,6 +195,7 @@ impl Runner {
         if leads {
             let mut controllers = orchestrator::controllers(self.surveys.clone());
             controllers.push(Box::new(revisions::StackLeaseReaper::default()));
+            controllers.push(Box::new(revisions::RevisionReaper::default()));
             controllers.push(Box::new(SparePlanner::default()));
             controllers.push(Box::new(Finisher::default()));
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));

@@ -2,15 +2,16 @@
 
 use super::*;
 use skep_base::types::record::{Keys, Record, RecordRead};
+use skep_base::types::workload::disk::{Content, Disk, DiskReport, Space};
 use skep_base::types::workload::inputs::DeployInputs;
-use skep_base::types::workload::pushed::{Blob, Version};
+use skep_base::types::workload::pushed::{Blob, PushedImage, Version};
 use skep_base::types::workload::revision::DeployOutcome::{Detached, Failed, Found, Interrupted, Succeeded};
 use skep_base::types::workload::revision::LeaseAction::{Begin, Finish, Renew, RollBack};
 use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, RevisionSpec, StackHistory, StackLease,
 };
 use skep_base::types::workload::volumes::STACK_LABEL;
-use skep_base::types::{Code, Status};
+use skep_base::types::{Code, NodeId, Role, Status};
 use skep_manager::records;
 
 fn service(name: &str, version: u32) -> Spec {
@@ -233,6 +234,30 @@ fn a_revision_keeps_its_image_until_the_stack_is_removed() {
     step(&mut world, 1, Finish(Succeeded)).unwrap();
     assert_eq!((count::<StackHistory>(&world), count::<RevisionSpec>(&world)), (0, 0));
     remove(&mut world).unwrap();
+}
+
+#[test]
+fn old_revisions_with_pushed_images_yield_to_a_low_disk_of_a_manager() {
+    let mut world = shop();
+    for version in 2..=6 {
+        let digest = format!("sha256:{version:064}");
+        let idle =
+            Spec::replicated("web", 0).label(STACK_LABEL, "shop").container(|it| it.image = format!("app@{digest}"));
+        let blobs = vec![Blob { digest: digest.clone(), size: 1 }];
+        let pushed = Version { digest, media_type: String::new(), platforms: Vec::new(), blobs, pushed_ms: 0 };
+        world.try_write(WorkloadWrite::PutImage { name: "app".to_owned(), version: pushed }).unwrap();
+        deploy(&mut world, Succeeded, |world| world.update(&idle));
+    }
+    let space = Space { free_bytes: 100 << 20, total_bytes: 20 << 30, ..Space::default() };
+    let full = vec![Disk { holds: [Content::Data].into(), space, ..Disk::default() }];
+    world.commit(records::put(&world.state(), &DiskReport { node: NodeId(1), full }).unwrap());
+    world.settle();
+    assert_eq!(history(&world).revisions.len(), 6, "a worker has no pushed images");
+
+    world.change_node(1, |node| node.role = Role::Manager);
+    deploy(&mut world, Succeeded, |_| {});
+    assert_eq!(outcomes(&world), [(1, Succeeded), (5, Succeeded), (6, Succeeded)]);
+    assert_eq!(records::get::<PushedImage>(&world.state(), "app").unwrap().versions.len(), 2);
 }
 
 #[test]

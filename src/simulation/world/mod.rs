@@ -206,6 +206,7 @@ impl World {
         audit::enable();
         let mut all = controllers(self.surveys.clone());
         all.push(Box::new(revisions::StackLeaseReaper::default()));
+        all.push(Box::new(revisions::RevisionReaper::default()));
         all.push(Box::new(SparePlanner::default()));
         all.push(Box::new(Finisher::default()));
         if self.has_alerts {
