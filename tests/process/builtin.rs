@@ -527,10 +527,11 @@ fn a_deploy_replaces_tasks_only_if_the_tag_has_a_new_image() {
     let running = site.await_running("s_app", 2);
     site.host
         .sh("nft add table ip cut; nft add chain ip cut in '{ type filter hook input priority 0; }'
-        nft add rule ip cut in tcp dport 5000 drop")
+        nft add rule ip cut in tcp dport 5000 reject with tcp reset")
         .ok();
     assert!(deploy("").stderr.contains("cannot look up the digest"));
     assert!(deploy("--resolve-image always").stderr.contains("cannot look up the newest image"));
+    site.host.sh("nft insert rule ip cut in tcp dport 5000 drop").ok();
     assert_eq!(ids(), second);
     for pid in pids(&running) {
         signal(pid, Signal::KILL);

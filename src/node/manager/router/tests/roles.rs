@@ -636,6 +636,7 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (Request::Push { blobs: Vec::new() }, OWN),
             (blob('2'), OWN),
             (blob('4'), FOREIGN),
+            (look_up(&[]), OWN),
             (Request::Collect, ADMINS),
             (Request::Doctor { node: FIRST }, ADMINS),
             (Request::MachineUsage { node: FIRST }, ADMINS),
@@ -651,6 +652,17 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (Request::Replicate { blobs: Vec::new() }, NODES),
         ],
     );
+}
+
+fn look_up(names: &[&str]) -> Request {
+    let images = names.iter().map(|name| ((*name).to_owned(), Sensitive::default())).collect();
+    Request::LookUpImages { images, reads_config: false }
+}
+
+#[test]
+fn a_manager_looks_up_for_a_deployer_only_the_repositories_of_its_services() {
+    let narrowed = World::new().stream(principals()[1], look_up(&["nginx:2", "registry.test/nginx:1", "bank/app"]));
+    assert_eq!(narrowed.ok(), Some(look_up(&["nginx:2"])));
 }
 
 fn events(query: &str) -> Request {
