@@ -41,21 +41,21 @@ jobs:
       options: --privileged --cgroupns host --init
       volumes: [/tmp]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrades build each release from its commit.
           fetch-depth: 0
           persist-credentials: false
       # The checkout belongs to the runner's user, and the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: .ci/run --all "$PART"
         env:
           PART: ${{ matrix.part }}
       - if: failure() && (matrix.part == 'compat' || matrix.part == 'life')
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs-${{ matrix.part }}
           path: |
