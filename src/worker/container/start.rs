@@ -18,6 +18,7 @@ use crate::executor::stores::check_other_store;
 use crate::executor::volumes::STACK_LABEL;
 use crate::executor::{Launch, read_only_socket};
 use crate::oci::bundle::Plan;
+use crate::oci::emptied;
 use crate::oci::job::Job;
 use crate::oci::volumes::{self, Volumes};
 use crate::shim::{self, Answer, ApiTarget, Call, JournalFields, Needs, Reservation, layout};
@@ -32,7 +33,7 @@ use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::network::overlays_of;
 use skep_base::types::workload::process::{check_ulimits, unknown_log_options};
 use skep_base::types::workload::survey::{Query, Survey};
-use skep_base::types::workload::volumes::check_not_vanished;
+use skep_base::types::workload::volumes::{check_not_vanished, existing_names};
 
 /// The task's spec, unless it asks for what only an engine has. It is checked before the image is pulled.
 pub fn check(task: &Task) -> Result<&ContainerSpec, String> {
@@ -95,6 +96,10 @@ fn prepare(
     let is_only_there = |name: &str| Ok::<_, String>(!all_volumes.is_whole(name)? && engine_has_volume(shared, name));
     ignored.0.extend(check_other_store(task, &node.hostname, is_only_there)?);
     check_not_vanished(task, |name| all_volumes.is_whole(name))?;
+    for name in existing_names(task) {
+        let contents = all_volumes.dir(name)?.join(volumes::DATA);
+        emptied::check(name, || shared.shim.is_emptied(&contents), || shim::is_volume_in_use(&node.data_dir, name))?;
+    }
     shared.shim.check_paths(task, &node.hostname)?;
     let drivers = inspect_volumes(&all_volumes, spec, &mut ignored)?;
     let sockets = [layout::api_socket(&node.data_dir, false)];

@@ -28,6 +28,7 @@ use super::mount_point;
 use super::paths::is_empty;
 use crate::oci::bundle::VOLUMES_DIR;
 use crate::oci::copy_up::copy_volume;
+use crate::oci::emptied;
 use crate::oci::volumes::{DATA, disk_usage};
 use skep_base::image::space::check_space;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
@@ -132,6 +133,7 @@ impl Copies {
     /// Moves `contents` into `area`, and records it as a replaced copy. Returns the copy's path, or `None` if
     /// `contents` was an empty directory.
     pub fn set_aside(&self, contents: &Path, area: &Area) -> io::Result<Option<PathBuf>> {
+        emptied::forget(contents)?;
         let record = self.begin(area)?;
         let moved = fs::rename(contents, record.dir.join(OLD)).and_then(|()| sync_parent(contents));
         // Call `settle` even if the rename has failed. It then finds no data, and deletes the record.
@@ -224,6 +226,7 @@ impl Staged<'_> {
     /// at which the former contents are kept, or `None` if there were none.
     pub fn install(mut self, contents: &Path, generation: u64) -> io::Result<Option<PathBuf>> {
         self.label_as(contents)?;
+        emptied::forget(contents)?;
         let new = self.path();
         let old = self.record.dir.join(OLD);
         let generation_file = file_of(&self.copies.dir, &self.copies.name, GENERATION);

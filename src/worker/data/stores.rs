@@ -15,6 +15,7 @@ use crate::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
 use crate::executor::stores::{Containers, StoreSetup, docker_roots, podman_root, remember_root};
 use crate::executor::volumes::STACK_LABEL;
 use crate::linux::procfs;
+use crate::oci::emptied;
 use crate::oci::paths::cannot;
 use crate::oci::volumes::{DATA, Volumes};
 use skep_base::http::encode_path;
@@ -124,6 +125,7 @@ impl Stores {
         }
         Ok(Some(Found {
             is_in_other_store: !std::ptr::eq(copy.store, self.of_tasks(is_process)),
+            is_emptied: matches!(&copy.backing, Backing::Directory(dir) if emptied::is_emptied(dir)),
             writers: self.writers_of_volume(&copy),
             project: [PROJECT_LABEL, STACK_LABEL].iter().find_map(|key| copy.labels.get(*key).cloned()),
             ..self.describe(&copy)?

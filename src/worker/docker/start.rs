@@ -158,6 +158,7 @@ impl Task {
 
         step.shared.shim.check_paths(&launch.task, &step.shared.node.hostname)?;
         let mut warnings = volumes::prepare(&step.engine, &launch.task, spec, &step.shared.node)?;
+        self.record.volume_dirs = volumes::check_not_emptied(step, &launch.task, spec)?;
         let seccomp_file = match spec.privileges.as_ref().and_then(|privileges| privileges.seccomp.as_ref()) {
             Some(Seccomp::Custom(profile)) if step.engine.is_podman => {
                 Some(step.shared.records.save_seccomp(self.id, profile).map_err(unwritable)?)

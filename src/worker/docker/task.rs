@@ -561,6 +561,7 @@ impl Task {
             if std::mem::take(&mut self.record.uses_shim) {
                 shared.shim.notify(Call::Release(self.id));
             }
+            super::volumes::note_files(shared, std::mem::take(&mut self.record.volume_dirs));
             shared.networks.release(engine, &self.record.member)?;
             self.record.is_released = true;
             self.save(shared);

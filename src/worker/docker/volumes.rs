@@ -3,20 +3,24 @@
 //! An engine ignores the options in a mount if the volume exists, and Podman always does. Nothing here deletes a volume.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, if_found, text};
 use super::start::Obstacle;
+use super::table::Shared;
+use super::task::Step;
 use crate::executor::NodeInfo;
 use crate::executor::container::DATA_DIR_LABEL;
 use crate::executor::stores::{check_other_store, remember_root};
 use crate::executor::volumes::{STACK_LABEL, difference};
+use crate::oci::emptied;
+use crate::oci::job::Job;
 use crate::oci::volumes::Volumes;
-use skep_base::http::encode_path;
+use skep_base::http::{Query, encode_path};
 use skep_base::types::object::{ContainerSpec, Driver, MountKind, Task, VolumeOptions};
-use skep_base::types::workload::volumes::check_not_vanished;
+use skep_base::types::workload::volumes::{check_not_vanished, existing_names, is_pinned};
 
 /// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
 pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> Result<Vec<String>, Obstacle> {
@@ -37,6 +41,48 @@ pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeIn
         warnings.extend(compare(engine, &mount.source, volume, &found).map_err(Obstacle::Reject)?);
     }
     Ok(warnings)
+}
+
+/// Fails if a pinned volume has lost its files while no task was using it. Returns the directories of the task's pinned
+/// volumes, for [`note_files`].
+pub fn check_not_emptied(step: &Step<'_>, task: &Task, spec: &ContainerSpec) -> Result<Vec<PathBuf>, Obstacle> {
+    let mut dirs = Vec::new();
+    for mount in spec.local_volumes() {
+        let name = mount.source.as_str();
+        let was_used = existing_names(task).any(|existing| existing == name);
+        if !was_used && !is_pinned(&task.service_annotations.labels) {
+            continue;
+        }
+        let Some(volume) = find(&step.engine, name)? else { continue };
+        // The directory of a volume with options has its files only while a container runs.
+        let has_options = volume["Options"].as_object().is_some_and(|options| !options.is_empty());
+        let dir = PathBuf::from(text(&volume["Mountpoint"]));
+        if has_options || !dir.is_absolute() {
+            continue;
+        }
+        if was_used {
+            emptied::check(name, || step.shared.shim.is_emptied(&dir), || is_in_use(step, name, &dir))?;
+        }
+        dirs.push(dir);
+    }
+    Ok(dirs)
+}
+
+/// Notes which of these directories of volumes have files, after their task has ended.
+pub fn note_files(shared: &Shared, dirs: Vec<PathBuf>) {
+    if !dirs.is_empty()
+        && let Err(why) = shared.shim.run_job::<()>(&Job::NoteFiles(dirs))
+    {
+        debug!("cannot note whether a task has left files in its volumes: {why}");
+    }
+}
+
+/// Whether a running container mounts a volume, or a task has ended whose files are not noted yet.
+fn is_in_use(step: &Step<'_>, name: &str, dir: &Path) -> bool {
+    let filters = json!({ "volume": [name] }).to_string();
+    let target = format!("/containers/json?{}", Query::default().with("filters", filters.as_str()));
+    let is_mounted = step.engine.call("GET", &target, None).is_ok_and(|running| running.get(0).is_some());
+    is_mounted || step.shared.records.peek_all().iter().any(|record| record.volume_dirs.iter().any(|own| own == dir))
 }
 
 fn find(engine: &Engine, name: &str) -> Result<Option<Value>, EngineError> {

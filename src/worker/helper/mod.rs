@@ -116,6 +116,13 @@ fn answer() -> io::Result<()> {
             let found: BTreeMap<_, _> = paths.iter().map(|path| (path, oci::devices::exists(path))).collect();
             send(&connection, &Ok::<_, String>(found))
         }
+        Job::NoteFiles(dirs) => {
+            for dir in &dirs {
+                oci::emptied::note(dir);
+            }
+            send(&connection, &Ok::<(), String>(()))
+        }
+        Job::IsEmptied(dir) => send(&connection, &Ok::<bool, String>(oci::emptied::is_emptied(&dir))),
         Job::DiskUsage(dir) => {
             let bytes = dir.exists().then(|| oci::volumes::disk_usage(&dir)).transpose();
             send(&connection, &bytes.map_err(cannot(&format!("measure {}", dir.display()))))

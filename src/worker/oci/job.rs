@@ -41,6 +41,10 @@ pub enum Job {
     /// As [`Self::Exec`], for the first process of a one-off task's container.
     Attach(ObjectId, Option<WindowSize>),
     DeleteDiscardedVolumes,
+    /// Notes whether these directories of volumes have files, after their task has ended.
+    NoteFiles(Vec<PathBuf>),
+    /// Answered with whether this directory of a volume has lost all its files since that note.
+    IsEmptied(PathBuf),
     /// Answered with whether each path is a device, or a directory of them.
     Devices(BTreeSet<String>),
     /// Answered with the bytes that a directory takes on its file system.

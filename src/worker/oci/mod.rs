@@ -27,6 +27,7 @@
 //! | `copy_up` | gives an empty volume the files of the image, or of another volume |
 //! | `targets` | follows the links in the targets of mounts, and keeps them out of the kernel's file systems |
 //! | `volumes` | named volumes, and the options of the `local` driver |
+//! | `emptied` | notices that a volume has lost its files while no task was using it |
 //! | `fstab` | waits for a disk that is not mounted yet |
 //! | `mounts` | the root file system, and what is mounted into it |
 //! | `terminal` | the terminal of a container |
@@ -42,6 +43,7 @@ pub mod capabilities;
 mod config;
 pub mod copy_up;
 pub mod devices;
+pub mod emptied;
 pub mod exec;
 pub mod filters;
 mod fstab;

@@ -60,7 +60,7 @@
 //! | `protocol` | the messages between the daemon and the shim |
 //! | `manager_access` | the credentials and addresses with which the shim reaches a manager |
 //! | `routing` | reads where the swarm's tasks are while no daemon is connected |
-//! | `volumes` | gives a process its named volumes |
+//! | `volumes` | gives a process its named volumes, and knows which tasks use a volume |
 //! | `pending` | finds the user and the volumes of a process, off the loop |
 //! | `prepare` | **starts the process of a task** |
 //! | `probe` | one run of a health check |
@@ -113,4 +113,4 @@ pub use manager_access::ManagerAccess;
 pub use record::Record;
 pub use server::{ServeOptions, serve, stop};
 pub use spec::ContainerSpec;
-pub(crate) use volumes::processes_with_volume;
+pub(crate) use volumes::{is_volume_in_use, processes_with_volume};

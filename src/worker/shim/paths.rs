@@ -1,4 +1,4 @@
-//! Checks the sources of a container's bind mounts before either executor creates it.
+//! Checks the sources of a container's mounts before either executor creates it.
 //!
 //! A helper of the shim looks at them, because the daemon's unit hides some directories.
 
@@ -11,6 +11,12 @@ use skep_base::types::workload::survey::{Query, Survey};
 use skep_base::types::workload::volumes::paths::{self, Absence, ExpectedPaths};
 
 impl ShimHandle {
+    /// Whether the directory of a volume has lost all its files since a task last ended. A shim that is too old for the
+    /// question has noted nothing either.
+    pub(crate) fn is_emptied(&self, contents: &Path) -> bool {
+        self.run_job(&Job::IsEmptied(contents.to_owned())).unwrap_or(false)
+    }
+
     /// Refuses a claimed path that has vanished, and a managed path with a link.
     pub(crate) fn check_paths(&self, task: &Task, hostname: &str) -> Result<(), String> {
         let label = task.annotations.labels.get(paths::EXPECTED_LABEL);

@@ -216,6 +216,9 @@ fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String
     }
     announce("the home directory of its user".to_owned())?;
     let home = accounts.home(credentials.uid).filter(|home| home.is_dir());
+    for name in &spec.existing_volumes {
+        volumes::check_not_emptied(name)?;
+    }
     let mut volumes = Vec::new();
     for mount in &spec.volumes {
         let go_on = || announce(format!("volume {}, which another task may be preparing", mount.source));

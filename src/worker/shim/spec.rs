@@ -19,7 +19,7 @@ use skep_base::types::labels::{DRAIN, KEEPS_UNHEALTHY};
 use skep_base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
 use skep_base::types::workload::details::Notes;
 use skep_base::types::workload::process::{Rotation, signal_number};
-use skep_base::types::workload::volumes::check_not_vanished;
+use skep_base::types::workload::volumes::{check_not_vanished, existing_names};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ProcessSpec {
@@ -58,6 +58,9 @@ pub struct ProcessSpec {
     pub configs: Vec<FileSpec>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Mount>,
+    /// The names of the pinned volumes with which a task has run before.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub existing_volumes: Vec<String>,
     /// For its notes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -144,6 +147,7 @@ impl ProcessSpec {
             secrets: files(&launch.secrets),
             configs: files(&launch.configs),
             volumes: container.mounts.clone(),
+            existing_volumes: existing_names(task).map(str::to_owned).collect(),
             warnings: ignored.0,
             restart: launch.restart.clone(),
         })

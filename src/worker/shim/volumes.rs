@@ -13,6 +13,8 @@ use rustix::mount::MountFlags;
 use super::layout::Layout;
 use super::record::Record;
 use crate::linux::user::Credentials;
+use crate::oci::bundle::Bundle;
+use crate::oci::emptied;
 use crate::oci::paths::cannot;
 use crate::oci::volumes::{DATA, Volumes};
 use skep_base::types::ObjectId;
@@ -92,4 +94,37 @@ pub fn processes_with_volume(data_dir: &Path, name: &str) -> Vec<ObjectId> {
     let is_live = |record: &Record| !record.status.state.is_terminal();
     let tasks = layout.task_ids().unwrap_or_default().into_iter();
     tasks.filter(|id| Record::load(&layout.task(*id)).filter(is_live).is_some_and(has_volume)).collect()
+}
+
+/// Whether a process or a built-in container of a node has this volume now.
+pub fn is_volume_in_use(data_dir: &Path, name: &str) -> bool {
+    let layout = Layout::of(data_dir);
+    layout.task_ids().unwrap_or_default().into_iter().any(|id| {
+        let dir = layout.task(id);
+        let live_record = Record::load(&dir).filter(|record| !record.status.state.is_terminal());
+        live_record.is_some_and(|record| volume_names(&record, &dir).iter().any(|own| own == name))
+    })
+}
+
+/// Fails if a volume has lost its files while no task was using it. The working directory is the shim's.
+pub fn check_not_emptied(name: &str) -> Result<(), String> {
+    let data_dir = Path::new("..");
+    let contents = Volumes::of(data_dir).dir(name)?.join(DATA);
+    emptied::check(name, || emptied::is_emptied(&contents), || is_volume_in_use(data_dir, name))
+}
+
+/// Notes which volumes of a task have files, once its processes have ended. The working directory is the shim's.
+pub fn note_files(record: &Record, task_dir: &Path) {
+    for name in volume_names(record, task_dir) {
+        if let Some(contents) = Volumes::of(Path::new("..")).contents(&name) {
+            emptied::note(&contents);
+        }
+    }
+}
+
+/// Returns the named volumes of a process or a built-in container.
+fn volume_names(record: &Record, task_dir: &Path) -> Vec<String> {
+    let Ok(plan) = Bundle(task_dir).plan() else { return record.directories.volume_names.clone() };
+    let volumes = plan.description.mounts.iter().filter(|mount| matches!(mount.kind, MountKind::Volume(_)));
+    volumes.map(|mount| mount.source.clone()).collect()
 }

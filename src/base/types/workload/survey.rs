@@ -85,6 +85,9 @@ pub struct Found {
     pub kind: SourceKind,
     /// Whether the source is a directory without entries. In a path, placeholders such as `.keep` do not count.
     pub is_empty: bool,
+    /// Whether the volume had files when a task last ended, and has none now.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_emptied: bool,
     /// Whether the volume is in a store that the node's tasks do not use. For example, Docker has the volume, but the
     /// node runs built-in containers.
     pub is_in_other_store: bool,

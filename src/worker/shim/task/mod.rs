@@ -538,6 +538,7 @@ impl Task {
         if let Some(error) = self.record.container.as_mut().map_or(&mut self.rejection, |it| &mut it.rejection).take() {
             self.reject(error + if was_out_of_memory { "; its memory limit is too low" } else { "" }, context);
         } else {
+            super::volumes::note_files(&self.record, &self.dir);
             self.release(context);
             let seen = self.record.exit.filter(|exit| *exit != Exit::Unknown);
             let exit = seen.or_else(|| keeper::exit(&self.dir)).unwrap_or(Exit::Unknown);

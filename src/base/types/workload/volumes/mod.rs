@@ -220,13 +220,18 @@ pub fn path_of(name: &str) -> Option<&str> {
     path.starts_with('/').then_some(path)
 }
 
+/// Returns the volumes in the task's [`EXISTING_LABEL`].
+pub fn existing_names(task: &Task) -> impl Iterator<Item = &str> {
+    task.annotations.labels.get(EXISTING_LABEL).into_iter().flat_map(|names| names.split(','))
+}
+
 /// Fails if a volume in the task's [`EXISTING_LABEL`] is missing on this node. Otherwise the task would get a new,
 /// empty volume in place of its data. `exists` looks for one volume.
 pub fn check_not_vanished<E: From<String>>(
     task: &Task,
     mut exists: impl FnMut(&str) -> Result<bool, E>,
 ) -> Result<(), E> {
-    for name in task.annotations.labels.get(EXISTING_LABEL).into_iter().flat_map(|names| names.split(',')) {
+    for name in existing_names(task) {
         if !exists(name)? {
             return Err(E::from(format!(
                 "{}; bring its data back, or start with an empty one after `skep volume release {name}`",

@@ -1,0 +1,115 @@
+//! Notices that a volume has lost all its files while no task was using it.
+//!
+//! When a task ends, the node looks into its volumes, and keeps a marker beside each `_data` directory that has files.
+//! A cache or a queue that its own task has emptied therefore has no marker. Engines give each volume such a directory
+//! too, and delete the marker with the volume.
+//!
+//! After a loss of power the node looks only once it is back, so it blames what is missing by then on the task.
+//!
+//! Looking into a volume needs the capabilities of the shim.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::volumes::DATA;
+use skep_base::types::workload::legacy::sentences::vanished;
+
+/// Notes whether the directory `contents` has files, after a task that mounted it has ended.
+pub fn note(contents: &Path) {
+    let Some(marker) = marker_of(contents) else { return };
+    let noted = match (has_files(contents), marker.exists()) {
+        (true, false) => File::create(marker).map(drop),
+        (false, true) => fs::remove_file(marker),
+        _ => Ok(()),
+    };
+    if let Err(error) = noted {
+        warn!("cannot note whether {} has files: {error}", contents.display());
+    }
+}
+
+/// Forgets that `contents` had files, because skep replaces or removes them on purpose.
+pub fn forget(contents: &Path) -> io::Result<()> {
+    match marker_of(contents) {
+        Some(marker) if marker.exists() => fs::remove_file(marker),
+        _ => Ok(()),
+    }
+}
+
+/// Whether `contents` had files when a task last ended, and has none now.
+pub fn is_emptied(contents: &Path) -> bool {
+    marker_of(contents).is_some_and(|marker| marker.exists()) && !has_files(contents)
+}
+
+/// Fails if the volume `name` was emptied, unless a task that still uses it may have done that.
+pub fn check(name: &str, is_emptied: impl Fn() -> bool, is_in_use: impl FnOnce() -> bool) -> Result<(), String> {
+    if !is_emptied() || is_in_use() {
+        return Ok(());
+    }
+    // The task that has emptied it may have ended since the first look.
+    if !is_emptied() {
+        return Ok(());
+    }
+    Err(format!(
+        "{}: it is empty, but had files when its last task ended; bring its data back, or start without it after `skep \
+         volume accept {name}`",
+        vanished(name)
+    ))
+}
+
+/// Returns the path of the marker, or `None` if `contents` is not the directory of a volume.
+fn marker_of(contents: &Path) -> Option<PathBuf> {
+    contents.ends_with(DATA).then(|| contents.with_file_name(MARKER))
+}
+
+/// Whether a tree has anything but directories. Some databases keep their files in a subdirectory of the volume. A tree
+/// that is too large for a quick look, or that cannot be read, counts as having files.
+fn has_files(top: &Path) -> bool {
+    let mut pending = vec![top.to_owned()];
+    let mut seen = 0;
+    while let Some(directory) = pending.pop() {
+        let entries = match fs::read_dir(directory) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(_) => return true,
+        };
+        for entry in entries {
+            let Ok(entry) = entry else { return true };
+            seen += 1;
+            if seen > MAX_DIRECTORIES || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                return true;
+            }
+            pending.push(entry.path());
+        }
+    }
+    false
+}
+
+const MARKER: &str = "skep-had-files";
+/// The shim looks on its loop, so the number of directories that it reads must be small.
+const MAX_DIRECTORIES: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_files_that_go_while_no_task_uses_the_volume_are_a_loss() {
+        let volume = tempfile::tempdir().unwrap();
+        let contents = volume.path().join(DATA);
+        let rows = contents.join("18/rows");
+        let may_start = |is_in_use| check("db", || is_emptied(&contents), || is_in_use).is_ok();
+        fs::create_dir_all(contents.join("18")).unwrap();
+        let excuses: [fn(&Path); 2] = [note, |contents| forget(contents).unwrap()];
+        for excuse in excuses {
+            fs::write(&rows, "").unwrap();
+            note(&contents);
+            assert!(may_start(false));
+            fs::remove_file(&rows).unwrap();
+            assert!(!may_start(false));
+            assert!(may_start(true));
+            excuse(&contents);
+            assert!(may_start(false));
+        }
+    }
+}
