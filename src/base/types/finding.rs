@@ -108,6 +108,8 @@ pub enum FindingKey {
     Backup(String),
     /// The default schedule of one volume's backups, by the name of that part.
     BackupSchedule(String),
+    /// A loss of data in the volume or path with this claim name.
+    Loss(String),
     /// The backup repository as a whole.
     Repository,
     Receiver(ObjectId),
@@ -204,6 +206,8 @@ pub enum Cause {
     KeyExpires,
     DiskFull,
     DiskNearlyFull,
+    /// A volume has lost data, and nobody has confirmed that.
+    DataLoss,
     Backup,
     Certificate,
     /// A manager has no lego that can use the swarm's DNS provider.
@@ -382,6 +386,7 @@ impl FindingKey {
             "lego" => Self::Lego(rest.parse().ok()?),
             "backup" => Self::Backup(rest.to_owned()),
             "backup-schedule" => Self::BackupSchedule(rest.to_owned()),
+            "loss" => Self::Loss(rest.to_owned()),
             "receiver" => Self::Receiver(rest.parse().ok()?),
             // The key of a series begins with the serialized name of its cause.
             _ => Self::Flaps(serde_json::from_value(prefix.into()).ok()?, rest.parse().ok()?),
@@ -415,6 +420,7 @@ impl fmt::Display for FindingKey {
             Self::Lego(node) => write!(f, "lego/{node}"),
             Self::Backup(part) => write!(f, "backup/{part}"),
             Self::BackupSchedule(part) => write!(f, "backup-schedule/{part}"),
+            Self::Loss(name) => write!(f, "loss/{name}"),
             Self::Repository => f.write_str("repository"),
             Self::Receiver(receiver) => write!(f, "receiver/{receiver}"),
             Self::SpareImages => f.write_str("spare-images"),
@@ -464,7 +470,7 @@ impl Cause {
             Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
             Self::NodeCheck | Self::KeyExpires => AlertKind::Maintenance,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
-            Self::Backup | Self::SlowBackup => AlertKind::Backup,
+            Self::DataLoss | Self::Backup | Self::SlowBackup => AlertKind::Backup,
             Self::Certificate | Self::LegoUnfit => AlertKind::Certificate,
             Self::ReceiverFails => AlertKind::Receiver,
             Self::NoSpareImage | Self::UncheckedImages | Self::OutdatedImages => AlertKind::Images,

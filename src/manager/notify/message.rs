@@ -325,6 +325,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::KeyExpires => "no user's key needs a renewal any more".to_owned(),
         Cause::JobFailed => format!("a run of {name} has succeeded"),
         Cause::DiskFull | Cause::DiskNearlyFull => format!("{name} has disk space again"),
+        Cause::DataLoss => format!("{name} no longer has a loss of data to confirm"),
         Cause::Backup => format!("the backups of {name} work again"),
         Cause::SlowBackup => format!("slow backups no longer limit {name} to daily backups"),
         Cause::Certificate => format!("{name} has a good certificate"),

@@ -211,7 +211,7 @@ impl Controller for Orchestrator {
                 // A move's hold may replace a backup's, which has stopped fewer tasks.
                 let former = old.and_then(volumes::holds::held).and_then(|it| Some(it.hold?.id));
                 let began = new.and_then(volumes::holds::held).filter(|it| it.hold.map(|hold| hold.id) != former);
-                if let Some(claim) = began {
+                if let Some(claim) = began.or_else(|| new.and_then(volumes::holds::blocked)) {
                     for task in state.tasks(Selector::Node(claim.node.into())) {
                         self.mark(task);
                     }

@@ -1,7 +1,6 @@
 //! The registry: every kind of record, with its rules.
 
 use super::rules::{Entry, Limit, Rules, Series};
-use skep_base::types::Status;
 use skep_base::types::access::Permission;
 use skep_base::types::alert::{Alert, AlertSettings};
 use skep_base::types::flaps::Flaps;
@@ -28,6 +27,7 @@ use skep_base::types::workload::stream;
 use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::paths::StackData;
 use skep_base::types::workload::volumes::{self, Claim};
+use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
 pub(super) static KINDS: &[Entry] = &[
@@ -99,6 +99,17 @@ impl Rules for Claim {
             loss: _,
         } = &self;
         self
+    }
+
+    /// Lets a client accept a loss, and change nothing else.
+    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        if let Some(old) = old
+            && old.loss.is_some()
+            && new == Some(&Self { loss: None, ..old.clone() })
+        {
+            return Ok(());
+        }
+        Err(Status::new(Code::InvalidArgument, format!("{}s cannot be changed this way", Self::NOUN)))
     }
 
     fn series(&self) -> Option<Series> {

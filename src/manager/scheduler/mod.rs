@@ -340,6 +340,12 @@ impl<'a> Round<'a, '_> {
         if names.iter().any(|name| self.volumes.contains(name)) || follows_other_claims && !self.volumes.is_empty() {
             return;
         }
+        for claim in &claims {
+            if let Some(loss) = claim.blocking_loss() {
+                let error = format!("{}; {}", loss.describe(&claim.name), loss.hint(&claim.name));
+                return self.explain(task, Some(TaskCause::DataInDoubt), "waiting for its data", &error, batch);
+            }
+        }
         if !self.search_for_data(task, &ties, batch) {
             return;
         }

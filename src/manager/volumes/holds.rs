@@ -71,13 +71,23 @@ pub fn held(record: StoredRecord<'_>) -> Option<Claim> {
     record.decode::<Claim>().filter(|claim| claim.hold.is_some())
 }
 
-/// Returns whether a task has to stop because one of its claims is held. A backup stops only the tasks that can write.
+/// Returns the claim in a record, if the record is a claim whose tasks wait for the decision on a loss.
+pub fn blocked(record: StoredRecord<'_>) -> Option<Claim> {
+    if record.kind() != Claim::KIND {
+        return None;
+    }
+    record.decode::<Claim>().filter(|claim| claim.blocking_loss().is_some())
+}
+
+/// Returns whether a task has to stop because one of its claims is held, or waits for the decision on a loss. A backup
+/// stops only the tasks that can write.
 pub fn must_stop(state: &State, task: &Task) -> bool {
     if task.node_id.is_none() || task.status.state.is_terminal() {
         return false;
     }
-    let mut held = claims(state, task).into_iter().filter(|claim| claim.hold.is_some());
-    held.any(|claim| claim.backup_hold().is_none() || mounts::can_write(task, &claim.name))
+    let is_held =
+        |claim: &Claim| claim.hold.is_some() && (claim.backup_hold().is_none() || mounts::can_write(task, &claim.name));
+    claims(state, task).iter().any(|claim| is_held(claim) || claim.blocking_loss().is_some())
 }
 
 /// Returns the tasks that may still use a claim's volume. The list is empty if the claim's node is down, because such a
@@ -164,6 +174,7 @@ pub fn commit(
             claim.exists = *exists;
             claim.generation = hold.generation;
             claim.mount_point = None;
+            claim.loss = None;
         }
         operations.extend(records::put_admitted(state, &claim));
     }

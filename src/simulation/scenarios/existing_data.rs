@@ -3,6 +3,7 @@
 use super::*;
 use skep_base::types::object::{BindOptions, Mount, MountKind, Runtime};
 use skep_base::types::workload::survey::{Found, WritingContainer};
+use skep_base::types::workload::volumes::loss::UnconfirmedLoss;
 use skep_base::types::workload::volumes::{LABEL, PIN, STACK_LABEL};
 use skep_base::types::{Code, NodeId, Status};
 
@@ -228,5 +229,24 @@ fn a_task_waits_for_a_vanished_path_until_it_is_back_or_released() {
     start_anew(&mut world);
     check_waits(&mut world, "a", "`skep volume release app:/mnt/db --node n2`");
     world.try_write(WorkloadWrite::ReleaseVolume { name: NAME.to_owned(), node: Some("n2".to_owned()) }).unwrap();
+    check_runs(&mut world, "a", [0, 1, 0]);
+}
+
+#[test]
+fn the_tasks_of_a_node_with_an_older_disk_stop_and_wait_until_the_loss_is_accepted() {
+    let mut world = swarm();
+    claim(&mut world, "data", 2).unwrap();
+    world.create(&pinned("a", "data"));
+    check_runs(&mut world, "a", [0, 1, 0]);
+    let set_loss = |world: &mut World, loss| {
+        let state = world.state();
+        let mut claim = skep_manager::volumes::find(&state, "data").unwrap();
+        claim.loss = loss;
+        world.commit(skep_manager::records::put_admitted(&state, &claim));
+    };
+
+    set_loss(&mut world, Some(UnconfirmedLoss::of_rolled_back_node(Default::default())));
+    check_waits(&mut world, "a", "`skep volume accept data`");
+    set_loss(&mut world, None);
     check_runs(&mut world, "a", [0, 1, 0]);
 }

@@ -30,6 +30,7 @@ mod dns;
 mod flapping;
 mod images;
 mod keys;
+mod losses;
 mod mounted;
 mod network;
 mod nodes;
@@ -60,6 +61,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     nodes::judge_disks(round);
     deploys::judge_stacks(round, &troubles);
     backups::judge(round, &troubles);
+    losses::judge(round);
     certificates::judge(round);
     mounted::judge(round);
     dns::judge(round);

@@ -41,6 +41,10 @@ pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
         // An import or a restore is the way back when the node is lost.
         if intent.is_move && !is_restore {
             usable(state, claim.node)?;
+            // New data ends a loss, but a move would only take the doubtful data along.
+            if let Some(loss) = claim.undecided_loss() {
+                return Err(refused(loss.describe(&claim.name)).with_hint(loss.hint(&claim.name)));
+            }
         }
         check_tasks(state, &tied, claim, target)?;
     }

@@ -60,11 +60,6 @@ impl UnconfirmedLoss {
         Self { kind: LossKind::NodeRolledBack, noticed_at, saved_at: None }
     }
 
-    /// Whether the volume's tasks and backups wait for the decision.
-    pub fn blocks_use(&self) -> bool {
-        self.kind == LossKind::NodeRolledBack
-    }
-
     /// Returns a sentence that says what has happened to the volume `name`.
     pub fn describe(&self, name: &str) -> String {
         format!("volume {name} {}", self.kind.text())

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use self::loss::UnconfirmedLoss;
+use self::loss::{LossKind, UnconfirmedLoss};
 use self::transfer::Hold;
 use super::legacy::sentences::vanished;
 use crate::types::NodeId;
@@ -138,6 +138,16 @@ impl Claim {
         let stays_inside = self.real_path.as_ref().is_none_or(|real| transfer::contains(real_outer, real));
         let is_same_path = path_of(&outer.name) == path_of(&self.name);
         stays_inside || is_same_path
+    }
+
+    /// Returns the loss for which the volume's tasks and backups wait.
+    pub fn blocking_loss(&self) -> Option<UnconfirmedLoss> {
+        self.loss.filter(|loss| loss.kind == LossKind::NodeRolledBack)
+    }
+
+    /// Returns the loss that is an alert until a person decides.
+    pub fn undecided_loss(&self) -> Option<UnconfirmedLoss> {
+        self.loss.filter(|loss| loss.kind.needs_decision())
     }
 
     /// Returns the hold if it belongs to a backup. A backup installs no new copy, so its hold has the generation 0.

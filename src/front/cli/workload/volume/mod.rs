@@ -1,6 +1,7 @@
 //! `skep volume`: lists, claims, releases and removes pinned volumes. The submodules export, import, move and restore
 //! their data.
 
+mod accept;
 mod archive;
 pub mod nodes;
 pub mod relocate;
@@ -59,6 +60,11 @@ pub enum VolumeCommand {
     Move(relocate::MoveArgs),
     /// Bring a volume back from its backup, with the volumes that are tied to it; also if its node is lost
     Restore(restore::RestoreArgs),
+    /// Go on with a volume that has lost data: end its alert, and let its tasks start
+    Accept {
+        /// A volume, or a path that a stack mounts
+        volume: String,
+    },
     /// Pin a volume that has no claim yet to a node; its tasks get what that node has, or an empty volume
     Claim {
         /// The name of a volume, or STACK:/PATH for a path that a stack mounts
@@ -107,6 +113,7 @@ pub fn volume(context: &mut CommandContext, command: &VolumeCommand) -> Ended {
         VolumeCommand::Import(args) => archive::import(context, args)?,
         VolumeCommand::Move(args) => relocate::run(context, args)?,
         VolumeCommand::Restore(args) => restore::run(context, args)?,
+        VolumeCommand::Accept { volume } => accept::run(context, volume).map_err(cannot("accept volume", volume))?,
         VolumeCommand::Claim { volume, node, write } => {
             claim(context, volume, node, write).map_err(cannot("claim volume", volume))?;
         }
