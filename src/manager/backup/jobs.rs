@@ -43,16 +43,18 @@ pub(super) enum Purpose {
     Forget,
     /// Reads the data of a part back.
     Check,
+    /// Tests that the packs of a part's repository exist, without reading the data.
+    Packs,
 }
 
 impl Purpose {
-    /// Returns the kind of user request that a job with this purpose answers. Returns `None` for the removal of old
-    /// copies, which users cannot request.
+    /// Returns the kind of user request that a job with this purpose answers. Returns `None` for the jobs that
+    /// users cannot request.
     pub const fn work(&self) -> Option<Work> {
         match self {
             Self::Volumes(_) | Self::Swarm(_) => Some(Work::Save),
             Self::Check => Some(Work::Check),
-            Self::Forget => None,
+            Self::Forget | Self::Packs => None,
         }
     }
 }
@@ -192,9 +194,11 @@ impl Pass<'_> {
             self.memory.passed_over.remove(part);
         }
 
-        // The only job that is neither a backup nor a check is the removal of one part's old copies.
+        self.note_soundness(&job, fault.clone().map(shortened).as_ref());
         let Some(work) = job.purpose.work() else {
-            self.record_removal(&job.parts[0], fault);
+            if matches!(job.purpose, Purpose::Forget) {
+                self.record_removal(&job.parts[0], fault);
+            }
             return;
         };
 
@@ -259,7 +263,7 @@ impl Pass<'_> {
             Purpose::Swarm(_) => {
                 matches!(fault.cause, Cause::NoRestic | Cause::NodeDown | Cause::Incomplete | Cause::Vanished)
             }
-            Purpose::Check => matches!(fault.cause, Cause::NoRestic | Cause::NodeDown),
+            Purpose::Check | Purpose::Packs => matches!(fault.cause, Cause::NoRestic | Cause::NodeDown),
             Purpose::Volumes(_) | Purpose::Forget => false,
         };
         if !may_work_elsewhere {
@@ -275,6 +279,10 @@ impl Pass<'_> {
 
     /// Stores a new good copy in the part's state, and queues the removal of old copies.
     fn note_copy(&mut self, job: &Active, part: &Part, copy: GoodCopy) {
+        self.note_evidence_of_copy(job, part, &copy);
+        if self.may_forget(part) {
+            self.memory.to_forget.insert(part.clone(), job.node);
+        }
         let now = self.now();
         let Some(state) = self.states.get_mut(part) else { return };
         let is_first_copy = state.last_good.is_none();
@@ -282,10 +290,6 @@ impl Pass<'_> {
         state.last_good = Some(copy);
         state.former = None;
         state.replaced_at = None;
-        // No copy is removed after a check has found damage, because an older copy may be the only sound one.
-        if state.damage().is_none() {
-            self.memory.to_forget.insert(part.clone(), job.node);
-        }
         match &job.purpose {
             Purpose::Swarm(contents) => {
                 state.contents = Some(contents.clone());
@@ -308,7 +312,7 @@ impl Pass<'_> {
                     self.urgent.insert(Part::swarm());
                 }
             }
-            Purpose::Forget | Purpose::Check => {}
+            Purpose::Forget | Purpose::Check | Purpose::Packs => {}
         }
     }
 }
@@ -321,7 +325,7 @@ impl Active {
             (Purpose::Volumes(_) | Purpose::Swarm(_), Outcome::Saved(copies)) if copies.len() == self.parts.len() => {
                 Ok(copies)
             }
-            (Purpose::Forget | Purpose::Check, Outcome::Done) => Ok(Vec::new()),
+            (Purpose::Forget | Purpose::Check | Purpose::Packs, Outcome::Done) => Ok(Vec::new()),
             _ => Err(unexpected()),
         }
     }

@@ -27,11 +27,13 @@
 //! | `schedule` | when a backup or a check is due |
 //! | `queue` | which jobs begin, and their orders |
 //! | `jobs` | follows the jobs, and stores their outcomes |
+//! | `evidence` | keeps what jobs have learned about damage and losses |
 //! | `writers` | the pause, the holds of `stop`, and the confirmation |
 //! | `run` | a thread for each job |
 
 mod coverage;
 pub mod deploys;
+mod evidence;
 mod jobs;
 pub mod judge;
 mod machine;

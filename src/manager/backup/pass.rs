@@ -27,6 +27,8 @@ pub(super) struct Pass<'a> {
     pub memory: &'a mut Memory,
     /// The claims of volumes and paths, by name.
     pub claims: BTreeMap<String, Claim>,
+    /// The names of the claims in which this pass has recorded a loss.
+    pub edited_claims: BTreeSet<String>,
     /// The states of the parts, as this pass has edited them.
     pub states: BTreeMap<Part, BackupState>,
     /// The users' requests that are not answered yet, each with its version in the store. To answer a request, the pass
@@ -74,6 +76,7 @@ impl<'a> Pass<'a> {
             covered,
             memory,
             claims,
+            edited_claims: BTreeSet::new(),
             states,
             requests,
             urgent: BTreeSet::new(),
@@ -108,9 +111,13 @@ impl<'a> Pass<'a> {
         }
         self.note_backups_of_former_leader();
         // The steps below set `running` and `blocked` again where they still apply.
+        let is_append_only = settings.as_ref().is_some_and(|settings| settings.is_append_only);
         for state in self.states.values_mut() {
             state.running = None;
             state.blocked = None;
+            if is_append_only && let Some(save) = &mut state.last_save {
+                save.retention_fault = None;
+            }
         }
         // Requests that no job can answer are dropped.
         let states = &self.states;
@@ -350,6 +357,10 @@ fn follow_claim(state: &mut BackupState, claim: &Claim, now: Timestamp) {
     if !claim.exists {
         note_data_is_gone(state, now);
         return;
+    }
+    // The next backup comes only after a person has decided about the older data, so it must not report the loss again.
+    if claim.blocking_loss().is_some() {
+        state.replaced_at.get_or_insert(now);
     }
     // A restore, an import or a move has brought other data. Generation 0 is only a newly created claim.
     if is_replaced && claim.generation > 0 {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::evidence::are_packs_due;
 use super::jobs::{Active, Purpose};
 use super::machine::Effect;
 use super::pass::{Pass, repository};
@@ -50,6 +51,7 @@ enum CandidateJob<'a> {
     Swarm,
     Forget,
     Check,
+    Packs,
 }
 
 impl<'a> Pass<'a> {
@@ -62,6 +64,7 @@ impl<'a> Pass<'a> {
         candidates.extend(swarm);
         candidates.extend(self.parts_to_forget());
         candidates.extend(self.parts_to_check(&calendar));
+        candidates.extend(self.packs_to_check());
         if self.wait_for_more_requests() {
             return;
         }
@@ -439,6 +442,27 @@ impl<'a> Pass<'a> {
         candidates
     }
 
+    /// Returns a candidate for each part whose packs are due for their daily test.
+    fn packs_to_check(&self) -> Vec<Candidate<'a>> {
+        let mut candidates = Vec::new();
+        for (part, state) in &self.states {
+            if are_packs_due(state)
+                && let Some(node) = self.node_for(part)
+            {
+                // A check that is due goes first, and makes this test needless.
+                let parts = vec![part.clone()];
+                candidates.push(Candidate {
+                    rank: Rank::Check,
+                    due_ms: u64::MAX,
+                    node,
+                    parts,
+                    job: CandidateJob::Packs,
+                });
+            }
+        }
+        candidates
+    }
+
     /// Chooses the node for a check or for the swarm's backup, which any node can run. If the job has already failed on
     /// every node, forgets those failures and starts over.
     fn chosen_node(&mut self, part: &Part) -> Result<NodeId, Fault> {
@@ -521,6 +545,7 @@ impl<'a> Pass<'a> {
                 }
                 (Job::Forget { part, lineage: run.lineage, keep, spared }, Purpose::Forget)
             }
+            CandidateJob::Packs => (Job::Check { part, percent: 0 }, Purpose::Packs),
             CandidateJob::Check => {
                 let percent = if candidate.rank == Rank::Requested { 100 } else { CHECKED_PERCENT };
                 (Job::Check { part, percent }, Purpose::Check)
@@ -557,6 +582,7 @@ impl<'a> Pass<'a> {
         };
         Volume {
             subject: Subject { name: covered.name.clone(), is_of_process, ..Subject::default() },
+            node: covered.node,
             generation: self.claims[&covered.name].generation,
             may_be_empty,
             writers: covered.plan.as_ref().map(|plan| plan.writers.clone()).unwrap_or_default(),

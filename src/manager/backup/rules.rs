@@ -20,8 +20,17 @@ impl Rules for BackupSettings {
 
     fn redacted(self) -> Self {
         // The pattern names every field, so that a new field cannot be added without deciding whether it is secret.
-        let Self { location, key: _, schedule: _, is_hourly: _, time_zone: _, check_schedule: _, keep: _, limits: _ } =
-            &self;
+        let Self {
+            location,
+            key: _,
+            schedule: _,
+            is_hourly: _,
+            is_append_only: _,
+            time_zone: _,
+            check_schedule: _,
+            keep: _,
+            limits: _,
+        } = &self;
         let location = Location {
             shown: location.shown.clone(),
             environment: names_only(&location.environment),

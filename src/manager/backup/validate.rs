@@ -10,8 +10,17 @@ use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
 pub(super) fn check_settings(settings: &BackupSettings) -> Result<(), Status> {
-    let BackupSettings { location, key, schedule, is_hourly: _, time_zone: zone, check_schedule, keep, limits } =
-        settings;
+    let BackupSettings {
+        location,
+        key,
+        schedule,
+        is_hourly: _,
+        is_append_only: _,
+        time_zone: zone,
+        check_schedule,
+        keep,
+        limits,
+    } = settings;
     check_location(location)?;
     let key_bytes = &key.0.0;
     if key_bytes.len() < MIN_KEY_BYTES || !key_bytes.iter().all(u8::is_ascii_graphic) {
@@ -41,8 +50,8 @@ pub(super) fn check_settings(settings: &BackupSettings) -> Result<(), Status> {
     Ok(())
 }
 
-/// Checks a client's write of a `BackupState`. A client may change only the fields about an awaited dump, which a
-/// restore sets. Only the leader may change the other fields, or remove the record.
+/// Checks a client's write of a `BackupState`. A client may change only the fields about an awaited dump and damage,
+/// which a restore sets. Only the leader may change the other fields, or remove the record.
 pub(super) fn check_state(old: Option<&BackupState>, new: Option<&BackupState>) -> Result<(), Status> {
     let refusal = || invalid("only the leader changes what it knows of a backup");
     let Some(new) = new else { return Err(refusal()) };
@@ -55,6 +64,8 @@ pub(super) fn check_state(old: Option<&BackupState>, new: Option<&BackupState>) 
     let allowed = BackupState {
         awaits_load_from: new.awaits_load_from,
         awaited_dump: new.awaited_dump.clone(),
+        // A restore may report damage, but only a check clears it.
+        found_damage: old_or_empty.found_damage.clone().or_else(|| new.found_damage.clone()),
         awaited_source: new.awaited_source.clone(),
         loading_until: new.loading_until,
         ..old_or_empty

@@ -206,10 +206,11 @@ impl Pass<'_> {
             next_renewal_ms = next_renewal_ms.min(held_since_ms + (renewals + 1) * RENEWAL_MS);
         }
 
-        // Write each claim whose hold differs from the needed one.
+        // Write each claim whose hold differs from the needed one, or that this pass has edited.
         for claim in self.claims.values() {
-            let needed_hold = needed_holds.get(&claim.name).copied();
-            if is_held_by_transfer(claim) || claim.hold == needed_hold {
+            let needed_hold =
+                if is_held_by_transfer(claim) { claim.hold } else { needed_holds.get(&claim.name).copied() };
+            if claim.hold == needed_hold && !self.edited_claims.contains(&claim.name) {
                 continue;
             }
             for operation in records::put_admitted(self.state, &Claim { hold: needed_hold, ..claim.clone() }) {
@@ -326,6 +327,10 @@ pub(super) fn check_unheld(claim: &Claim) -> Result<(), Fault> {
     let name = &claim.name;
     if is_held_by_transfer(claim) {
         return Err(Fault::new(Cause::Held, format!("a move, an import or a restore of {name} is under way")));
+    }
+    // A backup of the older data would become the one that a restore chooses.
+    if let Some(loss) = claim.blocking_loss() {
+        return Err(Fault::new(Cause::Held, loss.describe(name)).with_hint(loss.hint(name)));
     }
     if claim.outdated_on.contains(&claim.node) {
         return Err(Fault::new(Cause::Held, format!("the copy of {name} on {} was replaced", claim.hostname)));

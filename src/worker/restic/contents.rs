@@ -9,6 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
 
 use skep_base::sys::order::Order as _;
+use skep_base::types::Timestamp;
 use skep_base::types::workload::backup::Fault;
 use skep_base::types::workload::backup::repository::GoodCopy;
 
@@ -121,6 +122,12 @@ impl Contents {
     /// Returns the good copies, oldest first.
     pub fn copies(&self) -> Vec<GoodCopy> {
         self.good().map(|marker| marker.copy.clone()).collect()
+    }
+
+    /// Returns the value of [`GoodCopy::follows`] for the next copy.
+    pub fn newest_time(&self) -> Option<Timestamp> {
+        let newest = self.good().next_back().map_or(Timestamp(0), |marker| marker.copy.time);
+        self.read_fault.is_none().then_some(newest)
     }
 
     /// Whether a data snapshot with this id exists.

@@ -102,10 +102,14 @@ pub fn is_retry(line: &str) -> bool {
     line.contains("retrying")
 }
 
-/// Whether a line of `restic check` reports a missing pack file (restic's `internal/repository/checker.go`). After such
-/// a line, restic 0.14 spends a minute on retries for each missing pack.
+/// Whether a line reports a missing pack file, as `restic check` does (restic's `internal/repository/checker.go`), or as
+/// a failed download does. After such a line, restic 0.14 spends a minute on retries for each missing pack.
 fn lacks_pack(line: &str) -> bool {
-    line.starts_with("pack ") && line.ends_with(": does not exist")
+    let line = line.to_lowercase();
+    let is_missing_in_check = line.starts_with("pack ") && line.ends_with(": does not exist");
+    let is_missing_in_download =
+        line.starts_with("load(<data/") && contains_any(&line, ABSENT) && !contains_any(&line, NO_ANSWER);
+    is_missing_in_check || is_missing_in_download
 }
 
 /// Whether all errors of an incomplete backup are about files that were deleted during the backup. `errors` is restic's

@@ -178,7 +178,11 @@ impl Repository<'_> {
             held_locks.push(scratch::lock_within(&dir, CREATION_TIMEOUT));
         }
         if let Some(dir) = local_dir {
-            held_locks.push(scratch::lock_within(dir, CREATION_TIMEOUT));
+            let lock = scratch::lock_within(dir, CREATION_TIMEOUT);
+            if lock.is_ok() {
+                remove_lone_key(&dir.join(self.part.as_str()));
+            }
+            held_locks.push(lock);
         }
 
         let ended =
@@ -344,7 +348,8 @@ impl Repository<'_> {
         if warns_of_refusal || has_failed_to_remove_snapshot {
             let fault = faults::explain(Cause::Other, &ended.errors, &self.restic.access.location, &self.part);
             let message = format!("old backups cannot be removed: {}", fault.message);
-            let hint = "if the server is append-only, remove them there; else let the credentials delete";
+            let hint =
+                "if the server is append-only, run `skep backup enable --append-only`; else let the credentials delete";
             return Err(Fault { message, ..fault }.with_hint(hint));
         }
         if ended.code != Some(0) {
@@ -497,6 +502,19 @@ impl Repository<'_> {
     fn fault(&self, ended: &Ended) -> Fault {
         let cause = faults::cause(ended.code, &ended.errors);
         faults::explain(cause, &ended.errors, &self.restic.access.location, &self.part)
+    }
+}
+
+/// Removes the key of a local repository that has nothing else. `restic init` writes the key before the config, so a
+/// loss of power can leave it alone. The next `init` would refuse, or add a second key that is chosen only at times.
+fn remove_lone_key(repository: &Path) {
+    let is_empty = |dir: PathBuf| std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
+    let lacks_config = repository.join("config").try_exists().is_ok_and(|exists| !exists);
+    let lacks_packs = std::fs::read_dir(repository.join("data"))
+        .is_ok_and(|mut dirs| dirs.all(|dir| dir.is_ok_and(|dir| is_empty(dir.path()))));
+    if lacks_config && lacks_packs && is_empty(repository.join("snapshots")) {
+        // If the key stays, restic's error says what to do.
+        let _ = skep_base::sys::tree::remove(&repository.join("keys"));
     }
 }
 

@@ -47,7 +47,9 @@ type Figure = fn(&PartStatus) -> Option<f64>;
 
 const FAMILIES: [(&str, Figure); 6] = [
     ("skep_backup_age_seconds", |part| Some((part.age_ms? / 1000) as f64)),
-    ("skep_backup_check_failed", |part| Some(u8::from(part.has(ProblemKind::CheckFailed)).into())),
+    ("skep_backup_check_failed", |part| {
+        Some(u8::from(part.has(ProblemKind::CheckFailed) || part.has(ProblemKind::Damaged)).into())
+    }),
     ("skep_backup_failures", |part| Some(part.state.as_ref()?.failures.into())),
     ("skep_backup_overdue", |part| Some(u8::from(part.has(ProblemKind::Overdue)).into())),
     ("skep_backup_pause_seconds", |part| Some(part.last_good()?.pause_ms as f64 / 1e3)),

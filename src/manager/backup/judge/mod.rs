@@ -177,6 +177,15 @@ impl Judge {
             let headline = format!("the check of {name} failed {}", ago(check.ended, self.now));
             problems.push(fault_problem(ProblemKind::CheckFailed, &headline, fault));
         }
+        if let Some(damage) = state.damage()
+            && !problems.iter().any(|problem| problem.cause == Some(Cause::Damaged))
+        {
+            problems.push(fault_problem(
+                ProblemKind::Damaged,
+                &format!("backups of {name} are damaged or gone"),
+                damage,
+            ));
+        }
         if let Some(save) = &state.last_save
             && let Some(fault) = &save.retention_fault
         {

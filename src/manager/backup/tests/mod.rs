@@ -1,6 +1,7 @@
 //! The controller on a virtual clock. `tests/system` runs it with restic.
 
 mod deploys;
+mod evidence;
 mod labels;
 mod losses;
 mod swarm;
@@ -393,7 +394,7 @@ fn a_share_is_checked_weekly_and_everything_on_request() {
     swarm.run(8 * DAY);
     swarm.ask("data", Work::Check, false);
     swarm.await_answers(MINUTE);
-    let share = |job: &Job| if let Job::Check { percent, .. } = job { Some(*percent) } else { None };
+    let share = |job: &Job| if let Job::Check { percent: percent @ 1.., .. } = job { Some(*percent) } else { None };
     assert_eq!(swarm.nodes().orders.iter().filter_map(|it| share(&it.job)).collect::<Vec<_>>(), [10, 10, 100]);
 }
 

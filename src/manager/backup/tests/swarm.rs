@@ -54,6 +54,8 @@ pub struct Nodes {
     pub faults: BTreeMap<&'static str, Cause>,
     /// A backup with this volume fails because of it.
     pub emptied: Option<&'static str>,
+    /// What the next backup of one volume reports, in place of an unremarkable copy.
+    pub next_copy: Option<GoodCopy>,
     /// As `save data on n3`.
     pub started: Vec<String>,
     pub orders: Vec<Order>,
@@ -260,6 +262,7 @@ impl JobRunner for Arc<Mutex<Nodes>> {
             Job::Save(_) => ("save", Event::Copied),
             Job::SaveSwarm { .. } => ("save", saved(1, 0)),
             Job::Forget { .. } => ("forget", Event::Ended(Ok(Outcome::Done))),
+            Job::Check { percent: 0, .. } => ("packs", Event::Ended(Ok(Outcome::Done))),
             _ => ("check", Event::Ended(Ok(Outcome::Done))),
         };
         let names = parts.iter().map(|it| it.as_str().trim_start_matches("volume-")).collect::<Vec<_>>().join("+");
@@ -287,7 +290,10 @@ impl JobRunner for Arc<Mutex<Nodes>> {
         let resumed_ms = nodes.now_ms + nodes.pause_ms;
         match reply {
             Reply::Confirm => {
-                let event = saved(nodes.jobs[&id].1.parts().len(), nodes.pause_ms);
+                let event = match nodes.next_copy.take() {
+                    Some(copy) => Event::Ended(Ok(Outcome::Saved(vec![copy]))),
+                    None => saved(nodes.jobs[&id].1.parts().len(), nodes.pause_ms),
+                };
                 nodes.events.push((nodes.now_ms + 500, id, event));
             }
             _ => nodes.events.extend([(resumed_ms, id, Event::Resumed), (resumed_ms + SECOND, id, Event::Copied)]),

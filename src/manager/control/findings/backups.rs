@@ -158,20 +158,23 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Finding
         ProblemKind::Blocked => format!("the backup of {what} cannot begin"),
         ProblemKind::Overdue => format!("the backup of {what} is overdue"),
         ProblemKind::CheckFailed => format!("the check of the backups of {what} has failed"),
+        ProblemKind::Damaged => format!("backups of {what} are damaged or gone"),
         ProblemKind::RetentionFailed => format!("old backups of {what} are not removed"),
         ProblemKind::Unsaved => format!("{what} is not backed up"),
         ProblemKind::Failed | ProblemKind::Other => format!("the backup of {what} has failed"),
     };
     let finding = Finding::new(Cause::Backup, subject_of(state, part), summary, backup_hint(problem, Some(name)));
-    Finding { detail: problem.text.clone(), ..finding.named(&problem_name(problem.kind)) }
+    Finding { detail: problem.text.clone(), ..finding.named(&problem_name(problem)) }
 }
 
 /// Returns the name by which an alert remembers a kind of problem.
-fn problem_name(kind: ProblemKind) -> String {
-    match kind {
+fn problem_name(problem: &Problem) -> String {
+    match problem.kind {
+        // Damage is one problem, whichever job has met it.
+        _ if problem.cause == Some(backups::Cause::Damaged) => "damaged".to_owned(),
         // A backup that fails becomes overdue in time, which is no news.
         ProblemKind::Blocked | ProblemKind::Failed | ProblemKind::Overdue => "failed".to_owned(),
-        _ => serde_json::json!(kind).as_str().unwrap_or_default().to_owned(),
+        kind => serde_json::json!(kind).as_str().unwrap_or_default().to_owned(),
     }
 }
 
@@ -202,8 +205,8 @@ fn subject_of(state: &State, part: &PartStatus) -> Subject {
 fn backup_hint(problem: &Problem, name: Option<&str>) -> String {
     let retry_command = match (problem.kind, name.map(quoted)) {
         (ProblemKind::AwaitsLoad | ProblemKind::Unsaved, _) => return problem.hint.clone().unwrap_or_default(),
-        (ProblemKind::CheckFailed, Some(name)) => format!("`skep backup check {name}`"),
-        (ProblemKind::CheckFailed, None) => "`skep backup check`".to_owned(),
+        (ProblemKind::CheckFailed | ProblemKind::Damaged, Some(name)) => format!("`skep backup check {name}`"),
+        (ProblemKind::CheckFailed | ProblemKind::Damaged, None) => "`skep backup check`".to_owned(),
         (_, Some(name)) => format!("`skep backup now {name}`"),
         (_, None) => "`skep backup now`".to_owned(),
     };

@@ -7,6 +7,8 @@ use skep_base::types::workload::backup::coverage::SlowBackups;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault, Running};
 use skep_base::types::workload::https::certificate::{Certificate, Order, OrderCause, OrderFailure, Source};
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::loss::{LossKind, UnconfirmedLoss};
 
 /// Backups are hourly, and both parts have a good copy.
 fn saved() -> World {
@@ -159,4 +161,18 @@ fn an_own_certificate_that_nears_its_end_is_one_alert_for_all_its_hosts() {
     check(&mut world, HOUR, &[(AlertKind::Certificate, OPEN)]);
     issue(&mut world, "*.example.com", Source::Own, 89 * 24 * HOUR);
     check(&mut world, MINUTE, &[(AlertKind::Certificate, ENDED)]);
+}
+
+#[test]
+fn the_notice_of_a_shrunken_volume_ends_after_a_day_and_the_alert_of_older_data_once_it_is_accepted() {
+    for (kind, after_a_day) in [(LossKind::Shrunk, ENDED), (LossKind::WentBack, OPEN)] {
+        let mut world = swarm(1, &[pinned("db")]);
+        let claim: Claim = records::get(&world.state(), "data").unwrap();
+        let noticed_at = Timestamp(world.wall_ms() - 23 * HOUR);
+        put(&mut world, &Claim { loss: Some(UnconfirmedLoss { kind, noticed_at, saved_at: None }), ..claim.clone() });
+        check(&mut world, 6 * MINUTE, &[(Backup, OPEN)]);
+        check(&mut world, 2 * HOUR, &[(Backup, after_a_day)]);
+        put(&mut world, &claim);
+        check(&mut world, MINUTE, &[(Backup, ENDED)]);
+    }
 }

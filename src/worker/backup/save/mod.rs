@@ -16,6 +16,7 @@
 
 mod changes;
 mod reflink;
+mod serial;
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -23,10 +24,12 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use self::changes::ChangeTracker;
+use self::serial::NextSerial;
 use super::command;
 use super::context::Context;
 use super::pause::Pause;
 use crate::data::{BackupSource, Copies, INNER_COPY_PREFIX, Staged, Stores, anonymous_data};
+use crate::oci::volumes::disk_usage;
 use crate::restic::{Repository, SnapshotOptions, Summary};
 use skep_base::sys::error::describe;
 use skep_base::sys::time::wall_ms;
@@ -79,10 +82,7 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
         for anonymous in of_writers.take(MAX_ANONYMOUS) {
             copy.anonymous.insert((anonymous.service.clone(), format!("{:.200}", anonymous.target)));
         }
-        if let Some(loss_baseline) = &item.loss_baseline {
-            copy.note_loss(loss_baseline, item.volume.continuity, item.volume.generation);
-        }
-        item.repository.mark(&copy)?;
+        item.mark(&mut copy)?;
         good_copies.push(copy);
     }
     Ok(Outcome::Saved(good_copies))
@@ -102,6 +102,8 @@ struct Item<'a> {
     /// The copy with which the new copy is compared to detect a loss of data. It is the newest good copy of this swarm.
     /// If this swarm has made no copy yet, it is the newest copy of a swarm that this swarm was restored from.
     loss_baseline: Option<GoodCopy>,
+    /// The value of [`GoodCopy::follows`].
+    follows: Option<Timestamp>,
     /// The first symbolic link whose target this node's restic cannot store.
     garbled_link: OnceLock<String>,
 }
@@ -212,6 +214,7 @@ impl<'a> Item<'a> {
             repository,
             parent_snapshot,
             loss_baseline,
+            follows: contents.newest_time(),
             garbled_link: OnceLock::new(),
         })
     }
@@ -362,6 +365,30 @@ impl Item<'_> {
         }
     }
 
+    /// Compares the new copy with the one before it, and marks it as good.
+    fn mark(&self, copy: &mut GoodCopy) -> Result<(), Fault> {
+        let previous = self.loss_baseline.as_ref();
+        let next = NextSerial::read(self.job.data_dir, self.volume, previous.and_then(|copy| copy.serial));
+        let has_gone_back = next.as_ref().is_some_and(|next| next.has_gone_back);
+        if let Some(previous) = previous {
+            copy.note_loss(previous, self.volume.continuity, self.volume.generation, has_gone_back);
+        } else if copy.method == Method::Dump {
+            copy.files_bytes = disk_usage(&self.source.path).ok();
+        }
+
+        // A number is stored before a marker has it, or a crash between the two would look like a loss. After a real
+        // loss it is stored afterwards, because the old number is the only evidence until the marker exists.
+        let Some(next) = next else { return self.repository.mark(copy) };
+        if has_gone_back || next.store() {
+            copy.serial = Some(next.serial);
+        }
+        self.repository.mark(copy)?;
+        if has_gone_back {
+            next.store();
+        }
+        Ok(())
+    }
+
     /// Returns the description of the new copy, for its marker.
     fn describe(&self, Save { run, method, .. }: &Save, summary: &Summary, copied: &Copied) -> GoodCopy {
         let contents = &self.source.contents;
@@ -383,6 +410,7 @@ impl Item<'_> {
             is_file: self.source.path.is_file(),
             settings: contents.settings.clone(),
             owners: contents.owners,
+            follows: self.follows,
             garbled_link: self.garbled_link.get().cloned(),
             top: top_directory.map(|top| Ownership { uid: top.uid(), gid: top.gid(), mode: top.mode() & 0o7777 }),
             ..GoodCopy::default()

@@ -1,15 +1,17 @@
 //! Detects that a volume has lost its data, so that the last copy from before the loss is kept and offered to the user.
 //!
 //! A database writes files into a fresh volume at once, so skep cannot detect a loss by looking for an empty volume.
-//! Instead, two things count as a loss: a volume that has backups is created again, or a volume shrinks by more than
-//! half.
+//! Instead, each backup is compared with the one before it. It follows a loss if the volume was created again, has
+//! shrunk by more than half or has gone back in time, or if it is a first dump that is tiny beside the files.
 
 use serde::{Deserialize, Serialize};
 
+use super::Method;
 use super::repository::GoodCopy;
-use crate::types::Timestamp;
 use crate::types::size::binary_size;
+use crate::types::workload::volumes::loss::{LossKind, UnconfirmedLoss};
 use crate::types::workload::volumes::paths::quoted;
+use crate::types::{NodeId, Timestamp};
 
 /// How long the last copy that was made before a loss of data is kept, even if the retention policy would remove it.
 pub const KEPT_MS: u64 = 30 * 86_400_000;
@@ -31,6 +33,7 @@ pub enum Continuity {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Loss {
+    pub kind: LossKind,
     /// The time of the last copy before the loss. It identifies that copy, because restic may change a snapshot's id.
     pub saved_at: Timestamp,
     /// The size of the last copy before the loss.
@@ -40,6 +43,25 @@ pub struct Loss {
     /// The generation that the volume's claim had when the data was lost. If the claim now has another generation, a
     /// person has since replaced or moved the data.
     pub generation: u64,
+}
+
+/// The number that a node has given to a copy. The node keeps its last number on its disk, so a disk that returns to a
+/// snapshot does not know the numbers of the later copies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Serial {
+    pub node: NodeId,
+    /// The generation of the volume's claim.
+    pub generation: u64,
+    pub number: u64,
+}
+
+impl Serial {
+    /// Whether a node whose last serial is `self` has forgotten that it has made the copy with the serial `saved`. That
+    /// does not matter if the data was replaced since.
+    pub fn is_behind(&self, saved: &Self) -> bool {
+        self.node == saved.node && self.generation <= saved.generation && self.number < saved.number
+    }
 }
 
 impl Continuity {
@@ -61,8 +83,9 @@ impl Loss {
         let kept_until = Timestamp(self.noticed_at.0.saturating_add(KEPT_MS));
         let kept_until_date = format!("{:.10}", kept_until.to_string());
         format!(
-            "{name} has begun anew or lost most of its data; `skep volume restore {} --at {copy_time}` brings back the \
-             last backup from before ({}), which stays until {kept_until_date}",
+            "{name} {}; `skep volume restore {} --at {copy_time}` brings back the last backup from before ({}), which \
+             stays until {kept_until_date}",
+            self.kind.text(),
             quoted(name),
             binary_size(self.size_bytes),
         )
@@ -72,29 +95,55 @@ impl Loss {
 impl GoodCopy {
     /// Notes in this new copy whether the volume has lost data since `previous_copy`. `generation` is the current
     /// generation of the volume's claim.
-    pub fn note_loss(&mut self, previous_copy: &Self, continuity: Continuity, generation: u64) {
-        let had_data = !previous_copy.is_empty;
-        let was_recreated = continuity == Continuity::BegunAnew;
-        let has_lost_data = had_data && (was_recreated || self.has_shrunk_from(previous_copy));
-        self.may_follow_loss = has_lost_data || continuity == Continuity::Unknown;
+    pub fn note_loss(&mut self, previous_copy: &Self, continuity: Continuity, generation: u64, has_gone_back: bool) {
+        let kind = if previous_copy.is_empty {
+            None
+        } else if continuity == Continuity::BegunAnew {
+            Some(LossKind::Shrunk)
+        } else if has_gone_back {
+            Some(LossKind::WentBack)
+        } else if previous_copy.method != Method::Dump && self.is_tiny_dump_of(previous_copy.size_bytes) {
+            Some(LossKind::TinyDump)
+        } else {
+            self.has_shrunk_from(previous_copy).then_some(LossKind::Shrunk)
+        };
+        self.may_follow_loss = kind.is_some() || continuity == Continuity::Unknown;
 
         self.loss = previous_copy.loss_to_pass_on(self.time, generation);
-        if !has_lost_data {
-            return;
-        }
+        let Some(kind) = kind else { return };
 
-        // Of two losses, the larger one is reported. A second mistake may lose only a fresh database, and must not hide
-        // the first mistake.
+        // If a volume shrinks twice, the larger loss is reported. A second mistake may lose only a fresh database, and
+        // must not hide the first mistake.
         let new_loss = Loss {
+            kind,
             saved_at: previous_copy.time,
             size_bytes: previous_copy.size_bytes,
             noticed_at: self.time,
             generation,
         };
-        let is_old_loss_larger = self.loss.is_some_and(|old_loss| old_loss.size_bytes > new_loss.size_bytes);
-        if !is_old_loss_larger {
+        let is_old_loss_larger = self
+            .loss
+            .is_some_and(|old_loss| old_loss.kind == LossKind::Shrunk && old_loss.size_bytes > new_loss.size_bytes);
+        if kind != LossKind::Shrunk || !is_old_loss_larger {
             self.loss = Some(new_loss);
         }
+    }
+
+    /// Returns the loss that this copy reports, unless it was noticed by the time `known_until`.
+    pub fn loss_after(&self, known_until: Timestamp) -> Option<UnconfirmedLoss> {
+        if let Some(Loss { kind, noticed_at, saved_at, .. }) = self.loss
+            && noticed_at > known_until
+        {
+            return Some(UnconfirmedLoss { kind, noticed_at, saved_at: Some(saved_at) });
+        }
+        // Without an earlier backup the database may be new, and its dump rightly tiny.
+        let files_bytes = self.files_bytes.filter(|bytes| *bytes > NEW_DATABASE_BYTES)?;
+        let loss = UnconfirmedLoss { kind: LossKind::TinyDump, noticed_at: self.time, saved_at: None };
+        self.is_tiny_dump_of(files_bytes).then_some(loss)
+    }
+
+    fn is_tiny_dump_of(&self, files_bytes: u64) -> bool {
+        self.method == Method::Dump && self.size_bytes < files_bytes / TINY_DUMP_RATIO
     }
 
     /// Returns this copy's loss if the next copy should report it too. That is so while the loss is recent, and the
@@ -107,10 +156,15 @@ impl GoodCopy {
     /// Whether this copy has less than half the size of `previous`. A dump is much smaller than the files of its
     /// database, so a dump is compared only with another dump.
     pub fn has_shrunk_from(&self, previous: &Self) -> bool {
-        let is_dump = |copy: &Self| copy.method == super::Method::Dump;
+        let is_dump = |copy: &Self| copy.method == Method::Dump;
         is_dump(self) == is_dump(previous) && self.size_bytes < previous.size_bytes.div_ceil(2)
     }
 }
+
+/// A dump is tiny if the files are this many times as large. Indexes and logs explain a much smaller factor.
+const TINY_DUMP_RATIO: u64 = 1000;
+/// A bound on the files of a database server that has no rows yet.
+const NEW_DATABASE_BYTES: u64 = 512 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -123,7 +177,7 @@ mod tests {
         let mut last = GoodCopy { size_bytes: 100, ..GoodCopy::default() };
         for &(day, size_bytes, continuity, generation) in copies {
             let mut copy = GoodCopy { time: Timestamp(day * 86_400_000), size_bytes, ..GoodCopy::default() };
-            copy.note_loss(&last, continuity, generation);
+            copy.note_loss(&last, continuity, generation, false);
             last = copy;
         }
         last.loss.map(|loss| loss.size_bytes)
@@ -135,6 +189,38 @@ mod tests {
         assert_eq!(check(&[(1, 100, Unknown, 0)]), None);
         assert_eq!(check(&[(1, 49, Continues, 0)]), Some(100));
         assert_eq!(check(&[(1, 120, BegunAnew, 0)]), Some(100));
+    }
+
+    #[test]
+    fn a_first_dump_that_is_tiny_beside_the_files_is_reported_once() {
+        let dump = |time, size_bytes| GoodCopy {
+            time: Timestamp(time),
+            method: Method::Dump,
+            size_bytes,
+            ..GoodCopy::default()
+        };
+        let files = GoodCopy { size_bytes: 45 << 20, ..GoodCopy::default() };
+        for (size_bytes, expected) in [(1 << 10, Some(LossKind::TinyDump)), (1 << 20, None)] {
+            let mut first = dump(1, size_bytes);
+            first.note_loss(&files, Continues, 0, false);
+            assert_eq!(first.loss_after(files.time).map(|loss| loss.kind), expected);
+            assert_eq!(first.may_follow_loss, expected.is_some());
+            let mut second = dump(2, size_bytes);
+            second.note_loss(&first, Continues, 0, false);
+            assert_eq!(second.loss_after(first.time), None);
+        }
+        let warns = |bytes| GoodCopy { files_bytes: Some(bytes), ..dump(1, 1000) }.loss_after(Timestamp(0)).is_some();
+        assert!(warns(1 << 30) && !warns(45 << 20));
+    }
+
+    #[test]
+    fn only_the_node_that_has_made_a_copy_of_the_same_data_can_be_behind_it() {
+        let saved = Serial { node: NodeId(1), generation: 5, number: 3 };
+        let older = Serial { number: 2, ..saved };
+        assert!(older.is_behind(&saved) && Serial { generation: 0, ..older }.is_behind(&saved));
+        for sound in [saved, Serial { node: NodeId(2), ..older }, Serial { generation: 6, ..older }] {
+            assert!(!sound.is_behind(&saved));
+        }
     }
 
     #[test]

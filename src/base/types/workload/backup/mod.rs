@@ -33,6 +33,8 @@ use crate::types::{NodeId, ObjectId, Timestamp};
 pub const LEVEL: u32 = 5;
 /// The feature level from which `skep backup enable` makes the default schedule hourly.
 pub const HOURLY_LEVEL: u32 = 6;
+/// The feature level from which the removal of old backups can be turned off.
+pub const APPEND_ONLY_LEVEL: u32 = 7;
 /// The default limit on how long a backup may freeze a volume's tasks. The label `skep.backup.max-pause` overrides it.
 pub const DEFAULT_PAUSE_MS: u64 = 15_000;
 /// The default limit on how long a backup may stop a volume's tasks. The label `skep.backup.max-pause` overrides it.
@@ -55,6 +57,9 @@ pub struct BackupSettings {
     /// When repositories are checked by reading their data back, as five cron fields. `None` means weekly.
     pub check_schedule: Option<String>,
     pub keep: Retention,
+    /// Whether the storage refuses to delete, so that skep removes no backup, whatever the retention says.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_append_only: bool,
     pub limits: Limits,
 }
 
@@ -154,7 +159,7 @@ pub struct BackupState {
     /// [`Self::damage`] to read it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub found_damage: Option<Fault>,
-    /// When the leader last tested that the repository's packs exist.
+    /// The end of the last backup after which the leader has tested that the repository's packs exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub packs_checked_at: Option<Timestamp>,
     pub running: Option<Running>,
@@ -224,8 +229,8 @@ impl BackupState {
 
     /// Marks the repository if `fault` shows that backups are damaged or gone. The first evidence stays.
     pub fn note_damage(&mut self, fault: &Fault) {
-        let is_evidence = matches!(fault.cause, Cause::Damaged | Cause::NoRepository);
-        if is_evidence && self.last_good.is_some() && self.found_damage.is_none() {
+        // A missing repository may be only a disk that is not mounted. The next backup finds out.
+        if fault.cause == Cause::Damaged && self.last_good.is_some() && self.found_damage.is_none() {
             self.found_damage = Some(fault.clone());
         }
     }

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::loss::Continuity;
 use super::repository::{GoodCopy, Location, Part};
 use super::{Fault, Limits, Method, Retention};
-use crate::types::ObjectId;
 use crate::types::object::Sensitive;
 use crate::types::workload::volumes::transfer::{Staging, Subject};
+use crate::types::{NodeId, ObjectId};
 
 /// A job for a node, with the access to the repositories that the job needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -98,6 +98,9 @@ pub struct Save {
 #[serde(default)]
 pub struct Volume {
     pub subject: Subject,
+    /// The node of the volume's claim. A leader before 0.6.0 does not name it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
     /// The generation of the volume's claim. The leader uses it to notice that the volume was replaced during the
     /// backup. The node cannot verify it, because a volume that was created after its claim stores no generation.
     pub generation: u64,

@@ -10,7 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Method;
-use super::loss::Loss;
+use super::loss::{Loss, Serial};
 use crate::types::Timestamp;
 use crate::types::object::Sensitive;
 use crate::types::workload::volumes::path_of;
@@ -154,6 +154,16 @@ pub struct GoodCopy {
     /// The largest loss of data that was noticed in the 30 days up to this copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
+    /// The node's number for this copy of a volume. A node before 0.6.0 gives none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub serial: Option<Serial>,
+    /// The time of the newest good copy that the repository had before this one, or 0 if it had none. It is `None` if
+    /// the node could not list all snapshots, or is older than 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows: Option<Timestamp>,
+    /// The size of the volume's files. It is measured only for a dump that is the volume's first backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_bytes: Option<u64>,
     /// Whether the snapshot has a new id because a person has changed it with restic. Such a change may have removed
     /// files. The marker does not store this flag: the node sets it when it lists the copies.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -175,6 +185,9 @@ impl GoodCopy {
         Self {
             may_follow_loss: false,
             loss: None,
+            serial: None,
+            follows: None,
+            files_bytes: None,
             has_new_id: false,
             garbled_link: None,
             anonymous: BTreeSet::new(),

@@ -75,6 +75,8 @@ pub enum ProblemKind {
     /// By the schedule, a newer good copy should exist by now.
     Overdue,
     CheckFailed,
+    /// Backups were found damaged or gone, and no check has read all data since.
+    Damaged,
     /// Old copies were not removed.
     RetentionFailed,
     /// Some data is not backed up, although no label excludes it.

@@ -17,8 +17,8 @@ use crate::command::steps::milliseconds;
 use skep_base::types::api::Filter;
 use skep_base::types::labels::schedule::{Schedule, time_zone};
 use skep_base::types::workload::backup::repository::Location;
-use skep_base::types::workload::backup::{BackupSettings, HOURLY_LEVEL, Retention};
-use skep_base::types::{Expect, Kind, Object};
+use skep_base::types::workload::backup::{APPEND_ONLY_LEVEL, BackupSettings, HOURLY_LEVEL, Retention};
+use skep_base::types::{Code, Expect, Kind, Object};
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {
@@ -39,6 +39,9 @@ pub struct EnableArgs {
     /// The backups that stay; a period that is not named keeps none [default: last=5,hourly=24,daily=7,weekly=4,monthly=6]
     #[arg(long, value_name = "PERIOD=N,...")]
     keep: Option<Retention>,
+    /// Remove no backups, because the storage refuses to delete
+    #[arg(long)]
+    append_only: bool,
     /// The memory that restic may take on a node
     #[arg(long, value_name = "SIZE", value_parser = parse::size)]
     memory: Option<u64>,
@@ -59,6 +62,7 @@ enum Setting {
     TimeZone,
     CheckSchedule,
     Keep,
+    AppendOnly,
     Memory,
     TimeLimit,
 }
@@ -68,6 +72,10 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     let is_json = context.out.json;
     let stored = context.client.record::<BackupSettings>(BackupSettings::KEY, false, context.timeout)?;
     let (location, key) = args.read_files(stored.is_some(), is_json)?;
+    if args.append_only && !context.swarm_has_level(APPEND_ONLY_LEVEL)? {
+        return Err(Failure::refused(Code::FailedPrecondition, "--append-only needs skep 0.6.0 on all managers")
+            .with_hint("`skep cluster upgrade` upgrades them"));
+    }
     let old_settings = stored.as_ref().map(|stored| stored.value.clone()).unwrap_or_default();
     let mut settings = args.apply(old_settings.clone());
     // The default schedule is chosen when backups are first enabled, and again when the schedule is unset.
@@ -171,7 +179,7 @@ impl EnableArgs {
     fn names_settings(&self) -> bool {
         let sets_times = self.schedule.is_some() || self.time_zone.is_some() || self.check_schedule.is_some();
         let sets_limit = self.memory.is_some() || self.time_limit.is_some();
-        sets_times || sets_limit || self.keep.is_some() || !self.unset.is_empty()
+        sets_times || sets_limit || self.keep.is_some() || self.append_only || !self.unset.is_empty()
     }
 
     /// Returns the settings with the changes that the flags ask for.
@@ -182,6 +190,7 @@ impl EnableArgs {
                 Setting::TimeZone => settings.time_zone = None,
                 Setting::CheckSchedule => settings.check_schedule = None,
                 Setting::Keep => settings.keep = Retention::default(),
+                Setting::AppendOnly => settings.is_append_only = false,
                 Setting::Memory => settings.limits.memory_bytes = None,
                 Setting::TimeLimit => settings.limits.timeout_ms = None,
             }
@@ -195,6 +204,7 @@ impl EnableArgs {
             time_zone: self.time_zone.clone().or(settings.time_zone),
             check_schedule: self.check_schedule.clone().or(settings.check_schedule),
             keep: self.keep.unwrap_or(settings.keep),
+            is_append_only: self.append_only || settings.is_append_only,
             ..settings
         }
     }
@@ -229,11 +239,11 @@ mod tests {
 
     #[test]
     fn enabling_again_changes_only_what_is_given_and_each_setting_can_be_unset() {
-        let all = "--schedule @hourly --time-zone Asia/Tokyo --check-schedule @daily --keep daily=2 --memory 1GiB --time-limit 1h";
+        let all = "--schedule @hourly --time-zone Asia/Tokyo --check-schedule @daily --keep daily=2 --append-only --memory 1GiB --time-limit 1h";
         let expected = BackupSettings { schedule: Some("@weekly".to_owned()), ..check(&[all]) };
         assert_eq!((expected.keep.daily, expected.limits.timeout_ms), (2, Some(3_600_000)));
         assert_eq!(check(&[all, "", "--schedule @weekly"]), expected);
-        let unset = "--unset schedule,time-zone,check-schedule,keep,memory,time-limit";
+        let unset = "--unset schedule,time-zone,check-schedule,keep,append-only,memory,time-limit";
         assert_eq!(check(&[all, unset]), BackupSettings::default());
     }
 }

@@ -142,6 +142,7 @@ pub fn document(status: &BackupStatus) -> Value {
         "time_zone": settings.map(|settings| settings.time_zone.as_deref().unwrap_or("UTC")),
         "check_schedule": settings.map(|settings| settings.check_schedule.as_deref().unwrap_or(DEFAULT_CHECK_SCHEDULE)),
         "keep": settings.map(|settings| settings.keep),
+        "append_only": settings.map(|settings| settings.is_append_only),
         "memory_bytes": settings.map(|settings| settings.limits.memory_bytes),
         "time_limit_ms": settings.map(|settings| settings.limits.timeout_ms),
         "parts": saved,
@@ -240,7 +241,7 @@ pub fn summary(status: &BackupStatus) -> String {
     let lines = [
         ("Repository:", settings.location.shown.clone()),
         ("Schedule:", schedule),
-        ("Keep:", settings.keep.to_string()),
+        ("Keep:", if settings.is_append_only { "all (append-only)".to_owned() } else { settings.keep.to_string() }),
         ("Limits:", limits.join(", ")),
         ("Standby:", standby.to_owned()),
     ];

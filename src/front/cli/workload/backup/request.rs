@@ -263,11 +263,11 @@ impl RequestOutcome {
         // A successful backup is reported as failed if the repository is known to be damaged.
         let mut attempt = attempt.clone();
         let known_damage = after.state.as_ref().and_then(|state| state.damage());
-        if attempt.fault.is_none()
+        if work == Work::Save
+            && attempt.fault.is_none()
             && let Some(damage) = known_damage
         {
-            let message =
-                "it was saved, but the last check has found damage, which the new backup may share".to_owned();
+            let message = format!("it was saved, but may share the damage of earlier backups: {}", damage.message);
             attempt.fault = Some(Fault { message, ..damage.clone() });
         }
         Self { part: after.clone(), attempt }

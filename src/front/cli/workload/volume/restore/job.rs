@@ -5,20 +5,27 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::super::nodes::Peer;
 use super::super::session::{Session, StagedData};
 use crate::command::backup_jobs::{OpenJob, describe_progress, failure_on};
+use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
 use skep_base::types::Status;
-use skep_base::types::workload::backup::Fault;
 use skep_base::types::workload::backup::order::{Event, Job, Outcome, Progress, Reply};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupState, Cause, Fault};
 use skep_transport::stream::unexpected;
 
 /// Runs a [`Job::Restore`] until the node has staged the backup. Dropping the result makes the node delete the staged
 /// data.
 pub fn stage(session: &mut Session<'_>, name: &str, peer: &Peer, job: Job) -> Result<StagedData, Failure> {
+    let parts = job.parts();
     let open = peer.runner(session.context).open(job, None)?;
     match follow(session, name, &open)? {
         Ok(Event::Staged) => {}
         Ok(_) => return Err(unexpected().into()),
         Err(fault) => {
+            if fault.cause == Cause::Damaged {
+                // A leader before 0.6.0 refuses the mark. The user learns of the damage from this failure anyway.
+                let _ = mark_damaged(session.context, &parts[0], &fault);
+            }
             let message = format!("{}; nothing was replaced", fault.message);
             return Err(failure_on(&peer.hostname, Fault { message, ..fault }));
         }
@@ -31,6 +38,14 @@ pub fn stage(session: &mut Session<'_>, name: &str, peer: &Peer, job: Job) -> Re
         }
     };
     Ok(StagedData { name: name.to_owned(), peer: peer.clone(), install: Box::new(install) })
+}
+
+/// Tells the swarm that a restore has met damage, which opens an alert and keeps the older backups.
+fn mark_damaged(context: &mut CommandContext, part: &Part, fault: &Fault) -> Result<(), Failure> {
+    if let Some(stored) = context.client.record::<BackupState>(part.as_str(), false, context.timeout)? {
+        context.client.update_record(stored, |state| state.note_damage(fault), context.timeout)?;
+    }
+    Ok(())
 }
 
 /// Shows a job's progress until the job sends another kind of event, and returns that event. The inner error is the
