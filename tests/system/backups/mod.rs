@@ -2,6 +2,7 @@
 
 mod creation;
 mod databases;
+mod evidence;
 mod faults;
 mod guards;
 mod guests;

@@ -300,6 +300,9 @@ impl RequestOutcome {
         if let Some(pause) = list::pause(copy) {
             text += &format!(", paused for {pause}");
         }
+        if let Some(loss) = copy.loss.filter(|loss| loss.noticed_at == copy.time) {
+            text += &format!("; note: {}", loss.describe(name));
+        }
         match retention_fault {
             Some(fault) => {
                 with_hint(&format!("{text}; old backups were not removed: {}", fault.message), fault.hint.as_ref())
