@@ -331,6 +331,8 @@ fn for_repository(stored: Option<BackupState>, part: &Part, repository: &str, no
         repository: repository.to_owned(),
         awaits_load_from: stored.awaits_load_from,
         awaited_dump: stored.awaited_dump,
+        awaited_source: stored.awaited_source,
+        loading_until: stored.loading_until,
         is_left_out: stored.is_left_out,
         keep: stored.keep,
         lineages: stored.lineages,

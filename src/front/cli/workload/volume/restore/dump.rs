@@ -24,7 +24,7 @@ use skep_base::types::workload::volumes::transfer::{Intent, Plan};
 use skep_base::types::{Code, Expect};
 use skep_manager::orchestrator::isolation;
 use skep_manager::volumes::{self, slots};
-use skep_transport::client::ClientError;
+use skep_transport::client::{Client, ClientError};
 
 /// Loads each dump that a restored volume still awaits, once the volume's service runs. If one dump fails, the other
 /// dumps are still loaded.
@@ -54,10 +54,10 @@ pub fn load_dumps(context: &mut CommandContext) -> Result<(), Failure> {
             ));
             continue;
         }
-        match load_in_service(&mut session, &claim.name, &copy, &peer, None) {
+        match load(&mut session, &claim.name, &peer) {
             Ok(service) => loaded.push(service),
             Err(failure) => {
-                first_failure.get_or_insert(failure);
+                first_failure.get_or_insert(left_empty(session.context, &claim.name, failure));
             }
         }
     }
@@ -113,73 +113,88 @@ pub(super) fn check_startable(context: &mut CommandContext, service: &str) -> Re
     Ok(())
 }
 
-/// Records that the volume awaits the dump `copy`. The volume may be empty once its claim has reached `generation`.
-pub(super) fn mark(session: &mut Session<'_>, name: &str, copy: &GoodCopy, generation: u64) -> Result<(), Failure> {
-    change(session.context, name, |state| {
+/// Returns the commands with which a service now loads the dump of `name`.
+pub(super) fn commands(context: &mut CommandContext, name: &str, peer: &Peer) -> Result<Commands, Failure> {
+    let plan = context.client.plan_transfer(&Intent::restore(name, peer.id, false), context.timeout)?;
+    loader(&plan, name).cloned()
+}
+
+/// Returns what the leader knows of the backups of `name`.
+pub(super) fn state_of(context: &mut CommandContext, name: &str) -> Result<BackupState, Failure> {
+    let stored = context.client.record::<BackupState>(Part::of_claim(name).as_str(), false, context.timeout)?;
+    Ok(stored.map(|stored| stored.value).unwrap_or_default())
+}
+
+/// Records that the volume awaits the dump `copy`, which is a backup of the volume `source`. The volume may be empty
+/// once its claim has reached `generation`.
+pub(super) fn mark(
+    session: &mut Session<'_>,
+    name: &str,
+    source: &str,
+    copy: &GoodCopy,
+    generation: u64,
+) -> Result<(), Failure> {
+    change(&mut session.context.client, session.context.timeout, name, |state| {
         // An earlier attempt may have emptied the volume already, so the lower generation stays.
         state.awaits_load_from = Some(state.awaits_load_from.map_or(generation, |earlier| earlier.min(generation)));
         state.awaited_dump = Some(GoodCopy { name: name.to_owned(), ..copy.without_remarks() });
+        state.awaited_source = (source != name).then(|| source.to_owned());
     })
 }
 
 /// Removes the note that the volume awaits a dump, because it has complete data again.
 pub fn clear(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
-    change(session.context, name, |state| {
+    change(&mut session.context.client, session.context.timeout, name, |state| {
         state.awaits_load_from = None;
         state.awaited_dump = None;
+        state.awaited_source = None;
+        state.loading_until = None;
     })
 }
 
-/// Loads a dump into the volume `name`. `kept` is the path of the volume's former data, for the hint after a failure.
-pub(super) fn load(
-    session: &mut Session<'_>,
-    name: &str,
-    copy: &GoodCopy,
-    peer: &Peer,
-    kept: Option<&String>,
-) -> Result<(), Failure> {
-    load_in_service(session, name, copy, peer, kept).map(drop)
-}
-
-/// Loads a dump as [`load`] does, and returns the name of the database's service. When it returns, the leader may still
-/// be replacing the isolated task with a task that clients can reach.
-fn load_in_service(
-    session: &mut Session<'_>,
-    name: &str,
-    copy: &GoodCopy,
-    peer: &Peer,
-    kept: Option<&String>,
-) -> Result<String, Failure> {
-    let again = format!("run `skep volume restore {name} --at {:.8}`", copy.snapshot);
-    session.note(&format!("{name} is empty until its dump is loaded; if this is interrupted, {again}"));
-    let former = match kept {
-        Some(path) => format!("the former data is in {path} on {}", peer.hostname),
-        None => "`skep volume ls --replaced` lists any former data".to_owned(),
+/// Loads the dump that the volume `name` awaits, and returns the name of the database's service. When it returns, the
+/// leader may still be replacing the isolated task with a task that clients can reach.
+pub(super) fn load(session: &mut Session<'_>, name: &str, peer: &Peer) -> Result<String, Failure> {
+    let state = state_of(session.context, name)?;
+    let Some(copy) = &state.awaited_dump else {
+        return Err(Failure::refused(Code::Aborted, format!("another command has changed {name} meanwhile")));
     };
-    let service = feed(session, name, copy, peer).map_err(|failure| {
-        let separator = if failure.hint.is_empty() { "" } else { "; " };
-        Failure {
-            attempted: format!("{name} is EMPTY or partly filled, because its dump was not loaded"),
-            hint: format!("{}{separator}{former}; {again} to try again", failure.hint),
-            ..failure
-        }
-    })?;
+    let part = Part::of_claim(state.awaited_source.as_deref().unwrap_or(name));
+    session.note(&format!("{name} is empty until its dump is loaded; if this is interrupted, run the command again"));
+    let service = feed(session, name, &part, copy, peer)?;
     session.note(&format!("{name}: the dump is loaded"));
     clear(session, name)?;
     await_release(session.context, &service, name)?;
     Ok(service)
 }
 
+/// Adds to a failure of [`load`] that the volume has no usable data, and how to get some.
+pub(super) fn left_empty(context: &mut CommandContext, name: &str, failure: Failure) -> Failure {
+    let again = match state_of(context, name) {
+        Ok(state) if state.awaits_load_from.is_none() => return failure,
+        Ok(state) => format!("`{}` tries again", state.load_command(name)),
+        Err(_) => "run the command again".to_owned(),
+    };
+    let volume = quoted(name);
+    let hint = format!(
+        "{}; {again}; `skep volume ls --replaced` lists any former data, and `skep volume export --replaced --id ID \
+         {volume} | skep volume import --yes {volume}` brings it back",
+        failure.hint
+    );
+    let attempted = format!("{name} is EMPTY or partly filled, because its dump was not loaded");
+    Failure { attempted, ..failure }.with_hint(hint.trim_start_matches("; "))
+}
+
 /// Waits until the leader has stopped the task that was cut off from its clients to load the dump. While that task
 /// runs, the service looks ready but is unreachable. Returns at once if the task still awaits another dump.
-fn await_release(context: &mut CommandContext, service: &str, name: &str) -> Result<(), Failure> {
+pub(super) fn await_release(context: &mut CommandContext, service: &str, name: &str) -> Result<(), Failure> {
     let deadline = monotonic() + START_WAIT;
     while let Some(task) = serving_task(context, service, name)?.filter(isolation::is_isolated) {
         if awaits_dump(context, &task)? {
             break;
         }
         if monotonic() >= deadline {
-            let why = format!("the dump of {name} is loaded, but {service} is still cut off from its clients");
+            let why = format!("{name} has its data, but {service} is still cut off from its clients");
             return Err(Failure::refused(Code::FailedPrecondition, why)
                 .with_hint(format!("`skep service why {service}` says more")));
         }
@@ -191,8 +206,7 @@ fn await_release(context: &mut CommandContext, service: &str, name: &str) -> Res
 /// Returns whether any volume of the task awaits a dump. A task stays isolated until its last dump is loaded.
 fn awaits_dump(context: &mut CommandContext, task: &Task) -> Result<bool, Failure> {
     for name in volumes::names(task) {
-        let stored = context.client.record::<BackupState>(Part::of_claim(&name).as_str(), false, context.timeout)?;
-        if stored.is_some_and(|state| state.value.awaits_known_dump_from().is_some()) {
+        if state_of(context, &name)?.awaits_known_dump_from().is_some() {
             return Ok(true);
         }
     }
@@ -203,16 +217,15 @@ fn awaits_dump(context: &mut CommandContext, task: &Task) -> Result<bool, Failur
 ///
 /// It retries for a while, because a database may still refuse connections after its task has started. The `postgres`
 /// image is an example.
-fn feed(session: &mut Session<'_>, name: &str, copy: &GoodCopy, peer: &Peer) -> Result<String, Failure> {
-    let plan = session.context.client.plan_transfer(&Intent::restore(name, peer.id, false), session.context.timeout)?;
-    let Commands { service, load, .. } = loader(&plan, name)?;
+fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, peer: &Peer) -> Result<String, Failure> {
+    let Commands { service, load, .. } = &commands(session.context, name, peer)?;
     session.await_services(&[service.clone()].into())?;
     let deadline = monotonic() + START_WAIT;
     let mut is_first_retry = true;
     loop {
         let outcome = match serving_task(session.context, service, name)?.map(|task| task.id) {
             Some(task) => {
-                let part = Part::of_claim(name);
+                let part = part.clone();
                 let copy = Box::new(copy.clone());
                 let open =
                     peer.runner(session.context).open(Job::Load { part, copy, task, command: load.clone() }, None)?;
@@ -244,11 +257,16 @@ fn serving_task(context: &mut CommandContext, service: &str, name: &str) -> Resu
 
 /// Applies `edit` to the volume's `BackupState`, and creates that record if necessary. It retries after a conflict,
 /// because the leader writes the same record.
-fn change(context: &mut CommandContext, name: &str, edit: impl Fn(&mut BackupState)) -> Result<(), Failure> {
+pub(super) fn change(
+    client: &mut Client,
+    timeout: Duration,
+    name: &str,
+    edit: impl Fn(&mut BackupState),
+) -> Result<(), Failure> {
     let part = Part::of_claim(name);
-    let deadline = monotonic() + context.timeout;
+    let deadline = monotonic() + timeout;
     loop {
-        let stored = context.client.record::<BackupState>(part.as_str(), false, context.timeout)?;
+        let stored = client.record::<BackupState>(part.as_str(), false, timeout)?;
         let before = match &stored {
             Some(stored) => stored.value.clone(),
             None => BackupState { part: part.clone(), ..BackupState::default() },
@@ -259,8 +277,8 @@ fn change(context: &mut CommandContext, name: &str, edit: impl Fn(&mut BackupSta
             return Ok(());
         }
         let written = match stored {
-            Some(stored) => context.client.update_record(stored, &edit, context.timeout),
-            None => context.client.put_record(&after, Some(Expect::Absent), context.timeout),
+            Some(stored) => client.update_record(stored, &edit, timeout),
+            None => client.put_record(&after, Some(Expect::Absent), timeout),
         };
         match written {
             Err(ClientError::Refused(status)) if CONFLICTS.contains(&status.code) && monotonic() < deadline => {}

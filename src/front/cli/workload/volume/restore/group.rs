@@ -8,7 +8,10 @@ use super::super::nodes::{Peer, subject};
 use super::super::relocate::owners_differ;
 use super::super::replaced;
 use super::super::session::{Session, StagedData, check_writers, listed};
+use super::loading::Loading;
 use super::{dump, job};
+use crate::command::backup_jobs::nodes;
+use crate::command::context::CommandContext;
 use crate::command::error::cannot;
 use crate::command::exit::Failure;
 use skep_base::sys::time::wall_ms;
@@ -17,7 +20,7 @@ use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::Method;
 use skep_base::types::workload::backup::order::Job;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
-use skep_base::types::workload::volumes::transfer::{Intent, Plan, Staging, Subject};
+use skep_base::types::workload::volumes::transfer::{Action, Intent, Plan, RELOAD_LEVEL, Staging, Subject};
 use skep_base::types::workload::volumes::{Claim, path_of};
 use skep_base::types::{Code, Timestamp};
 
@@ -28,10 +31,24 @@ pub struct Group {
     pub target: Peer,
     /// The path at which the target keeps the replaced data of each name. It is filled by [`Self::install`].
     pub kept: BTreeMap<String, String>,
-    /// The original volume in a restore with `--as`. Its backup is restored under the new name, which is in `intent`.
-    trial_of: Option<Subject>,
+    mode: Mode,
     /// The claims that the restore changes. The plan's other claims stay as they are.
     members: Vec<Member>,
+    /// Whether the target has the volumes' current and complete data before the restore, and is able to put it back.
+    is_reversible: bool,
+    _loading: Option<Loading>,
+}
+
+/// Whose backups a group gets, and what for.
+pub enum Mode {
+    /// Each volume gets its own backup.
+    Own,
+    /// Each volume gets its own backup, in a rollback. The rollback brings and starts the services that load dumps.
+    Rollback,
+    /// With `--from`, the volume gets the backup of this other volume.
+    From(String),
+    /// With `--as`, a new volume gets the backup of this volume. A dump becomes a file in it.
+    NewVolume(Subject),
 }
 
 /// One claim that the restore changes.
@@ -61,11 +78,25 @@ impl Group {
         intent: Intent,
         target: Peer,
         copies: &BTreeMap<String, GoodCopy>,
-        trial_of: Option<Subject>,
+        mode: Mode,
     ) -> Result<Self, Failure> {
         let plan = session.plan(&intent)?;
         let up = Peer::up(session.context)?;
-        let mut group = Self { intent, plan, target, kept: BTreeMap::new(), trial_of, members: Vec::new() };
+        let mut is_reversible = can_reload(session.context, &target)?;
+        for claim in &plan.claims {
+            let was_emptied = dump::state_of(session.context, &claim.name)?.awaits_load_from.is_some();
+            is_reversible &= claim.node == target.id && !was_emptied;
+        }
+        let mut group = Self {
+            intent,
+            plan,
+            target,
+            kept: BTreeMap::new(),
+            mode,
+            members: Vec::new(),
+            is_reversible,
+            _loading: None,
+        };
         let mut members = Vec::new();
         for claim in &group.plan.claims {
             if let Some(member) = group.plan_member(session, claim, copies, &up)? {
@@ -101,11 +132,11 @@ impl Group {
             let has_data = self.target.inspect(&subject, false).is_ok_and(|found| found.has_data());
             return Ok(Some(Member { claim: claim.clone(), subject, new_data: NewData::Empty, has_data }));
         };
-        match &self.trial_of {
-            // With `--as`, the new volume does not get the original's options. Those options may bind the very
-            // directory that the original's tasks use.
-            Some(original) => subject.is_of_process = original.is_of_process,
-            None => subject.settings = copy.settings.clone(),
+        // A volume never gets the options of another one. Those may bind the very directory that the other's tasks use.
+        match &self.mode {
+            Mode::NewVolume(original) => subject.is_of_process = original.is_of_process,
+            Mode::From(_) => {}
+            Mode::Own | Mode::Rollback => subject.settings = copy.settings.clone(),
         }
         subject.follow_link(claim, with_backup());
         let has_data = self.check_copy(session, &subject, copy)?;
@@ -123,11 +154,11 @@ impl Group {
         let found = self.target.inspect(subject, false)?;
         let hostname = &self.target.hostname;
         check_writers(&self.target, &subject.name, &found)?;
-        if self.needs_loading(copy) && !dump::is_postponed(session.context, &self.plan, &subject.name)? {
-            dump::check_startable(session.context, &dump::loader(&self.plan, &subject.name)?.service)?;
+        if self.needs_loading(copy) {
+            self.check_loadable(session.context, &subject.name)?;
         } else if copy.method != Method::Dump && copy.owners != found.owners {
             let why = owners_differ((copy.owners, &copy.hostname), (found.owners, hostname));
-            if self.trial_of.is_none() {
+            if self.replaces_data() {
                 return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(
                     "choose another node; or restore it with --as, export that, change the owners, and import it",
                 ));
@@ -135,6 +166,20 @@ impl Group {
             session.warn(&why);
         }
         Ok(found.has_data())
+    }
+
+    /// Fails if no task could load a dump into the volume `name`.
+    fn check_loadable(&self, context: &mut CommandContext, name: &str) -> Result<(), Failure> {
+        if matches!(self.mode, Mode::From(_)) && !can_reload(context, &self.target)? {
+            let why =
+                format!("another volume's dump needs skep 0.6.0 on every manager and on {}", self.target.hostname);
+            return Err(Failure::refused(Code::FailedPrecondition, why)
+                .with_hint("upgrade them, or get the dump as a file with --as"));
+        }
+        if matches!(self.mode, Mode::Rollback) || dump::is_postponed(context, &self.plan, name)? {
+            return Ok(());
+        }
+        dump::check_startable(context, &dump::loader(&self.plan, name)?.service)
     }
 
     /// Returns whether a claim without a backup has lost its data, and must start empty. `up` has the nodes that are
@@ -216,6 +261,10 @@ impl Group {
                 "What {former_nodes} has in {left} may be newer. It is kept, and no task uses it again."
             ));
         }
+        if let Mode::From(source) = &self.mode {
+            lines
+                .push(format!("The backup is that of {source}, and brings the accounts and passwords that are in it."));
+        }
         if !self.plan.users.is_empty() {
             lines.push(format!("Once the data is downloaded, it restarts {}.", listed(&self.plan.users)));
         }
@@ -262,7 +311,11 @@ impl Group {
     /// Stages all backups, stops the tasks, and commits the new data. The tasks keep running until all data is staged.
     pub fn install(&mut self, session: &mut Session<'_>) -> Result<(), Failure> {
         let staged = self.stage(session)?;
+        self.commit(session, staged)
+    }
 
+    /// Stops the tasks, and replaces their data with the result of [`Self::stage`].
+    pub fn commit(&mut self, session: &mut Session<'_>, staged: Vec<StagedData>) -> Result<(), Failure> {
         // Refresh only the plan's services. Keep the claims that the user has confirmed, so that the leader refuses the
         // hold if a claim has changed since.
         self.plan.services = session.plan(&self.intent)?.services;
@@ -275,12 +328,12 @@ impl Group {
                 // If the claim stays on its node, the volume is emptied while the claim still has its old generation.
                 let empty_from =
                     if member.claim.node == self.target.id { member.claim.generation } else { session.generation() };
-                dump::mark(session, &member.claim.name, copy, empty_from)?;
+                dump::mark(session, &member.claim.name, self.source_of(member), copy, empty_from)?;
             }
         }
+        self._loading = Loading::announce(session.context, self.dumps().map(|(name, _)| name.clone()).collect())?;
 
-        let rebound = self.members.iter().map(|member| (member.claim.name.clone(), member.exists())).collect();
-        self.kept = session.commit(staged, rebound)?;
+        self.kept = session.commit(staged, self.rebound())?;
         for member in &self.members {
             if self.dump_of(member).is_none() {
                 dump::clear(session, &member.claim.name)?;
@@ -289,8 +342,55 @@ impl Group {
         Ok(())
     }
 
+    /// Returns whether [`Self::put_back`] would give every database of an installed group its former data.
+    pub fn can_put_back(&self) -> bool {
+        self.is_reversible && self.dumps().all(|(name, _)| self.kept.contains_key(name))
+    }
+
+    /// Undoes the installation of the whole group. What the restore has written is kept as a replaced copy.
+    pub fn put_back(&self, session: &mut Session<'_>) -> Result<(), Failure> {
+        let plan = session.plan(&self.intent)?;
+        session.stop_tasks(&self.intent, &plan)?;
+        let mut former = Vec::new();
+        for member in &self.members {
+            let name = member.claim.name.clone();
+            let Some(path) = self.kept.get(&name).cloned() else { continue };
+            session.await_unused(&self.target, &member.subject)?;
+            let subject = member.subject.clone();
+            let peer = self.target.clone();
+            let install =
+                move |generation: u64| peer.ask::<Option<String>>(Action::Reinstate { subject, path, generation });
+            former.push(StagedData { name, peer: self.target.clone(), install: Box::new(install) });
+        }
+        session.commit(former, self.rebound())?;
+        for (name, _) in self.dumps() {
+            dump::clear(session, name)?;
+        }
+        for (name, commands) in &plan.loaders {
+            dump::await_release(session.context, &commands.service, name)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the claims that the restore changes, each with whether its data exists afterwards.
+    fn rebound(&self) -> BTreeMap<String, bool> {
+        self.members.iter().map(|member| (member.claim.name.clone(), member.exists())).collect()
+    }
+
+    /// Returns the name of the volume whose repository has the member's backup.
+    fn source_of<'g>(&'g self, member: &'g Member) -> &'g str {
+        match &self.mode {
+            Mode::From(name) | Mode::NewVolume(Subject { name, .. }) => name,
+            Mode::Own | Mode::Rollback => &member.claim.name,
+        }
+    }
+
+    const fn replaces_data(&self) -> bool {
+        !matches!(self.mode, Mode::NewVolume(_))
+    }
+
     /// Asks the target to download and stage each backup. For a dump, the target stages an empty volume.
-    fn stage(&self, session: &mut Session<'_>) -> Result<Vec<StagedData>, Failure> {
+    pub fn stage(&self, session: &mut Session<'_>) -> Result<Vec<StagedData>, Failure> {
         let staged_bytes = |copy: &GoodCopy| if self.needs_loading(copy) { 0 } else { copy.size_bytes };
         // Each job checks that the target has room for all backups that are still to come.
         let mut expected_bytes: u64 = self.copies().map(|(_, copy)| staged_bytes(copy)).sum();
@@ -298,8 +398,8 @@ impl Group {
         for member in &self.members {
             let Some(copy) = member.copy() else { continue };
             let subject = &member.subject;
-            let part = Part::of_claim(&self.trial_of.as_ref().unwrap_or(subject).name);
-            let staging = Staging { expected_bytes, may_replace: self.trial_of.is_none(), is_move: true };
+            let part = Part::of_claim(self.source_of(member));
+            let staging = Staging { expected_bytes, may_replace: self.replaces_data(), is_move: true };
             let restore = Job::Restore { part, copy: Box::new(copy.clone()), subject: subject.clone(), staging };
             // The error names this volume, which may not be the one that the user has named.
             let result = job::stage(session, &subject.name, &self.target, restore);
@@ -329,7 +429,7 @@ impl Group {
 
     /// Returns whether a task loads this backup. With `--as`, a dump is restored as a plain file instead.
     fn needs_loading(&self, copy: &GoodCopy) -> bool {
-        copy.method == Method::Dump && self.trial_of.is_none()
+        copy.method == Method::Dump && self.replaces_data()
     }
 }
 
@@ -347,6 +447,13 @@ impl Member {
             NewData::Empty => self.has_data,
         }
     }
+}
+
+/// Returns whether the managers and the node `target` have [`RELOAD_LEVEL`].
+fn can_reload(context: &mut CommandContext, target: &Peer) -> Result<bool, Failure> {
+    let node = nodes(context)?.into_iter().find(|node| node.id == target.id);
+    let level = node.and_then(|node| node.description.feature_level());
+    Ok(level >= Some(RELOAD_LEVEL) && context.swarm_has_level(RELOAD_LEVEL)?)
 }
 
 fn describe_copy(copy: &GoodCopy) -> String {

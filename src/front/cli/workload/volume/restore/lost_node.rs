@@ -71,7 +71,7 @@ pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<
     let mut services = BTreeSet::new();
     let mut first_failure = None;
     for group in &mut groups {
-        match install(session, std::slice::from_mut(group)).and_then(|()| start(session, group, args)) {
+        match install(session, std::slice::from_mut(group)).and_then(|()| start(session, group, args, true)) {
             Ok(started) => services.extend(started),
             Err(failure) => {
                 first_failure.get_or_insert(failure);

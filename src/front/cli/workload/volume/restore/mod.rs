@@ -5,10 +5,13 @@
 //! ```text
 //! choose the node -> pick the backups -> ask -> stage all -> stop the tasks -> install, commit -> load the dumps
 //! ```
+//!
+//! If a dump does not load, the replaced data is put back.
 
 pub mod dump;
 mod group;
 mod job;
+mod loading;
 mod lost_node;
 pub mod pick;
 mod sets;
@@ -18,7 +21,7 @@ use std::io::{IsTerminal as _, stdin};
 
 use clap::Args;
 
-use self::group::Group;
+use self::group::{Group, Mode};
 use self::pick::Moment;
 use self::sets::ReplicaSet;
 use super::nodes::{Peer, ask_each, claim_of, history, resolve_name, subject};
@@ -54,6 +57,9 @@ pub struct RestoreArgs {
     /// Restore into a new volume of this name, and change nothing else
     #[arg(long = "as", value_name = "NEW_NAME")]
     trial: Option<String>,
+    /// Take the backup of this other volume or path, such as production's for staging; implies --only
+    #[arg(long, value_name = "VOLUME", conflicts_with_all = ["from_node", "trial"])]
+    from: Option<String>,
     /// Leave out the volumes that are tied to it, or were saved with it
     #[arg(long)]
     only: bool,
@@ -96,8 +102,10 @@ pub fn run(context: &mut CommandContext, args: &RestoreArgs) -> Result<(), Failu
 fn finish(session: &mut Session<'_>, groups: &[Group], args: &RestoreArgs) -> Result<(), Failure> {
     let mut services = BTreeSet::new();
     let mut first_failure = None;
+    // Several groups are the replicas of one set, and none of those may return to its former data alone.
+    let may_put_back = groups.len() == 1;
     for group in groups {
-        match start(session, group, args) {
+        match start(session, group, args, may_put_back) {
             Ok(started) => services.extend(started),
             Err(failure) => {
                 first_failure.get_or_insert(failure);
@@ -112,7 +120,12 @@ fn finish(session: &mut Session<'_>, groups: &[Group], args: &RestoreArgs) -> Re
 
 /// Loads the dumps of an installed group, and returns the services that can run now. There are none after a restore
 /// with `--as`, and none while the swarm is on standby.
-fn start(session: &mut Session<'_>, group: &Group, args: &RestoreArgs) -> Result<BTreeSet<String>, Failure> {
+fn start(
+    session: &mut Session<'_>,
+    group: &Group,
+    args: &RestoreArgs,
+    may_put_back: bool,
+) -> Result<BTreeSet<String>, Failure> {
     let name = &group.intent.name;
     let target = &group.target;
     if args.trial.is_some() {
@@ -128,12 +141,14 @@ fn start(session: &mut Session<'_>, group: &Group, args: &RestoreArgs) -> Result
         return Ok(BTreeSet::new());
     }
 
-    // If one dump fails, still load the other dumps.
     let mut first_failure = None;
-    for (volume, copy) in group.dumps() {
-        if let Err(failure) = dump::load(session, volume, copy, target, group.kept.get(volume)) {
-            first_failure.get_or_insert(failure);
+    for (volume, _) in group.dumps() {
+        let Err(failure) = dump::load(session, volume, target) else { continue };
+        if may_put_back && group.can_put_back() {
+            return Err(put_back(session, group, volume, failure));
         }
+        // There is no way back, so the other dumps are still loaded.
+        first_failure.get_or_insert(dump::left_empty(session.context, volume, failure));
     }
     if let Some(failure) = first_failure {
         return Err(failure);
@@ -141,6 +156,22 @@ fn start(session: &mut Session<'_>, group: &Group, args: &RestoreArgs) -> Result
     let services = session.able_to_run(name, &group.plan, target);
     session.note_host_ports(&services, target);
     Ok(services)
+}
+
+/// Returns a group to its former data after the dump of `volume` has failed to load. Returns the error to report.
+fn put_back(session: &mut Session<'_>, group: &Group, volume: &str, cause: Failure) -> Failure {
+    session.warn(&format!("the dump of {volume} does not load, so the former data is put back"));
+    if let Err(failure) = group.put_back(session) {
+        session.warn(&format!("cannot put the former data back: {}", failure.message));
+        return dump::left_empty(session.context, volume, cause);
+    }
+    if let Err(failure) = session.await_services(&group.plan.users) {
+        session.warn(&format!("a service does not run again: {}", failure.message));
+    }
+    Failure { attempted: format!("cannot load the dump of {volume}"), ..cause }.with_hint(
+        "the former data is back in place; correct the label skep.backup.load, choose another backup with --at, or get \
+         the dump as a file with --as",
+    )
 }
 
 /// Restores `names` on `node` in one change, with all claims that must stay on the same node. It asks no question, and
@@ -172,7 +203,7 @@ fn restore_intent(
         }
     }
     let target = Peer::named(session.context, &intent.to.to_string())?;
-    let mut group = Group::new(session, intent, target, &copies, None)?;
+    let mut group = Group::new(session, intent, target, &copies, Mode::Own)?;
     if group.is_empty() { Ok(()) } else { group.install(session) }
 }
 
@@ -212,11 +243,12 @@ fn prepare(session: &mut Session<'_>, name: &str, args: &RestoreArgs, siblings: 
     if let Some(new) = &args.trial {
         check_unused_name(session.context, new, name)?;
     }
+    let source = &resolve_name(session.context, args.from.as_deref().unwrap_or(name))?;
     let intent_for = |node| match &args.trial {
         Some(new) => Intent::restore(new, node, false),
-        None => Intent::restore(name, node, !args.only),
+        None => Intent::restore(name, node, !args.only && args.from.is_none()),
     };
-    let (target, backups) = find_target(session, name, args.node.as_deref(), &siblings.nodes, &intent_for)?;
+    let (target, backups) = find_target(session, name, source, args.node.as_deref(), &siblings.nodes, &intent_for)?;
     let mut intent = intent_for(target.id);
 
     // Choose the backup of the named volume.
@@ -225,8 +257,8 @@ fn prepare(session: &mut Session<'_>, name: &str, args: &RestoreArgs, siblings: 
         Some(other) => pick::companion(&backups, &known.lineages, args.at.as_ref(), other),
         None => pick::choose(&backups, &known.lineages, args.at.as_ref()),
     };
-    let first = first.ok_or_else(|| no_copy(name, &backups))?;
-    warn_of_origin(session, name, first, &backups, &known.lineages);
+    let first = first.ok_or_else(|| no_copy(source, &backups))?;
+    warn_of_origin(session, source, first, &backups, &known.lineages);
 
     let mut copies = BTreeMap::from([(intent.name.clone(), first.clone())]);
     if intent.is_move {
@@ -253,13 +285,19 @@ fn prepare(session: &mut Session<'_>, name: &str, args: &RestoreArgs, siblings: 
         }
     }
 
-    let mut trial_of = None;
-    if args.trial.is_some() {
+    let mut mode = Mode::Own;
+    if args.from.is_some() {
+        mode = Mode::From(source.clone());
+        let others = known.saved_with(source).join(", ");
+        if !others.is_empty() {
+            session.warn(&format!("{source} was saved together with {others}, which this command leaves out"));
+        }
+    } else if args.trial.is_some() {
         // The plan only tells which store the original's tasks use, so a refusal is ignored.
         let plan = session.context.client.plan_transfer(&Intent::import(name, target.id, target.id), timeout);
-        trial_of = Some(subject(name, plan.ok().as_ref()));
+        mode = Mode::NewVolume(subject(name, plan.ok().as_ref()));
     }
-    let group = Group::new(session, intent, target, &copies, trial_of)?;
+    let group = Group::new(session, intent, target, &copies, mode)?;
     if args.trial.is_some() && !group.plan.users.is_empty() {
         return Err(in_use(&group.intent.name, &format!("{} mounts it", listed(&group.plan.users))));
     }
@@ -326,14 +364,15 @@ fn warn_of_origin(session: &mut Session<'_>, name: &str, chosen: &GoodCopy, all:
     }
 }
 
-/// Returns the node that gets the data, and the volume's backups as that node lists them. The listing also proves that
-/// the node can reach the repository.
+/// Returns the node that gets the data, and the backups of `source` as that node lists them. The listing also proves
+/// that the node can reach the repository.
 ///
 /// The first choice is the node `named` by the user. The second is the claim's node, if it is up. The third is the most
 /// suitable node that has restic. `taken` has the nodes of other replicas, which are tried last.
 fn find_target(
     session: &mut Session<'_>,
     name: &str,
+    source: &str,
     named: Option<&str>,
     taken: &[NodeId],
     intent_for: &dyn Fn(NodeId) -> Intent,
@@ -346,7 +385,7 @@ fn find_target(
     };
     if let Some(target) = given {
         session.plan(&intent_for(target.id))?;
-        let copies = list(session, &target, name)?;
+        let copies = list(session, &target, source)?;
         return Ok((target, copies));
     }
 
@@ -358,7 +397,7 @@ fn find_target(
     suitable.order_by_key(|peer| taken.contains(&peer.id));
     let mut first_without_restic = None;
     for target in suitable {
-        match try_list(session, &target, name)? {
+        match try_list(session, &target, source)? {
             Ok(copies) => {
                 if !copies.is_empty() {
                     session.note(&format!("{name}: {why}, so it goes to {}; --node chooses another", target.hostname));
@@ -500,7 +539,7 @@ fn missing_copy(name: &str, target: &Peer) -> Failure {
 /// Returns the error for a request that matches no backup. `copies` has all good backups of the volume.
 fn no_copy(name: &str, copies: &[GoodCopy]) -> Failure {
     match copies.first() {
-        None => Failure::refused(Code::NotFound, "the repository has no good backup of it").with_hint(
+        None => Failure::refused(Code::NotFound, format!("the repository has no good backup of {name}")).with_hint(
             "`skep backup ls` shows what is saved; the name of a stack's volume begins with that of the stack",
         ),
         Some(oldest) => Failure::refused(

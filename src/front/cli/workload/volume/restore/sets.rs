@@ -43,6 +43,11 @@ impl ReplicaSet {
     /// group of the volume `name`.
     pub fn restore(&self, session: &mut Session<'_>, name: &str, args: &RestoreArgs) -> Result<Vec<Group>, Failure> {
         let service = &self.service;
+        if args.from.is_some() {
+            let why = format!("each replica of {service} has data of its own, so none takes another volume's backup");
+            return Err(Failure::refused(Code::FailedPrecondition, why)
+                .with_hint("restore that backup with --as, and copy its rows into the running database"));
+        }
         if args.only || args.node.is_some() {
             let node = args.node.as_deref().unwrap_or("NODE");
             let why = format!("the replicas of {service} copy each other, so none is restored alone");
