@@ -24,6 +24,7 @@ use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{monotonic, wall_ms};
 use skep_base::types::Code;
+use skep_base::types::workload::backup::deploy::DeployBackupProgress;
 use skep_base::types::workload::handover::{self, Handover};
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{
@@ -146,6 +147,26 @@ impl Lease {
         });
         let step = DeployStep { handover: Some(work), ..DeployStep::new(held.id, LeaseAction::Renew) };
         context.client.deploy_step(stack, &step, context.timeout)
+    }
+
+    /// Sets the warning for a user who interrupts the command.
+    pub fn set_farewell(&self, text: String) {
+        if let Some(held) = &self.held {
+            held.farewell.get_or_init(|| text);
+        }
+    }
+
+    /// Asks the leader to begin the backup of the stack's data, or to note how far it has come.
+    pub fn advance_backup(&self, context: &mut CommandContext) -> Result<(), ClientError> {
+        let Some(held) = &self.held else { return Ok(()) };
+        held.send(&mut context.client, LeaseAction::BackUp, context.timeout)
+    }
+
+    /// Returns what the leader has noted of this command's backup, or `None` if none has begun.
+    pub fn backup(&self, context: &mut CommandContext) -> Result<Option<DeployBackupProgress>, ClientError> {
+        let Some(held) = &self.held else { return Ok(None) };
+        let stored = context.client.record::<StackLease>(&held.stack, false, context.timeout)?;
+        Ok(stored.and_then(|stored| stored.value.backup))
     }
 
     /// Keeps exactly these jobs from starting a retry. An older leader ignores that.

@@ -53,15 +53,18 @@
 //! | `untouched` | finds the unchanged services, whose trouble does not fail a deploy |
 //! | `sites` | reads the sites before and after the writes, for the verdict |
 //! | `migrations` | waits for the one-shot jobs that a plan would cut short |
+//! | `saving` | backs up the stack's data before a deploy |
 //! | `apply` | writes the steps of a plan in order, and waits for their services |
 //! | `rollback` | returns a stack to an earlier revision |
 //! | `rollout` | **one deploy**, from the lease to the outcome |
 //! | `prepare` | the steps of `skep up` before the lease |
 //! | `removal` | removes stacks |
 //! | `start_stop` | stops and starts the services of a stack |
+//! | `data_rollback` | returns a stack to an earlier revision with its data |
 
 pub mod apply;
 mod backups;
+pub mod data_rollback;
 pub mod git;
 pub mod images;
 pub mod lease;
@@ -76,6 +79,7 @@ pub mod queries;
 pub mod removal;
 pub mod rollback;
 pub mod rollout;
+mod saving;
 pub mod sites;
 pub mod start_stop;
 mod untouched;

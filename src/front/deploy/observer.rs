@@ -48,6 +48,11 @@ pub trait Observer {
     fn rolling_back(&mut self, _context: &mut CommandContext, _cause: &CommandError, _to: u64) {}
 }
 
+/// The observer that shows no steps.
+pub struct Silent;
+
+impl Observer for Silent {}
+
 /// Runs `work`, and prints the warnings that it has collected. They are printed also if `work` fails, because a warning
 /// about an unset variable often explains the error.
 pub fn with_warnings<T>(json: bool, work: impl FnOnce(&mut Warnings) -> T) -> T {

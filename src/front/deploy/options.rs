@@ -22,6 +22,8 @@ pub struct RolloutOptions {
     pub sends_registry_auth: bool,
     /// Says which tags are resolved to digests. With `None`, the `pull_policy` of each service decides.
     pub pull_policy: Option<PullPolicy>,
+    /// The stack's data is backed up before anything changes.
+    pub backs_up: bool,
     /// A deploy that fails returns the stack to its last good revision.
     pub rolls_back: bool,
     /// Whether new tasks must keep running for their monitor period. If so, the first failed task ends the deploy.

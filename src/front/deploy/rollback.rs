@@ -294,7 +294,12 @@ fn confirm_protections(json: bool, rollback: &Rollback, consent: Consent<'_>) ->
 }
 
 /// Tells the leader which revision is restored, and then writes the plan and waits for it.
-fn carry_out(context: &mut CommandContext, run: &mut PlanRun<'_>, to: u64, rollback: Rollback) -> Result<(), RunError> {
+pub(super) fn carry_out(
+    context: &mut CommandContext,
+    run: &mut PlanRun<'_>,
+    to: u64,
+    rollback: Rollback,
+) -> Result<(), RunError> {
     let Rollback { mut plan, settled, .. } = rollback;
     run.lease.roll_back(context, to).map_err(repeatable)?;
     run.settled = Some(settled);

@@ -10,9 +10,9 @@ use super::planning::make_plan;
 use super::project::LoadedProject;
 use super::project::files::Disk;
 use super::queries::{read_history, swarm};
-use super::rollback;
 use super::untouched::Untouched;
 use super::wait::{WaitOptions, Waiter};
+use super::{rollback, saving};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, repeatable};
 use crate::command::exit::Failure;
@@ -121,10 +121,14 @@ fn deploy_under_lease(
     let outcome_for_history = match &mut deployed {
         // The new specs are at fault, so roll back while the lease is still held.
         Err(failed) if failed.blames_specs && options.rolls_back => {
-            rollback::undo(context, &mut run, &stack.name, options.wait, waiter, &mut failed.error)
+            let waiter = run.waiter.clone().unwrap_or_else(|| waiter.clone());
+            rollback::undo(context, &mut run, &stack.name, options.wait, &waiter, &mut failed.error)
         }
         _ => run.outcome(&deployed),
     };
+    if deployed.as_ref().is_err_and(|failed| failed.blames_specs) {
+        saving::offer_rollback(context, &lease, &stack.name);
+    }
     apply::finish_run(context, lease, outcome_for_history, &deployed);
     deployed.map_err(|failed| *failed.error)
 }
@@ -139,6 +143,12 @@ fn plan_and_carry_out(
 ) -> Result<Option<KnownGaps>, RunError> {
     let plan = make_plan(context, stack, options, run.observer)
         .map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
+    let has_waited = saving::save_if_needed(context, run.lease, &stack.name, &plan, options)
+        .map_err(|failure| cannot_deploy(&stack.name, failure))?;
+    // The default time limit leaves out the backup, which may take hours.
+    if has_waited && !context.is_limited && !options.is_detached {
+        run.waiter = Some(Waiter::new(context, options.wait));
+    }
     let former_backup_gaps = KnownGaps::read(context, &plan);
     if options.stays_up && run.lease.is_held() {
         let history = read_history(context, &stack.name).map_err(repeatable)?;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::lease::Lease;
-use super::observer::Observer;
+use super::observer::{Observer, Silent};
 use super::queries::require;
 use super::wait::{Goal, Target, WaitOptions, Waiter};
 use crate::command::context::CommandContext;
@@ -78,6 +78,22 @@ pub fn start_services(
     let lease = Lease::take(context, stack, Purpose::Switch, &waiter)?;
     let result = SwitchRun { context, lease: Some(&lease), waiter, observer }.carry_out(services, Switch::Start, waits);
     finish(context, lease, result)
+}
+
+/// Stops or starts some services for a command that holds their stack's lease.
+pub(super) fn under_lease(
+    context: &mut CommandContext,
+    lease: &Lease,
+    services: Vec<ServiceSummary>,
+    switch: Switch,
+    wait: WaitOptions,
+    waits: bool,
+) -> Result<(), CommandError> {
+    if services.is_empty() {
+        return Ok(());
+    }
+    let waiter = Waiter::new(context, wait);
+    SwitchRun { context, lease: Some(lease), waiter, observer: &mut Silent }.carry_out(services, switch, waits)
 }
 
 /// Gives the lease back, and passes the result on.

@@ -11,6 +11,7 @@ use super::step::Operation;
 use skep_base::types::object::Service;
 use skep_base::types::{Kind, Timestamp};
 use skep_manager::orchestrator::schedule::write_starts_run;
+use skep_manager::revisions::changes_image_on_data;
 use skep_manager::settings::Settings;
 
 /// When a job will run as a result of its step in a plan, and whether the deploy waits for it.
@@ -35,6 +36,17 @@ impl fmt::Display for JobPlan {
             (false, Some(time)) => write!(formatter, "runs next at {time}"),
             (false, None) => formatter.write_str("does not run again"),
         }
+    }
+}
+
+impl DeployPlan {
+    /// Returns whether the deploy runs a job that it waits for, or gives a service with data another image.
+    pub fn may_migrate_data(&self) -> bool {
+        self.steps.iter().any(|step| {
+            let (Operation::CreateService(new) | Operation::UpdateService(new)) = &step.operation else { return false };
+            step.job.as_ref().is_some_and(|job| job.runs_now && job.is_awaited)
+                || changes_image_on_data(&new.spec, self.former_specs.values())
+        })
     }
 }
 
@@ -132,6 +144,30 @@ mod tests {
         let updated = plan_job(&format!("job: {{image: b, {SCHEDULED}}}"), Some(&created));
         check(&updated, "runs next at 1970-01-01 06:00 UTC", false);
         assert!(!updated.replaces_tasks);
+    }
+
+    #[test]
+    fn only_a_one_shot_job_or_another_image_on_data_may_migrate_it() {
+        let plan = |services: &str, existing: &Existing| {
+            let stack = compose_stack(&format!("volumes: {{data: {{}}}}\nservices: {{{services}}}"));
+            let mut plan = DeployPlan::new(&stack, existing, false, &mut Warnings::default()).unwrap();
+            describe(&mut plan, &existing.services, 0);
+            plan
+        };
+        let mut existing = Existing::default();
+        let first = plan("db: {image: a, volumes: ['data:/d']}, web: {image: a}", &existing);
+        for (spec, id) in first.steps.iter().filter_map(Step::created).zip(1..) {
+            existing.services.push(Service { id: ObjectId(id), spec: spec.clone(), ..Service::default() });
+        }
+        for (services, expected) in [
+            ("db: {image: b, volumes: ['data:/d']}", true),
+            ("renamed: {image: b, volumes: ['data:/d']}", true),
+            ("job: {image: a, deploy: {mode: replicated-job}}", true),
+            ("db: {image: a, command: other, volumes: ['data:/d']}, web: {image: b}", false),
+            (&format!("job: {{image: a, {SCHEDULED}}}"), false),
+        ] {
+            assert_eq!(plan(services, &existing).may_migrate_data(), expected, "{services}");
+        }
     }
 
     #[test]

@@ -22,9 +22,21 @@ impl Swarm<'_> {
         to: u64,
         warnings: &mut Warnings,
     ) -> Result<Rollback, ClientError> {
+        self.plan_rollback_with(history, to, Vec::new(), warnings)
+    }
+
+    /// Plans a rollback that also returns the volumes and paths `restored` to the data that the revision has left.
+    pub fn plan_rollback_with(
+        &mut self,
+        history: &StackHistory,
+        to: u64,
+        restored: Vec<String>,
+        warnings: &mut Warnings,
+    ) -> Result<Rollback, ClientError> {
         let timeout = self.timeout;
         let specs = self.read_revision_specs(history, to)?;
         let mut present = self.read_present(history, to)?;
+        present.restored_data = restored;
         if history.last_good() == Some(to) {
             self.find_unneeded_volumes(&history.stack, &specs, &mut present)?;
         }

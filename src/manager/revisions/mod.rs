@@ -24,6 +24,7 @@ mod rules;
 
 pub use handover::{mark_written, note_write};
 pub use leases::StackLeaseReaper;
+pub use risks::changes_image_on_data;
 pub use room::RevisionReaper;
 
 use std::collections::BTreeSet;

@@ -91,7 +91,9 @@ impl RollbackPlanner<'_> {
     fn older_image(&self, new: &ServiceSpec, old: Option<&ServiceSpec>, leaving: &[&Service]) -> Option<String> {
         let restored_image = image_of(new);
         // A service without data has no such risk. The message names only the first volume or path.
-        let first_data_source = data_of(new).first().copied()?;
+        let is_restored =
+            |source: &str| self.present.restored_data.iter().any(|data| Path::new(source).starts_with(data));
+        let first_data_source = data_of(new).into_iter().find(|source| !is_restored(source))?;
 
         // The label `ASKS_FOR_ROLLBACK` decides whether the user must confirm the risk. By default the user must
         // confirm, unless the image's name is reserved for pushed images.
@@ -232,6 +234,16 @@ fn shares_target(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 /// Returns whether the spec is a job without a schedule, which a rollback writes but does not run.
 fn never_runs(spec: &ServiceSpec) -> bool {
     spec.mode.is_job() && SCHEDULE.of(&spec.annotations.labels).is_none()
+}
+
+/// Returns whether writing `new` lets a program open data that another image has written. `deployed` has the stack's
+/// present specs, so a renamed service counts too.
+pub fn changes_image_on_data<'s>(new: &ServiceSpec, deployed: impl Iterator<Item = &'s ServiceSpec>) -> bool {
+    let mut owners: Vec<_> = deployed.filter(|old| shares_data(old, new)).collect();
+    if let Some(own) = owners.iter().copied().find(|old| name(old) == name(new)) {
+        owners = vec![own];
+    }
+    owners.iter().any(|old| !is_same_image(image_of(old), image_of(new)))
 }
 
 /// Returns the volumes and paths to which a service can write.

@@ -51,6 +51,8 @@ pub struct SwarmSnapshot {
     pub tasks: Vec<Task>,
     /// The volumes that skep has added for the image of a failed deploy, and that the restored image does not use.
     pub unneeded_volumes: BTreeSet<String>,
+    /// The volumes and paths whose data is rolled back too.
+    pub restored_data: Vec<String>,
 }
 
 impl SwarmSnapshot {

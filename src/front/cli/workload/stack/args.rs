@@ -59,7 +59,7 @@ pub enum StackCommand {
         #[command(flatten)]
         format: FormatArg,
     },
-    /// Return all services of a stack to an earlier revision; no job runs, and no data is restored
+    /// Return all services of a stack to an earlier revision; no job runs, and only --with-data restores data
     Rollback(RollbackArgs),
     /// Mark a stack as production: skep then asks before it stops or removes the stack, or takes something away from it
     Protect {
@@ -123,6 +123,9 @@ pub struct RollbackArgs {
     /// The revision, as `stack history` lists it [default: the last one before the present that has not failed]
     #[arg(long, value_name = "N")]
     pub to: Option<u64>,
+    /// Also restore the data that `skep up --backup` has saved before the last deploy; later writes are lost
+    #[arg(long, conflicts_with = "detach")]
+    pub with_data: bool,
     /// Print what would change, and change nothing
     #[arg(long)]
     pub dry_run: bool,
@@ -209,6 +212,7 @@ impl DeployArgs {
             wait: self.wait.options(),
             sends_registry_auth: self.with_registry_auth,
             pull_policy: self.resolve_image.as_deref().map(pull_policy),
+            backs_up: false,
             rolls_back: false,
             stays_up: false,
         }

@@ -38,7 +38,7 @@ pub fn list(context: &mut CommandContext, stack: &str, format: &FormatArg) -> Re
     if let Some(format) = format {
         return format.print_documents(&mut context.out, &rows).map(drop);
     }
-    let columns = [
+    let mut columns = vec![
         ("REVISION", "revision"),
         ("WHEN", "time"),
         ("WHO", "author"),
@@ -46,6 +46,9 @@ pub fn list(context: &mut CommandContext, stack: &str, format: &FormatArg) -> Re
         ("OUTCOME", "outcome"),
         ("CHANGES", "changes"),
     ];
+    if !history.backups.is_empty() {
+        columns.insert(columns.len() - 1, ("DATA SAVED", "saved"));
+    }
     context.out.rows(&columns, &rows)?;
     context.out.flush().map(drop)
 }
@@ -65,6 +68,7 @@ fn running_document(lease: &StackLease) -> Value {
         "dirty": lease.commit.as_ref().map(|commit| commit.is_dirty),
         "changes": [],
         "images": {},
+        "backup": null,
     })
 }
 
@@ -94,6 +98,7 @@ fn document(history: &StackHistory, revision: &StackRevision) -> Value {
         "dirty": revision.commit.as_ref().map(|commit| commit.is_dirty),
         "changes": revision.changes,
         "images": images,
+        "backup": history.backup_of(revision.number),
     })
 }
 
@@ -130,6 +135,7 @@ fn row(history: &StackHistory, revision: &StackRevision) -> Value {
         "author": revision.author,
         "commit": revision.commit.as_ref().map(ToString::to_string),
         "outcome": format!("{outcome}{outcome_suffix}"),
+        "saved": history.backup_of(revision.number).map(|backup| in_seconds(backup.began)),
         "changes": changes.join("; "),
     })
 }

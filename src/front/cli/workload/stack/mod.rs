@@ -17,6 +17,7 @@ use serde_json::json;
 use self::project::down;
 use self::report::StepReport;
 use super::service::{logs, read, sites};
+use super::volume::restore::stack::StackRestore;
 use crate::command::args::Common;
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, cannot};
@@ -31,7 +32,7 @@ use crate::deploy::project::LocatedProject;
 use crate::deploy::project::files::{self, FileOptions};
 use crate::deploy::queries::{require, services_of, tasks_of};
 use crate::deploy::start_stop::{self, Switch};
-use crate::deploy::{git, removal, rollback, rollout};
+use crate::deploy::{data_rollback, git, removal, rollback, rollout};
 use crate::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 use skep_base::types::api::Filter;
 use skep_base::types::workload::ServiceSummary;
@@ -151,7 +152,12 @@ pub fn roll_back_project(common: &Common, args: &ProjectRollbackArgs, out: Outpu
 fn roll_back(context: &mut CommandContext, stack: &str, args: &args::RollbackArgs) -> Result<(), CommandError> {
     let options = args.options();
     let _heartbeat = Heartbeat::start(args.quiet || context.out.json, &format!("rolling back {stack}"));
-    rollback::run(context, stack, &options, &mut StepReport::new(options.is_dry_run))?;
+    let report = &mut StepReport::new(options.is_dry_run);
+    if args.with_data {
+        data_rollback::run(context, stack, &options, &mut StackRestore::new(options.is_quiet), report)?;
+    } else {
+        rollback::run(context, stack, &options, report)?;
+    }
     if !options.is_dry_run {
         let filter = Filter { labels: stack_labels(Some(stack)), ..Filter::default() };
         sites::announce(context, &filter, !options.is_detached, options.is_quiet);

@@ -43,6 +43,9 @@ pub struct UpArgs {
     /// The program that builds [default: docker, or else podman]
     #[arg(long, value_name = "PROGRAM", env = "SKEP_BUILD_WITH", hide_env_values = true)]
     build_with: Option<String>,
+    /// Back up the stack's data first, for `skep rollback --with-data`; if that fails, only --yes deploys
+    #[arg(long)]
+    backup: bool,
     /// Leave a deploy that has failed as it is
     #[arg(long)]
     no_rollback: bool,
@@ -139,6 +142,7 @@ impl UpArgs {
                 wait: WaitOptions { is_quiet: self.quiet, fails_fast: false },
                 sends_registry_auth: self.with_registry_auth,
                 pull_policy: when_to_pull.map(pull_policy),
+                backs_up: self.backup,
                 rolls_back: !self.no_rollback,
                 stays_up: true,
             },

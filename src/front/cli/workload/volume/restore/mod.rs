@@ -15,6 +15,7 @@ mod loading;
 mod lost_node;
 pub mod pick;
 mod sets;
+pub mod stack;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal as _, stdin};

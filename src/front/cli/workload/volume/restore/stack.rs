@@ -1,0 +1,104 @@
+//! Restores the backup of a deploy, for `skep rollback --with-data`. `deploy::data_rollback` directs the steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::session::{Session, StagedData};
+use super::group::{Group, Mode};
+use super::{dump, find_target};
+use crate::command::context::CommandContext;
+use crate::command::exit::Failure;
+use crate::deploy::data_rollback::DataRestore;
+use skep_base::types::Code;
+use skep_base::types::workload::backup::deploy::DeployBackup;
+use skep_base::types::workload::volumes::transfer::Intent;
+
+/// The restore of all volumes and paths of one stack.
+pub struct StackRestore {
+    is_quiet: bool,
+    groups: Vec<Group>,
+    /// The downloaded data of each group, until it is installed.
+    staged: Vec<Vec<StagedData>>,
+}
+
+impl StackRestore {
+    pub const fn new(is_quiet: bool) -> Self {
+        Self { is_quiet, groups: Vec::new(), staged: Vec::new() }
+    }
+}
+
+impl DataRestore for StackRestore {
+    fn plan(&mut self, context: &mut CommandContext, backup: &DeployBackup) -> Result<Vec<String>, Failure> {
+        let session = &mut Session::new(context, self.is_quiet);
+        let mut copies = BTreeMap::new();
+        let mut targets = Vec::new();
+        for (name, snapshot) in &backup.snapshots {
+            let intent_for = |node| Intent::restore(name, node, true);
+            let (target, listed) = find_target(session, name, name, None, &[], &intent_for)?;
+            let Some(copy) = listed.into_iter().find(|copy| copy.snapshot == *snapshot) else {
+                let why = format!("the repository no longer has the backup {snapshot:.8} of {name}");
+                return Err(Failure::refused(Code::NotFound, why)
+                    .with_hint("roll back without --with-data, and choose a backup with `skep volume restore --at`"));
+            };
+            copies.insert(name.clone(), copy);
+            targets.push((intent_for(target.id), target));
+        }
+        for (intent, target) in targets {
+            if !self.groups.iter().any(|group| group.has(&intent.name)) {
+                self.groups.push(Group::new(session, intent, target, &copies, Mode::Rollback)?);
+            }
+        }
+        for warning in self.groups.iter().flat_map(Group::warnings) {
+            session.warn(&warning);
+        }
+        Ok(self.groups.iter().flat_map(Group::describe).collect())
+    }
+
+    fn download(&mut self, context: &mut CommandContext) -> Result<(), Failure> {
+        let session = &mut Session::new(context, self.is_quiet);
+        for group in &self.groups {
+            self.staged.push(group.stage(session)?);
+        }
+        Ok(())
+    }
+
+    fn install(&mut self, context: &mut CommandContext) -> Result<(), Failure> {
+        let session = &mut Session::new(context, self.is_quiet);
+        for (group, staged) in self.groups.iter_mut().zip(self.staged.drain(..)) {
+            group.commit(session, staged)?;
+            group.retire(session);
+        }
+        Ok(())
+    }
+
+    fn loaders(&self, context: &mut CommandContext) -> Result<BTreeSet<String>, Failure> {
+        let mut services = BTreeSet::new();
+        for group in &self.groups {
+            for (name, _) in group.dumps() {
+                services.insert(dump::commands(context, name, &group.target)?.service);
+            }
+        }
+        Ok(services)
+    }
+
+    fn load(&self, context: &mut CommandContext) -> Result<(), Failure> {
+        let session = &mut Session::new(context, self.is_quiet);
+        for group in &self.groups {
+            for (name, _) in group.dumps() {
+                dump::load(session, name, &group.target)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn can_put_back(&self) -> bool {
+        self.groups.iter().all(Group::can_put_back)
+    }
+
+    fn put_back(&self, context: &mut CommandContext) -> Result<(), Failure> {
+        let session = &mut Session::new(context, self.is_quiet);
+        for group in &self.groups {
+            group.put_back(session)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,311 @@
+//! Returns a stack to an earlier revision together with the data that a deploy has saved of it.
+//!
+//! ```text
+//! ask -> download -> stop the stack -> install the data -> write the specs -> load the dumps -> start the stack
+//! ```
+//!
+//! Invariant: neither version of the code runs on the other's data. The services are stopped by their label, which
+//! outlasts this command, so that also holds after an interruption. The same command then does everything again.
+
+use std::collections::BTreeSet;
+use std::io::stdin;
+
+use super::apply::{self, PlanRun, RunError};
+use super::lease::Lease;
+use super::observer::{Observer, Silent, with_warnings};
+use super::queries::{no_history, read_history, services_of, swarm};
+use super::rollback::{self, RollbackOptions};
+use super::start_stop::{self, Switch};
+use super::wait::{WaitOptions, Waiter};
+use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, cannot, repeatable};
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::output::{tell, warn};
+use crate::command::protections::{self, Consent};
+use crate::command::question::ask;
+use crate::stack::{DeployPlan, Warnings, name_list};
+use skep_base::sys::time::wall_ms;
+use skep_base::types::duration::ago;
+use skep_base::types::labels::{SCHEDULE, STOPPED};
+use skep_base::types::workload::backup::deploy::DeployBackup;
+use skep_base::types::workload::revision::{DeployOutcome, Purpose, StackHistory};
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::workload::{Convergence, ServiceSummary};
+use skep_base::types::{Code, Timestamp};
+use skep_manager::settings::dependencies;
+
+/// The steps of restoring a stack's volumes, in the order in which they are called.
+pub trait DataRestore {
+    /// Finds the backups and their nodes, and returns the lines that describe the restore.
+    fn plan(&mut self, context: &mut CommandContext, backup: &DeployBackup) -> Result<Vec<String>, Failure>;
+
+    /// Stages all backups next to their volumes. No task is disturbed.
+    fn download(&mut self, context: &mut CommandContext) -> Result<(), Failure>;
+
+    /// Replaces the volumes. One whose backup is a dump becomes empty.
+    fn install(&mut self, context: &mut CommandContext) -> Result<(), Failure>;
+
+    /// Returns the services that must run for [`Self::load`].
+    fn loaders(&self, context: &mut CommandContext) -> Result<BTreeSet<String>, Failure>;
+
+    /// Loads the dumps.
+    fn load(&self, context: &mut CommandContext) -> Result<(), Failure>;
+
+    fn can_put_back(&self) -> bool;
+
+    /// Undoes [`Self::install`].
+    fn put_back(&self, context: &mut CommandContext) -> Result<(), Failure>;
+}
+
+/// Runs `skep rollback --with-data`.
+pub fn run(
+    context: &mut CommandContext,
+    stack: &str,
+    options: &RollbackOptions,
+    data: &mut dyn DataRestore,
+    observer: &mut dyn Observer,
+) -> Result<(), CommandError> {
+    let refused = |failure: Failure| cannot("roll back stack", stack)(failure);
+    if context.client.restricted_user(context.timeout).map_err(Failure::from)?.is_some() {
+        let failure = Failure::refused(Code::PermissionDenied, "only an admin may restore data");
+        return Err(refused(failure.with_hint("ask an admin, or leave out --with-data")).into());
+    }
+    if options.is_dry_run {
+        let planned = plan_and_ask(context, stack, options, data).map_err(refused)?;
+        return Ok(apply::show(context, &planned.specs, observer)?);
+    }
+
+    let wait = WaitOptions { is_quiet: options.is_quiet, fails_fast: false };
+    let lease_waiter = Waiter::new(context, wait);
+    let lease = Lease::take(context, stack, Purpose::Rollback(options.to), &lease_waiter).map_err(refused)?;
+    let prepared = plan_and_ask(context, stack, options, data).and_then(|planned| {
+        data.download(context)?;
+        Ok(planned)
+    });
+    let planned = match prepared {
+        Ok(planned) => planned,
+        Err(failure) => {
+            lease.finish_refused(context);
+            return Err(refused(failure).into());
+        }
+    };
+
+    let result = Swap { context: &mut *context, lease: &lease, planned: &planned, wait }.carry_out(data, observer);
+    lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Failed });
+    if result.is_ok() && !context.out.json && !options.is_quiet {
+        tell(&clean(&format!("{stack} runs revision {} again, with its data", planned.to)));
+    }
+    result
+}
+
+/// A rollback that the user has confirmed.
+struct Planned {
+    history: StackHistory,
+    /// The revision that runs before the rollback.
+    from: u64,
+    to: u64,
+    specs: DeployPlan,
+    /// The services that are stopped meanwhile.
+    paused: BTreeSet<String>,
+}
+
+/// Plans the rollback, and asks one question about all that it does.
+fn plan_and_ask(
+    context: &mut CommandContext,
+    stack: &str,
+    options: &RollbackOptions,
+    data: &mut dyn DataRestore,
+) -> Result<Planned, Failure> {
+    let json = context.out.json;
+    let history = read_history(context, stack)?;
+    let from = history.revisions.last().ok_or_else(|| no_history(stack))?.number;
+    let backup = choose_backup(&history, options.to)?;
+    let to = backup.revision;
+    let restored = backup.snapshots.keys().map(|name| path_of(name).unwrap_or(name).to_owned()).collect();
+    let rollback = with_warnings(json, |warnings| swarm(context).plan_rollback_with(&history, to, restored, warnings))?;
+    for risk in &rollback.risks {
+        warn(json, &clean(risk));
+    }
+    protections::confirm(json, &rollback.plan.lost_protections, "", Consent::Given)?;
+
+    let services = services_of(context, Some(stack))?;
+    let paused: BTreeSet<String> =
+        services.iter().filter(|service| !has_finished(service)).map(|service| name_of(service).clone()).collect();
+    let mut lines = data.plan(context, backup)?;
+    lines.push(format!("{stack} returns to revision {to}. It stops {}, and starts them again.", name_list(&paused)));
+    lines.push(format!(
+        "All writes since {:.19}Z ({}) are LOST.",
+        backup.began.to_string(),
+        ago(backup.began, Timestamp(wall_ms()))
+    ));
+    let text = lines.iter().map(|line| clean(line)).collect::<Vec<_>>().join("\n");
+    let is_assumed = options.assumes_yes || options.is_dry_run;
+    if is_assumed && !json && !options.is_quiet {
+        tell(&text);
+    }
+    ask(&text, is_assumed, json, stdin().lock())?;
+    Ok(Planned { history, from, to, specs: rollback.plan, paused })
+}
+
+/// Returns the backup of revision `to`, or else the one from before the last deploy. An older backup is never chosen by
+/// default, because it would lose more writes than the user expects.
+fn choose_backup(history: &StackHistory, to: Option<u64>) -> Result<&DeployBackup, Failure> {
+    let revision = to.or_else(|| history.before_last_deploy()).and_then(|to| history.revision(to));
+    if let Some(backup) = revision.and_then(|revision| history.backup_of(revision.number)) {
+        return Ok(backup);
+    }
+    let why = match to {
+        Some(to) => format!("it has no revision {to} with a backup"),
+        None => "it has no backup from before its last deploy".to_owned(),
+    };
+    let numbers = history.revisions.iter().map(|revision| revision.number);
+    let saved =
+        name_list(numbers.filter(|number| history.backup_of(*number).is_some()).map(|number| number.to_string()));
+    let mut hint = "roll back without --with-data, and then run `skep volume restore NAME --at TIME`".to_owned();
+    if !saved.is_empty() {
+        hint += &format!("; or give --to a revision that has a backup: {saved}");
+    }
+    Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint))
+}
+
+/// Exchanges the data and the specs of a stack.
+struct Swap<'a> {
+    context: &'a mut CommandContext,
+    lease: &'a Lease,
+    planned: &'a Planned,
+    wait: WaitOptions,
+}
+
+impl Swap<'_> {
+    fn carry_out(&mut self, data: &mut dyn DataRestore, observer: &mut dyn Observer) -> Result<(), CommandError> {
+        let stack = &self.planned.history.stack;
+        let to = self.planned.to;
+        let farewell = format!("{stack} may be stopped; `skep rollback --with-data --to {to} {stack}` goes on");
+        self.lease.set_farewell(format!("interrupted: {farewell}"));
+        let json = self.context.out.json;
+        let undone = self.exchange(data, observer).inspect_err(|_| warn(json, &clean(&farewell)))?;
+        let started = self.start();
+        match undone {
+            Some(cause) => Err(cause.into()),
+            None => started,
+        }
+    }
+
+    /// Leaves the stack stopped, with specs and data that belong together. If a dump does not load, those are the ones
+    /// from before this command, and the result holds the reason.
+    fn exchange(
+        &mut self,
+        data: &mut dyn DataRestore,
+        observer: &mut dyn Observer,
+    ) -> Result<Option<Failure>, CommandError> {
+        let Planned { from, to, .. } = *self.planned;
+        self.lease.roll_back(self.context, to).map_err(repeatable)?;
+        self.switch(Switch::Stop, true, |_| true)?;
+        data.install(self.context)?;
+        self.write_specs(to, observer)?;
+        self.start_loaders(data)?;
+        let Err(cause) = data.load(self.context) else { return Ok(None) };
+
+        let cause = Failure { attempted: format!("cannot load the dump of revision {to}"), ..cause };
+        if !data.can_put_back() {
+            return Err(cause.into());
+        }
+        warn(self.context.out.json, &clean(&format!("{}; going back to revision {from}", cause.message)));
+        self.switch(Switch::Stop, true, |_| true)?;
+        self.write_specs(from, &mut Silent)?;
+        data.put_back(self.context)?;
+        Ok(Some(cause.with_hint(format!(
+            "revision {from} and its data are back in place; `skep volume restore --as` gets the dump as a file"
+        ))))
+    }
+
+    /// Writes the specs of a revision, and waits for nothing. The plan is made anew, so that it keeps services stopped.
+    fn write_specs(&mut self, revision: u64, observer: &mut dyn Observer) -> Result<(), CommandError> {
+        let planned = swarm(self.context).plan_rollback(&self.planned.history, revision, &mut Warnings::default());
+        let mut run =
+            PlanRun { lease: self.lease, observer, waiter: None, stays_up: false, settled: None, handover: None };
+        rollback::carry_out(self.context, &mut run, revision, planned.map_err(repeatable)?)
+            .map_err(|RunError { error, .. }| *error)
+    }
+
+    /// Starts the services that load dumps, and those that they depend on.
+    fn start_loaders(&mut self, data: &dyn DataRestore) -> Result<(), CommandError> {
+        let services = services_of(self.context, Some(&self.planned.history.stack))?;
+        let specs: Vec<_> = services.into_iter().map(|summary| summary.service.spec).collect();
+        let mut needed = BTreeSet::new();
+        for loader in data.loaders(self.context)? {
+            needed.extend(dependencies::of(&loader, &specs));
+            needed.insert(loader);
+        }
+        self.switch(Switch::Start, false, |service| needed.contains(name_of(service)))
+    }
+
+    /// Starts the stack in order. As in any rollback, no job is waited for. Even after a failure nothing stays stopped.
+    fn start(&mut self) -> Result<(), CommandError> {
+        self.switch(Switch::Start, false, |service| service.service.spec.mode.is_job())?;
+        let started = self.switch(Switch::Start, true, |service| !service.service.spec.mode.is_job());
+        started.and(self.switch(Switch::Start, false, |_| true))
+    }
+
+    /// Stops or starts those of the paused services that `is_chosen` accepts.
+    fn switch(
+        &mut self,
+        switch: Switch,
+        waits: bool,
+        is_chosen: impl Fn(&ServiceSummary) -> bool,
+    ) -> Result<(), CommandError> {
+        let mut services = services_of(self.context, Some(&self.planned.history.stack))?;
+        services.retain(|service| self.planned.paused.contains(name_of(service)) && is_chosen(service));
+        start_stop::under_lease(self.context, self.lease, services, switch, self.wait, waits)
+    }
+}
+
+/// Returns whether a service has done its one run. Stopping and starting it could repeat that run.
+fn has_finished(summary: &ServiceSummary) -> bool {
+    let spec = &summary.service.spec;
+    let labels = &spec.annotations.labels;
+    if STOPPED.of(labels) || SCHEDULE.of(labels).is_some() {
+        return false;
+    }
+    if spec.mode.is_job() { !matches!(summary.tasks, Convergence::Converging { .. }) } else { summary.is_done() }
+}
+
+const fn name_of(summary: &ServiceSummary) -> &String {
+    &summary.service.spec.annotations.name
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns the revision whose backup is chosen. Each revision is an outcome, and the revision that it restores.
+    fn check(revisions: &[(&str, Option<u64>)], saved: &[u64], to: Option<u64>) -> Option<u64> {
+        let mut history = StackHistory::default();
+        for ((outcome, restores), number) in revisions.iter().zip(1..) {
+            let revision = json!({
+                "number": number, "began": Timestamp(0), "author": "", "outcome": outcome, "restores": restores,
+                "has_recovered": false, "is_still_failing": false, "changes": [],
+            });
+            history.revisions.push(serde_json::from_value(revision).unwrap());
+        }
+        let spec = json!({ "service": "web", "first": 1, "last": 9, "digest": "", "image": "", "data": [] });
+        history.specs.push(serde_json::from_value(spec).unwrap());
+        history.backups = saved.iter().map(|&revision| DeployBackup { revision, ..DeployBackup::default() }).collect();
+        choose_backup(&history, to).ok().map(|backup| backup.revision)
+    }
+
+    #[test]
+    fn the_default_is_the_data_from_before_the_last_deploy_and_never_older() {
+        let good = ("succeeded", None);
+        let bad = ("failed", None);
+        assert_eq!(check(&[good, good, good], &[1, 2, 3], None), Some(2));
+        assert_eq!(check(&[good, good, bad, ("succeeded", Some(2))], &[1, 2], None), Some(2));
+        assert_eq!(check(&[good, bad, bad, ("found", None)], &[1, 2], None), Some(1));
+        assert_eq!(check(&[good, good, good], &[1], None), None);
+        assert_eq!(check(&[good, good, good], &[1], Some(1)), Some(1));
+        assert_eq!(check(&[good], &[7], Some(7)), None);
+    }
+}

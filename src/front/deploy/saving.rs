@@ -1,0 +1,144 @@
+//! Backs up a stack's data before a deploy changes anything. The leader's side is `manager::backup::deploys`.
+
+use std::time::Duration;
+
+use super::lease::Lease;
+use super::options::RolloutOptions;
+use super::wait::{Waiter, is_transient};
+use crate::command::context::CommandContext;
+use crate::command::error::repeatable;
+use crate::command::escape::clean;
+use crate::command::exit::Failure;
+use crate::command::heartbeat;
+use crate::command::output::{tell, warn};
+use crate::command::protections::is_protected;
+use crate::stack::{DeployPlan, name_list};
+use skep_base::sys::time::monotonic;
+use skep_base::types::Code;
+use skep_base::types::workload::backup::deploy::{DeployBackupProgress, LEVEL};
+use skep_transport::client::ClientError;
+
+/// Makes the backup if `--backup` asks for it, or if the plan endangers the data of a protected stack. Returns whether
+/// it has waited for a backup. A backup that fails is an error, unless the user has given `--yes`.
+pub fn save_if_needed(
+    context: &mut CommandContext,
+    lease: &Lease,
+    stack: &str,
+    plan: &DeployPlan,
+    options: &RolloutOptions,
+) -> Result<bool, Failure> {
+    let is_needed = options.backs_up || (plan.may_migrate_data() && is_protected(context, stack)?);
+    if !is_needed {
+        return Ok(false);
+    }
+    let json = context.out.json;
+    let without_backup = |why: &str, hint: &str| {
+        if !options.assumes_yes {
+            return Err(Failure::refused(Code::FailedPrecondition, format!("{why}; nothing was changed"))
+                .with_hint(format!("{hint}; --yes deploys without a backup")));
+        }
+        warn(json, &clean(&format!("{why}; the deploy goes on without a backup")));
+        Ok(())
+    };
+    if !context.swarm_has_level(LEVEL)? {
+        without_backup("--backup needs skep 0.6.0 on every manager", "run `skep backup now` instead")?;
+        return Ok(false);
+    }
+    let Some(progress) = await_backup(context, lease, options)? else {
+        if options.backs_up {
+            without_backup("this swarm makes no backups", "an admin turns them on with `skep backup enable`")?;
+        }
+        return Ok(false);
+    };
+
+    if !progress.unsaved.is_empty() {
+        warn(json, &clean(&format!("the backup leaves out {}; {ASK_WHY}", name_list(&progress.unsaved))));
+    }
+    if !progress.failed.is_empty() {
+        let (cause, hint) = explain(context, plan, &progress).unwrap_or_else(|| (String::new(), ASK_WHY.to_owned()));
+        without_backup(&format!("the backup of {} has failed{cause}", name_list(&progress.failed)), &hint)?;
+    } else if progress.saved.snapshots.is_empty() {
+        if options.backs_up {
+            note(context, options, &format!("{stack} has no data to back up"));
+        }
+    } else {
+        note(context, options, &format!("backed up {}", name_list(progress.saved.snapshots.keys())));
+    }
+    Ok(true)
+}
+
+/// Names the command that undoes a failed deploy with its data, if the deploy has made a backup.
+pub fn offer_rollback(context: &mut CommandContext, lease: &Lease, stack: &str) {
+    let Ok(Some(progress)) = lease.backup(context) else { return };
+    // The revision is 0 unless the backup is complete, and the stack had a revision.
+    let to = progress.saved.revision;
+    if to > 0 {
+        let command = format!("skep rollback --with-data --to {to} {stack}");
+        warn(context.out.json, &clean(&format!("if this deploy has harmed the data, `{command}` brings it back")));
+    }
+}
+
+/// Asks for the backup, and waits until it has ended. Returns `None` if the swarm makes no backups. A backup has a time
+/// limit of its own, so only an explicit `--timeout` ends the wait.
+fn await_backup(
+    context: &mut CommandContext,
+    lease: &Lease,
+    options: &RolloutOptions,
+) -> Result<Option<DeployBackupProgress>, Failure> {
+    let waiter = Waiter::new(context, options.wait);
+    let began = monotonic();
+    let mut answered_at = began;
+    let mut activity = String::new();
+    loop {
+        match lease.advance_backup(context).and_then(|()| lease.backup(context)) {
+            Ok(Some(progress)) if !progress.pending.is_empty() => {
+                answered_at = monotonic();
+                let is_first = activity.is_empty();
+                activity = format!("backing up {}", name_list(&progress.pending));
+                heartbeat::set_activity(&activity);
+                if is_first {
+                    note(context, options, &activity);
+                }
+            }
+            Ok(ended) => return Ok(ended),
+            Err(error) => {
+                let may_pass = is_transient(&error) || matches!(error, ClientError::OutcomeUnknown { .. });
+                if !may_pass || monotonic().since(answered_at) > ANSWER_TIMEOUT {
+                    return Err(repeatable(error));
+                }
+            }
+        }
+        if context.is_limited && waiter.time_left().is_zero() {
+            return Err(waiter.timed_out("the backup has not ended, and nothing was changed", &activity));
+        }
+        // Each poll is a write, so a long backup is polled less often.
+        std::thread::sleep((monotonic().since(began) / 10).clamp(SHORTEST_POLL, LONGEST_POLL));
+    }
+}
+
+/// Returns the cause of the first failure as the end of a sentence, and its hint. A deployer may not read them.
+fn explain(
+    context: &mut CommandContext,
+    plan: &DeployPlan,
+    progress: &DeployBackupProgress,
+) -> Option<(String, String)> {
+    if plan.is_of_deployer {
+        return None;
+    }
+    let status = context.client.backup_status(false, context.timeout).ok()?;
+    let state = status.parts.into_iter().find(|part| progress.failed.contains(&part.name))?.state?;
+    let fault = state.last_save.as_ref()?.fault.as_ref().or_else(|| state.damage())?;
+    Some((format!(": {}", fault.message), fault.hint.clone().unwrap_or_else(|| ASK_WHY.to_owned())))
+}
+
+fn note(context: &CommandContext, options: &RolloutOptions, text: &str) {
+    if !context.out.json && !options.wait.is_quiet {
+        tell(&clean(text));
+    }
+}
+
+const ASK_WHY: &str = "`skep backup ls` tells an admin more";
+const SHORTEST_POLL: Duration = Duration::from_millis(250);
+const LONGEST_POLL: Duration = Duration::from_secs(5);
+/// How long the wait outlasts an election, or the restart of a manager.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
