@@ -7,13 +7,16 @@
 use std::collections::BTreeSet;
 
 use crate::command::context::CommandContext;
-use crate::command::output::warn;
-use crate::stack::{Action, DeployPlan, MountState};
+use crate::command::escape::clean;
+use crate::command::output::{tell, warn};
+use crate::stack::{Action, DeployPlan, MountState, name_list};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::ago;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::backup::coverage::Reason;
 use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::status::PartStatus;
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::{is_name, path_name};
 use skep_base::types::{Kind, Timestamp};
@@ -27,8 +30,8 @@ pub struct KnownGaps {
 }
 
 impl KnownGaps {
-    /// Reads which volumes and paths have no backup. Call it before the plan is written. Returns `None` if backups are
-    /// off, or if the plan changes no service that has a mount.
+    /// Reads which volumes and paths have no backup. Call it before the plan is written. Returns `None` if the plan
+    /// changes no service that has a mount.
     pub fn read(context: &mut CommandContext, plan: &DeployPlan) -> Option<Self> {
         let changed_steps =
             plan.steps.iter().filter(|step| step.kind == Kind::Service && step.action() != Action::Keep);
@@ -38,26 +41,39 @@ impl KnownGaps {
             return None;
         }
         let status = context.client.backup_status(false, context.timeout).ok()?;
-        let are_backups_on = status.settings.is_some();
-        if !are_backups_on {
-            return None;
-        }
-        let names = status.unsaved().map(|(part, _)| part.name.clone()).collect();
+        let names = match status.settings {
+            Some(_) => status.unsaved().map(|(part, _)| part.name.clone()).collect(),
+            None => status.parts.into_iter().map(|part| part.name).collect(),
+        };
         Some(Self { services, names })
     }
 
     /// Warns of each volume or path that gets no backup and that a changed service mounts. It skips those in
-    /// `self.names`, which had no backup before the deploy either.
-    pub fn warn_of_new(&self, context: &mut CommandContext) {
+    /// `self.names`, which had no backup before the deploy either. That backups are off is only a remark, which
+    /// `has_remarks` allows.
+    pub fn warn_of_new(&self, context: &mut CommandContext, has_remarks: bool) {
         let Ok(status) = context.client.backup_status(false, context.timeout) else { return };
+        if status.settings.is_none() {
+            // The leader may not know yet that a new volume exists.
+            let data =
+                status.parts.iter().filter(|part| part.gap.as_ref().is_none_or(|gap| gap.reason == Reason::NotCreated));
+            let names = name_list(data.filter(|part| self.is_new(part)).map(|part| &part.name));
+            if has_remarks && !names.is_empty() {
+                tell(&clean(&format!("the data in {names} has no backup; `skep backup enable` turns backups on")));
+            }
+            return;
+        }
         for (part, gap) in status.unsaved() {
-            let is_new_gap = !self.names.contains(&part.name);
-            let is_of_changed_service = !self.services.is_disjoint(&part.services);
-            if is_new_gap && is_of_changed_service {
+            if self.is_new(part) {
                 let hint = gap.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
                 warn(context.out.json, &format!("{} gets no backup: {}{hint}", part.name, gap.message));
             }
         }
+    }
+
+    /// Returns whether a changed service mounts the part, and its lack of a backup was not known before.
+    fn is_new(&self, part: &PartStatus) -> bool {
+        !self.names.contains(&part.name) && !self.services.is_disjoint(&part.services)
     }
 }
 

@@ -73,7 +73,8 @@ pub fn deploy(
     let former_backup_gaps = deploy_under_lease(context, lease, &waiter, stack, options, observer)?;
 
     if let Some(former_backup_gaps) = former_backup_gaps {
-        former_backup_gaps.warn_of_new(context);
+        let has_remarks = options.stays_up && !options.wait.is_quiet && !context.out.json;
+        former_backup_gaps.warn_of_new(context, has_remarks);
     }
     Ok(if swarm_keeps_revisions { newest_revision(context, &stack.name) } else { None })
 }

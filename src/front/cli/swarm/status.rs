@@ -8,6 +8,7 @@ use crate::command::context::{CommandContext, unexpected};
 use crate::command::escape::clean;
 use crate::command::exit::{Ended, Exit};
 use crate::command::output::{micros, table, warn, word};
+use crate::stack::name_list;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Code;
 use skep_base::types::api::{Answer, CertificateReport, QueryKind, RaftState, ReportedState, StatusReport};
@@ -43,9 +44,26 @@ pub fn status(context: &mut CommandContext) -> Ended {
         }
         context.out.document(&document)?;
     } else {
+        let is_judged = found.is_some() && report.is_in(ReportedState::Ready);
         context.out.text(&(judgement_text(&found.unwrap_or_default(), wall_ms()) + &status_text(&report)))?;
+        if is_judged && let Some(line) = backups_line(context) {
+            context.out.text(&line)?;
+        }
     }
     Ok(status_exit(&report.state))
+}
+
+/// Returns a line if the swarm has pinned data while backups are off. Only an admin gets it, who can turn them on.
+fn backups_line(context: &mut CommandContext) -> Option<String> {
+    if context.client.restricted_user(context.timeout).ok()?.is_some() {
+        return None;
+    }
+    let status = context.client.backup_status(true, context.timeout).ok()?;
+    let names = name_list(status.saved().filter(|part| part.node.is_some()).map(|part| &part.name));
+    if status.settings.is_some() || names.is_empty() {
+        return None;
+    }
+    Some(format!("\nbackups   off: the data in {} has no backup; `skep backup enable` turns them on\n", clean(&names)))
 }
 
 /// A manager that has not joined yet, or leads without serving, is of no use to anyone, whoever it takes for the leader.

@@ -11,7 +11,7 @@ use super::trial::Trial;
 use crate::command::context::CommandContext;
 use crate::command::escape::clean;
 use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::tell;
+use crate::command::output::{tell, warn};
 use crate::command::parse;
 use crate::command::steps::milliseconds;
 use skep_base::types::api::Filter;
@@ -111,6 +111,15 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     };
     if let Some(key) = &key {
         key.warn_if_in_project(is_json);
+    }
+
+    let former = old_settings.location.shown.trim_end_matches('/');
+    if !former.is_empty() && former != settings.location.shown.trim_end_matches('/') {
+        let text = format!(
+            "backups to {former} END, because a swarm has one destination; those that are there stay, so keep their \
+             key; to restore one, or to go back, run `skep backup enable` with that address and key"
+        );
+        warn(is_json, &clean(&text));
     }
 
     // Show the result.
