@@ -1,6 +1,6 @@
-//! Renders the rules for routes with `tls=front`, whose TLS ends at a CDN, tunnel or load balancer. It does no I/O.
+//! Renders the rules that concern a CDN, tunnel or load balancer in front of the entry nodes. It does no I/O.
 //!
-//! Such a route serves only the trusted proxies. Any other client gets 403 on both ports, because it would bypass
+//! A route with `tls=front` serves only the trusted proxies. Any other client gets 403 on both ports, because it would bypass
 //! whatever the proxy enforces, and a redirect would send the clients of an untrusted proxy into a loop.
 //!
 //! The admin has said that TLS ends in front, so a request of a trusted proxy counts as HTTPS unless its
@@ -49,6 +49,37 @@ pub fn backend_lines() -> [String; 3] {
         format!("http-request redirect location https://%[var(txn.host)]%[pathq] code 308 if {is_plain}"),
         "http-request set-header x-forwarded-proto https".to_owned(),
     ]
+}
+
+/// Returns the rules that keep the answers of a protected route out of shared caches. The task does not know that it is
+/// protected, and a cache in front would give its answer to the next visitor without asking the entry node.
+pub fn private_answer_lines() -> Vec<String> {
+    // `private="NAME"` lets a cache keep all but that header (RFC 9111, section 5.2.2.7).
+    let sharing = in_any_case("public|s-maxage.*|private.+");
+    let is_private = "{ res.hdr(cache-control) -i private }";
+    let mut lines = vec![
+        format!("http-after-response replace-value cache-control '^({sharing})$' private"),
+        format!(r"http-after-response replace-header cache-control '(.+)' 'private, \1' unless {is_private}"),
+        format!("http-after-response set-header cache-control private unless {is_private}"),
+    ];
+    // These headers overrule `Cache-Control`: in CDNs (RFC 9213), in Fastly and Varnish, in Akamai, and in nginx.
+    for names in ["cdn-cache-control -m end", "surrogate-control", "edge-control", "x-accel-expires"] {
+        lines.push(format!("http-after-response del-header {names}"));
+    }
+    lines
+}
+
+/// Makes a regular expression ignore case. `(?i)` would need a build of HAProxy with PCRE.
+fn in_any_case(expression: &str) -> String {
+    let mut result = String::new();
+    for character in expression.chars() {
+        if character.is_ascii_lowercase() {
+            result.extend(['[', character, character.to_ascii_uppercase(), ']']);
+        } else {
+            result.push(character);
+        }
+    }
+    result
 }
 
 const FORBIDDEN: &str = r#""403 Forbidden: this site is served only through a trusted proxy\n""#;

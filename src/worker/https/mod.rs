@@ -24,7 +24,7 @@
 //! | `servers` | leads a plan's routes to new tasks while the daemon is down |
 //! | `child` | a program that outlives the shim |
 //! | `floating` | the floating address |
-//! | `front` | the rules for routes whose TLS ends at a proxy in front |
+//! | `front` | the rules that concern a proxy or a cache in front |
 //! | `text` | encodes users' text for the configuration |
 //! | `options` | the rules for request headers, compression and sticky sessions |
 //! | `login` | the rules and the script that ask a login service |

@@ -217,6 +217,11 @@ fn shape(site: &Site) -> Option<Shape> {
     let login_lines = login::rules(route)?;
     lines.extend_from_slice(&login_lines);
 
+    let chooses_caching = route.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("cache-control"));
+    if route.is_protected() && !chooses_caching {
+        lines.extend(front::private_answer_lines());
+    }
+
     // Add the response headers, the timeout and the target.
     lines.extend(header_lines(&route.headers)?);
     if let Some(ms) = route.timeout_ms {

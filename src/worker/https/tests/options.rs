@@ -248,3 +248,32 @@ fn a_request_header_replaces_every_spelling_of_the_clients() {
     let response = haproxy.get("a.test", "/", &["X-Role: forged", "x_role: forged", "X-Debug: forged"]);
     check(&response, 200, &["x-role: %[src] $home #\r", "host: b\r"]);
 }
+
+#[test]
+fn no_shared_cache_may_keep_the_answer_of_a_protected_route() {
+    // The task answers with the request's headers whose names begin with `say-`.
+    let task = serve(|request| {
+        let mut answer = "HTTP/1.1 200 OK\r\nconnection: close\r\n".to_owned();
+        for header in String::from_utf8_lossy(request).lines().filter_map(|line| line.strip_prefix("say-")) {
+            answer += &format!("{header}\r\n");
+        }
+        (answer + "\r\n").into_bytes()
+    });
+    let chosen = "host=chosen.test,port=80,allow=127.0.0.1,header=Cache-Control: public";
+    let labels = ["host=a.test,port=80,allow=127.0.0.1", chosen, "open.test:80"];
+    let Some(haproxy) = Haproxy::start(&service("web", &labels, &[task.port()]), false) else { return };
+    for (host, said, expected) in [
+        ("a.test", "Cloudflare-CDN-Cache-Control: max-age=9", "private"),
+        ("a.test", "Surrogate-Control: max-age=9", "private"),
+        ("a.test", "Cache-Control: Public, max-age=9", "private, max-age=9"),
+        ("a.test", "Cache-Control: no-cache, s-maxage=9", "no-cache, private"),
+        ("a.test", "Cache-Control: no-store", "private, no-store"),
+        ("a.test", "Cache-Control: private=\"a, b\"", "private"),
+        ("chosen.test", "Cache-Control: no-store", "public"),
+        ("open.test", "Cache-Control: public", "public"),
+    ] {
+        let response = haproxy.get(host, "/", &[&format!("say-{said}")]);
+        let controls: Vec<&str> = response.lines().filter(|line| line.contains("-control:")).collect();
+        assert_eq!(controls, [format!("cache-control: {expected}")], "{host} {said}");
+    }
+}
