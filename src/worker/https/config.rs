@@ -15,6 +15,8 @@ use skep_base::types::workload::https::{HEALTH_PATH, HTTPS_PORT};
 pub struct Capacity {
     /// The most client connections at one time.
     pub connections: u64,
+    /// The same limit while a route has a login, which doubles the size of all buffers.
+    pub connections_with_login: u64,
     pub threads: usize,
     /// Whether HAProxy has `option idle-close-on-response` (see its configuration manual). With that option, a stopping
     /// process answers one more request on each idle connection. Without the option, such a request may be lost.
@@ -52,10 +54,18 @@ pub fn head(
     let keep_alive_ms = config.idle_timeout_ms.unwrap_or(KEEP_ALIVE_MS);
     let client_timeout_ms = TIMEOUT_MS.max(longest_route_timeout_ms).max(keep_alive_ms);
 
+    // A body may fill the buffer before a login adds its headers or cookies, so the reserve must fit all of those.
+    let has_login = routes.values().any(|route| route.shape.login_endpoint.is_some());
+    let buffer_bytes = if has_login { 2 * BUFFER_BYTES } else { BUFFER_BYTES };
+    let reserve_bytes = if has_login { RESERVE_WITH_LOGIN_BYTES } else { RESERVE_BYTES };
+    let connections = if has_login { capacity.connections_with_login } else { capacity.connections };
+
     // Each pair is the name of a placeholder in the template, and the text that replaces the placeholder.
     let values = [
-        ("connections", capacity.connections.to_string()),
-        ("holding_connections", (capacity.connections * 3 / 4).to_string()),
+        ("buffer", buffer_bytes.to_string()),
+        ("reserve", reserve_bytes.to_string()),
+        ("connections", connections.to_string()),
+        ("holding_connections", (connections * 3 / 4).to_string()),
         ("threads", capacity.threads.to_string()),
         ("admin", ADMIN.to_string()),
         ("log", LOG_WRITER.to_string()),
@@ -240,6 +250,12 @@ const FIRST_MAP: RawFd = CERTIFICATE_LIST + 1;
 /// The descriptor of the first listener. The descriptors of the certificates follow those of the listeners.
 pub const FIRST_LISTENER: RawFd = FIRST_MAP + MAPS.len() as RawFd;
 
+/// The size of each of HAProxy's buffers, while no route has a login.
+const BUFFER_BYTES: usize = 40 << 10;
+/// The part of a buffer that stays free for the headers that a route adds.
+const RESERVE_BYTES: usize = 6 << 10;
+/// This adds `MAX_HEAD_BYTES` of `login.lua`. A reserve is at most half of a buffer (configuration manual, `tune.maxrewrite`).
+const RESERVE_WITH_LOGIN_BYTES: usize = RESERVE_BYTES + (32 << 10);
 /// How long a client's connection may be idle, unless the settings have an idle timeout. After a reload, the stop of a
 /// task may have to wait this long. A longer idle timeout does not lengthen that wait.
 pub const KEEP_ALIVE_MS: u64 = 10_000;

@@ -12,6 +12,7 @@ local MAX_ATTEMPTS = 3
 -- While the login service is being replaced, requests wait this long, unless their route already has this many.
 local GAP_S = 30
 local MAX_HELD = 1000
+-- `config.rs` keeps this much of each buffer free.
 local MAX_HEAD_BYTES = 32768
 -- HAProxy sends a reply from one buffer, so a larger body is dropped.
 local MAX_REPLY_BYTES = 16384

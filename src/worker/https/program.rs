@@ -59,6 +59,7 @@ impl Program {
         let memory_bytes = (machine.totalram as u64).saturating_mul(machine.mem_unit.into());
         let capacity = Capacity {
             connections: connections(allow_open_files(0), memory_bytes),
+            connections_with_login: connections(allow_open_files(0), memory_bytes / 2),
             threads: std::thread::available_parallelism().map_or(1, |count| count.get().min(MAX_THREADS)),
             has_idle_close: accepts("option idle-close-on-response"),
             resets_cut_streams: abilities.resets_cut_streams,

@@ -277,3 +277,17 @@ fn no_shared_cache_may_keep_the_answer_of_a_protected_route() {
         assert_eq!(controls, [format!("cache-control: {expected}")], "{host} {said}");
     }
 }
+
+#[test]
+fn the_largest_answer_of_a_login_fits_beside_a_large_page() {
+    let login = serve(|_| {
+        let cookies = format!("Set-Cookie: a={}\r\n", "c".repeat(5000)).repeat(6);
+        format!("HTTP/1.1 200 OK\r\n{cookies}\r\n").into_bytes()
+    });
+    let task = serve(|_| format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{}", "x".repeat(200_000)).into_bytes());
+    let Some(haproxy) = Haproxy::start(&protected_sites(task.port(), &[login.port()]), true) else { return };
+    for _ in 0..8 {
+        let response = haproxy.get("a.test", "/", &[]);
+        assert_eq!((&response[..12], response.matches("set-cookie").count()), ("http/1.1 200", 6));
+    }
+}
