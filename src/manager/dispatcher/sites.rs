@@ -296,6 +296,7 @@ fn entry_configs(state: &State, settings: &HttpsSettings) -> BTreeMap<NodeId, En
         acme_thumbprint: account.map(|account| account.thumbprint).filter(|it| !it.is_empty()),
         ordered_hosts: Some(ordered_hosts(state)),
         trusted_proxies: settings.trusted_proxies.clone(),
+        trusted_headers: settings.trusted_headers.clone(),
         proxy_protocol: settings.proxy_protocol,
         floating_ip: settings.floating_ip.clone(),
         entry_nodes,

@@ -16,7 +16,9 @@ use skep_base::types::object::Node;
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::addresses::is_relative;
 use skep_base::types::workload::https::certificate::AUTHORITY_LEVEL;
-use skep_base::types::workload::https::{FRONT_LEVEL, FloatingIp, HttpsSettings, LEVEL, route};
+use skep_base::types::workload::https::{
+    FRONT_LEVEL, FRONT_LIMITS_LEVEL, FloatingIp, HttpsSettings, LEVEL, forwarding_header, route,
+};
 use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
@@ -42,6 +44,7 @@ impl Rules for HttpsSettings {
             floating_ip: _,
             default_certificate: _,
             idle_timeout_ms: _,
+            trusted_headers: _,
         } = &self;
         self
     }
@@ -51,6 +54,10 @@ impl Rules for HttpsSettings {
         check_values(new)?;
         if new.needs_front_level() && state.feature_level() < FRONT_LEVEL {
             let message = "--default-certificate and --idle-timeout need this version of skep on every manager";
+            return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
+        }
+        if new.trusted_headers.is_some() && state.feature_level() < FRONT_LIMITS_LEVEL {
+            let message = "--trusted-header needs this version of skep on every manager";
             return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
         }
         // An older leader would order nothing without an address.
@@ -89,6 +96,12 @@ fn check_values(settings: &HttpsSettings) -> Result<(), Status> {
     }
     if settings.entry_constraints.len() > MAX_ITEMS || settings.trusted_proxies.len() > MAX_ITEMS {
         return Err(invalid(format!("--constraint and --trusted-proxy take at most {MAX_ITEMS} values each"), ""));
+    }
+    if let Some(names) = &settings.trusted_headers
+        && (names.len() > MAX_ITEMS || names.iter().any(|name| forwarding_header(name).as_ref() != Ok(name)))
+    {
+        let message = format!("--trusted-header takes at most {MAX_ITEMS} names of forwarding headers");
+        return Err(invalid(message, "write each like x-forwarded-host"));
     }
     for text in &settings.entry_constraints {
         let hint = "write it like node.labels.entry==true";
@@ -271,6 +284,8 @@ mod tests {
             (json!({ "default_certificate": "*.example.com" }), ""),
             (json!({ "default_certificate": "cert.pem/x" }), "is not a host"),
             (json!({ "idle_timeout_ms": 620_000 }), ""),
+            (json!({ "trusted_headers": ["forwarded", "x-forwarded-host"] }), ""),
+            (json!({ "trusted_headers": ["x-forwarded-a b"] }), "names of forwarding headers"),
             (json!({ "idle_timeout_ms": 0 }), "from 1s to 1h"),
             (floating("127.0.0.2", None), "cannot move"),
             (floating("10.0.0.1", None), "an address of node n1"),

@@ -155,11 +155,7 @@ fn client_lines(config: &EntryConfig) -> Vec<String> {
     let mut lines = if has_proxies { trusted_proxy_lines(config) } else { Vec::new() };
     lines.extend(front::sender_lines(config));
 
-    // Delete the forwarding headers that a client may have forged.
-    let unless_trusted = if has_proxies { " unless is_trusted" } else { "" };
-    for names in ["forwarded", "x-forwarded- -m beg"] {
-        lines.push(format!("http-request del-header {names}{unless_trusted}"));
-    }
+    lines.extend(front::forwarding_header_lines(config));
     // Variants with underscores are deleted even from a trusted proxy, because proxies pass them on unchecked. A CGI
     // application would read each underscore as a hyphen.
     for names in ["x_forwarded -m beg", "x-forwarded_ -m beg", "x_real_ip", "x-real_ip", "x_real-ip"] {

@@ -7,6 +7,7 @@
 //! `X-Forwarded-Proto` says otherwise. A balancer that ends TLS without reading HTTP cannot send that header.
 
 use skep_base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::forwarding_header;
 
 /// Returns the frontend's rules that set `txn.sender`, which says who has sent the request. The log has its value.
 /// The rules must run before the headers of untrusted senders are deleted.
@@ -18,6 +19,32 @@ pub fn sender_lines(config: &EntryConfig) -> Vec<String> {
     if !config.trusted_proxies.is_empty() {
         // The PROXY protocol replaces the proxy's address with the client's. Only trusted proxies may speak it.
         lines.push("http-request set-var(txn.sender) str(trusted) if is_trusted || { fc_rcvd_proxy }".to_owned());
+    }
+    lines
+}
+
+/// Returns the frontend's rules that delete the forwarding headers, except those that a trusted proxy vouches for. A
+/// proxy passes on whichever of them it does not set, so their values are the visitor's.
+pub fn forwarding_header_lines(config: &EntryConfig) -> Vec<String> {
+    let deletions = ["forwarded", "x-forwarded- -m beg"].map(|names| format!("http-request del-header {names}"));
+    if config.trusted_proxies.is_empty() {
+        return deletions.into();
+    }
+    let Some(listed) = &config.trusted_headers else {
+        return deletions.map(|deletion| format!("{deletion} unless is_trusted")).into();
+    };
+
+    // `del-header` makes no exceptions, so a variable holds each kept header meanwhile.
+    let mut kept = vec!["x-forwarded-proto".to_owned()];
+    kept.extend(listed.iter().filter_map(|name| forwarding_header(name).ok()));
+    let mut lines = Vec::new();
+    for (number, name) in kept.iter().enumerate() {
+        lines.push(format!("http-request set-var(req.kept{number}) req.fhdr({name}) if is_trusted"));
+    }
+    lines.extend(deletions);
+    for (number, name) in kept.iter().enumerate() {
+        let value = format!("var(req.kept{number})");
+        lines.push(format!("http-request set-header {name} %[{value}] if {{ {value} -m found }}"));
     }
     lines
 }

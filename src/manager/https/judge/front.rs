@@ -5,7 +5,7 @@ use skep_base::types::object::Node;
 use skep_base::types::workload::https::certificate::Certificate;
 use skep_base::types::workload::https::entry::StuckProxy;
 use skep_base::types::workload::https::route::HttpRoute;
-use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
+use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity, is_public};
 use skep_base::types::workload::https::{FRONT_LEVEL, HttpsSettings};
 
 /// Returns what keeps the visitors of a proxy from reaching the route.
@@ -97,12 +97,16 @@ fn stuck(proxy: &StuckProxy) -> Problem {
          {address} is your own proxy; then run `skep https enable --trusted-proxy-add {address}`, or name all networks \
          of your CDN in that way"
     );
+    if !proxy.is_behind_front && !proxy.claims_https {
+        hint += "; also add tls=front to the route";
+    }
+    if !is_public(address) && !address.is_loopback() {
+        hint += "; a container's address changes, so run a tunnel's client as a global service on the network host, \
+                 and trust 127.0.0.1";
+    }
     if proxy.is_behind_front {
         let text = format!("{host} refuses {address}, which seems to be a proxy, but is not trusted");
         return warning(Cause::UntrustedProxy, text, hint);
-    }
-    if !proxy.claims_https {
-        hint += "; also add tls=front to the route";
     }
     let text = format!("{host} seems to redirect in a loop: {address} acts as a proxy, but is not trusted");
     warning(Cause::RedirectLoop, text, hint)

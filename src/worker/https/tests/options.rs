@@ -65,11 +65,16 @@ struct Haproxy {
 impl Haproxy {
     /// Returns `None` if no HAProxy with Lua is installed. Without `uses_lua`, HAProxy is treated as if it had none.
     fn start(sites: &[Site], uses_lua: bool) -> Option<Self> {
+        Self::start_trusting(sites, uses_lua, None)
+    }
+
+    fn start_trusting(sites: &[Site], uses_lua: bool, trusted_headers: Option<BTreeSet<String>>) -> Option<Self> {
         let Some(program) = Program::probe(ProgramFile::find()).ok().filter(|program| program.abilities.has_lua) else {
             skep_base::sys::testing::skipped("haproxy");
             return None;
         };
-        let config = EntryConfig { trusted_proxies: vec!["127.0.0.1".parse().unwrap()], ..EntryConfig::default() };
+        let trusted_proxies = vec!["127.0.0.1".parse().unwrap()];
+        let config = EntryConfig { trusted_proxies, trusted_headers, ..EntryConfig::default() };
         let routes = routes(sites);
         let dir = tempfile::tempdir().unwrap();
         let sockets = log::sockets().unwrap();
@@ -290,4 +295,19 @@ fn the_largest_answer_of_a_login_fits_beside_a_large_page() {
         let response = haproxy.get("a.test", "/", &[]);
         assert_eq!((&response[..12], response.matches("set-cookie").count()), ("http/1.1 200", 6));
     }
+}
+
+#[test]
+fn a_proxy_vouches_only_for_the_listed_headers_and_no_header_names_a_protected_path() {
+    let sites = service("web", &["a.test:80", "host=a.test,path=/admin,port=80,auth=staff"], &[serve(echo).port()]);
+    let Some(haproxy) = Haproxy::start_trusting(&sites, false, Some(["x-forwarded-user".to_owned()].into())) else {
+        return;
+    };
+    let forged = ["X-Forwarded-Host: forged", "Forwarded: forged", "X-Original-URL: /forged", "x_rewrite_url: /forged"];
+    check(&haproxy.get("a.test", "/", &forged), 200, &["x-forwarded-host: a.test", "x-forwarded-proto: https"]);
+    let vouched = ["x-forwarded-user: ann, bob", "x-forwarded-for: 192.0.2.1"];
+    check(&haproxy.get("a.test", "/", &vouched), 200, &vouched);
+
+    let upgraded = Haproxy::start(&sites, false).unwrap();
+    check(&upgraded.get("a.test", "/", &["x-forwarded-host: b.test"]), 200, &["x-forwarded-host: b.test"]);
 }

@@ -37,6 +37,9 @@ pub struct EntryConfig {
     /// See [`HttpsSettings::idle_timeout_ms`](super::HttpsSettings::idle_timeout_ms).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_ms: Option<u64>,
+    /// See [`HttpsSettings::trusted_headers`](super::HttpsSettings::trusted_headers).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trusted_headers: Option<BTreeSet<String>>,
 }
 
 /// What an entry node reports about its proxy. Each change is a write to the store, so the report holds no counters.

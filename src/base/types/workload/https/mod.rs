@@ -17,6 +17,7 @@ pub mod route;
 pub mod status;
 pub mod visit;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -29,6 +30,8 @@ use crate::types::record::Record;
 pub const LEVEL: u32 = 5;
 /// The feature level from which the settings may have a default certificate or an idle timeout.
 pub const FRONT_LEVEL: u32 = 6;
+/// The feature level from which the swarm can limit the headers of trusted proxies, and the reach of a certificate.
+pub const FRONT_LIMITS_LEVEL: u32 = 7;
 /// The value of [`HttpsSettings::default_certificate`] for a certificate that each entry node signs itself.
 pub const SELF_SIGNED: &str = "self-signed";
 pub const HTTP_PORT: u16 = 80;
@@ -70,6 +73,10 @@ pub struct HttpsSettings {
     /// How long a client's connection may be idle between two requests. `None` means 10 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_ms: Option<u64>,
+    /// The [forwarding headers](forwarding_header) that the trusted proxies vouch for, besides the client's address and
+    /// the scheme. `None` means all of them, as in a swarm that has trusted a proxy before [`FRONT_LIMITS_LEVEL`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trusted_headers: Option<BTreeSet<String>>,
 }
 
 impl HttpsSettings {
@@ -102,6 +109,16 @@ impl Record for HttpsSettings {
     fn key(&self) -> String {
         Self::KEY.to_owned()
     }
+}
+
+/// Checks the name of a header that only a trusted proxy may send, and returns it in lower case.
+pub fn forwarding_header(text: &str) -> Result<String, String> {
+    let name = text.to_ascii_lowercase();
+    let is_name = name.len() <= 64 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    if is_name && (name == "forwarded" || name.starts_with("x-forwarded-")) {
+        return Ok(name);
+    }
+    Err(format!("{text:.80?} is neither Forwarded nor one name such as X-Forwarded-Host; other headers always pass"))
 }
 
 /// An address that one healthy entry node holds at a time.

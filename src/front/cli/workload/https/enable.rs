@@ -1,5 +1,6 @@
 //! `skep https enable`: writes the settings, and waits until the entry nodes follow them.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, stderr, stdin};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -19,9 +20,10 @@ use crate::command::steps::milliseconds;
 use crate::command::text::TextFile;
 use crate::command::{parse, question};
 use skep_base::sys::time::monotonic;
+use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::https::certificate::PRIVATE_DOMAINS;
 use skep_base::types::workload::https::status::{Cause, HttpsStatus, Problem, Severity};
-use skep_base::types::workload::https::{Cidr, FloatingIp, HttpsSettings};
+use skep_base::types::workload::https::{Cidr, FRONT_LIMITS_LEVEL, FloatingIp, HttpsSettings, forwarding_header};
 use skep_base::types::{Code, Expect};
 
 #[derive(Clone, Debug, Args)]
@@ -49,6 +51,9 @@ pub struct EnableArgs {
     /// Add an address or a network to the trusted proxies, and keep the others; may be repeated
     #[arg(long, value_name = "CIDR")]
     trusted_proxy_add: Vec<Cidr>,
+    /// A further header that the trusted proxies set themselves, such as X-Forwarded-Host; may be repeated, and replaces the list [default: only X-Forwarded-For and X-Forwarded-Proto]
+    #[arg(long, value_name = "NAME", value_parser = forwarding_header)]
+    trusted_header: Vec<String>,
     /// Expect the PROXY protocol from the trusted proxies; `--proxy-protocol=false` turns this off
     #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     proxy_protocol: Option<bool>,
@@ -89,6 +94,7 @@ enum Setting {
     Eab,
     Constraint,
     TrustedProxy,
+    TrustedHeader,
     ProxyProtocol,
     DefaultCertificate,
     IdleTimeout,
@@ -178,7 +184,8 @@ fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSetting
         super::vacancy::check(address)?;
     }
 
-    let settings = args.apply(old_settings.clone(), acme_ca_file.map(|file| file.pem()))?;
+    let mut settings = args.apply(old_settings.clone(), acme_ca_file.map(|file| file.pem()))?;
+    limit_headers(context, &old_settings, &mut settings)?;
     let binding = args.binding.read(&settings)?;
     confirm_distrust(context, &old_settings, &settings, args.yes)?;
     authority::confirm_change(context, &old_settings, &settings, args.yes)?;
@@ -198,6 +205,22 @@ fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSetting
         authority::remove_bindings(context, binding.as_ref())?;
     }
     Ok(settings)
+}
+
+/// Makes a swarm's first proxy vouch for no further headers. Behind a proxy that is trusted already, a site may depend on them.
+fn limit_headers(context: &mut CommandContext, old: &HttpsSettings, new: &mut HttpsSettings) -> Result<(), Failure> {
+    let gains_first_proxy = old.trusted_proxies.is_empty() && !new.trusted_proxies.is_empty();
+    let is_asked_for = new.trusted_headers != old.trusted_headers;
+    if !gains_first_proxy && !is_asked_for {
+        return Ok(());
+    }
+    if context.swarm_has_level(FRONT_LIMITS_LEVEL)? {
+        new.trusted_headers.get_or_insert_default();
+    } else if is_asked_for {
+        let why = "--trusted-header needs a newer version of skep on every manager";
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
+    }
+    Ok(())
 }
 
 /// Asks a person before a proxy is no longer trusted. A script is not asked, because scripts depend on replacing the list.
@@ -260,6 +283,7 @@ impl EnableArgs {
                 Setting::Eab => {}
                 Setting::Constraint => settings.entry_constraints.clear(),
                 Setting::TrustedProxy => settings.trusted_proxies.clear(),
+                Setting::TrustedHeader => settings.trusted_headers = Some(BTreeSet::new()),
                 Setting::ProxyProtocol => settings.proxy_protocol = false,
                 Setting::DefaultCertificate => settings.default_certificate = None,
                 Setting::IdleTimeout => settings.idle_timeout_ms = None,
@@ -286,6 +310,9 @@ impl EnableArgs {
                 trusted_proxies.push(*network);
             }
         }
+        if !self.trusted_header.is_empty() {
+            settings.trusted_headers = Some(self.trusted_header.iter().cloned().collect());
+        }
         Ok(HttpsSettings {
             email: self.email.clone().or(settings.email),
             accepts_terms: self.accept_terms || settings.accepts_terms,
@@ -293,6 +320,7 @@ impl EnableArgs {
             acme_ca: acme_ca.or(settings.acme_ca),
             entry_constraints: given_or(&self.constraint, settings.entry_constraints),
             trusted_proxies,
+            trusted_headers: settings.trusted_headers,
             proxy_protocol: self.proxy_protocol.unwrap_or(settings.proxy_protocol),
             default_certificate: self.default_certificate.clone().or(settings.default_certificate),
             idle_timeout_ms: self.idle_timeout.map(milliseconds).or(settings.idle_timeout_ms),
@@ -417,6 +445,9 @@ mod tests {
         assert_eq!(check(&[all, "--floating-ip 10.0.0.8 --constraint h==i --constraint j==k"]), Ok(expected));
         let unset = "--unset email,acme-url,constraint,trusted-proxy --proxy-protocol=false --unset floating-ip";
         assert_eq!(check(&[all, unset]), Ok(json!({})));
+        let header = "--trusted-header Forwarded";
+        assert_eq!(check(&[header, ""]), Ok(json!({ "trusted_headers": ["forwarded"] })));
+        assert_eq!(check(&[header, "--unset trusted-header"]), Ok(json!({ "trusted_headers": [] })));
         assert_eq!(check(&["--accept-terms", ""]), Ok(json!({ "accepts_terms": true })));
         assert_eq!(check(&["--accept-terms", "--unset accept-terms"]), Ok(json!({})));
         assert_eq!(check(&["--floating-ip-hook /g"]), Err("--floating-ip-hook needs --floating-ip".to_owned()));

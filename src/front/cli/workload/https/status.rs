@@ -128,6 +128,12 @@ fn summary(settings: &HttpsSettings, dns_status: Option<&DnsStatus>, routes: &[R
         proxies += ", with the PROXY protocol";
     }
 
+    let headers = match &settings.trusted_headers {
+        _ if proxies.is_empty() => String::new(),
+        Some(names) => names.iter().map(String::as_str).collect::<Vec<_>>().join(", "),
+        None => "all, even those that visitors send; `skep https enable --unset trusted-header` ends that".to_owned(),
+    };
+
     let mut floating_ip = String::new();
     if let Some(floating) = &settings.floating_ip {
         floating_ip = match &floating.hook {
@@ -148,6 +154,7 @@ fn summary(settings: &HttpsSettings, dns_status: Option<&DnsStatus>, routes: &[R
         ("DNS-01:", dns_status.map(|it| dns::summary(&it.settings)).unwrap_or_default()),
         ("Entry nodes:", entry_nodes),
         ("Trusted proxies:", proxies),
+        ("Trusted headers:", headers),
         ("Default cert:", settings.default_certificate.clone().unwrap_or_default()),
         ("Idle timeout:", settings.idle_timeout_ms.map(|ms| format!("{}s", ms / 1000)).unwrap_or_default()),
         ("Floating IP:", floating_ip),
