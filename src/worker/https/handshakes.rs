@@ -9,7 +9,8 @@ use skep_base::types::workload::https::entry::EntryConfig;
 
 /// Returns the lines of HAProxy's list of certificates.
 pub fn listings(keys: &Keys, routes: &RouteConfigs, config: &EntryConfig, now: Timestamp) -> BTreeSet<Listing> {
-    let mut listings = keys.listings(routes.values().map(|route| route.host.as_str()), now);
+    let front_hosts = routes.values().filter(|route| route.is_behind_front).map(|route| route.host.clone()).collect();
+    let mut listings = keys.listings(routes.values().map(|route| route.host.as_str()), &front_hosts, now);
     if let Some(ordered_hosts) = &config.ordered_hosts
         && !keys.is_refused(PLACEHOLDER_DIGEST)
     {

@@ -45,9 +45,14 @@ impl Keys {
         }
     }
 
-    /// Returns the list of certificates that gives each of these hosts its best certificate.
-    pub fn listings<'a>(&self, hosts: impl Iterator<Item = &'a str>, now: Timestamp) -> BTreeSet<Listing> {
-        let hosts_by_digest = self.choose(hosts.collect(), now);
+    /// Returns the list of certificates that gives each of these hosts its best certificate. `front_hosts` have `tls=front`.
+    pub fn listings<'a>(
+        &self,
+        hosts: impl Iterator<Item = &'a str>,
+        front_hosts: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> BTreeSet<Listing> {
+        let hosts_by_digest = self.choose(hosts.collect(), front_hosts, now);
         let mut listings = BTreeSet::new();
         for (&digest, served_hosts) in &hosts_by_digest {
             let (wildcards, exact_hosts): (Vec<&str>, Vec<&str>) =
@@ -72,7 +77,9 @@ impl Keys {
             self.default = None;
             return;
         };
-        let digest = self.choose([host].into(), now).into_keys().next().map(str::to_owned);
+        // The default certificate is meant for a proxy.
+        let front_hosts = BTreeSet::from([host.to_owned()]);
+        let digest = self.choose([host].into(), &front_hosts, now).into_keys().next().map(str::to_owned);
         self.default = digest;
     }
 
@@ -82,7 +89,12 @@ impl Keys {
     }
 
     /// Chooses the best certificate for each host. Returns the hosts of each chosen certificate, by its digest.
-    fn choose<'a>(&self, hosts: BTreeSet<&'a str>, now: Timestamp) -> BTreeMap<&str, Vec<&'a str>> {
+    fn choose<'a>(
+        &self,
+        hosts: BTreeSet<&'a str>,
+        front_hosts: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> BTreeMap<&str, Vec<&'a str>> {
         // Index the usable certificates, each with its digest, by the host names and wildcards that they cover.
         let mut certificates_by_name = BTreeMap::<&str, Vec<(&str, &Certificate)>>::new();
         for (digest, certificate) in &self.certificates {
@@ -107,7 +119,7 @@ impl Keys {
             }
 
             let certificates = candidates.iter().map(|(_, certificate)| *certificate);
-            let Some(best) = Certificate::best_for(certificates, host, now) else { continue };
+            let Some(best) = Certificate::served_for(certificates, host, front_hosts, now) else { continue };
 
             // `best` is a reference to one of the candidates. Find that candidate again to get its digest.
             if let Some(&(digest, _)) = candidates.iter().find(|(_, certificate)| std::ptr::eq(best, *certificate)) {

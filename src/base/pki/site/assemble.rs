@@ -59,6 +59,8 @@ impl Parts {
             not_after: site.not_after(),
             acme_url: None,
             root_epoch: 0,
+            is_untrusted: false,
+            is_for_front: false,
         };
         Ok(Assembled { certificate, absent_issuer })
     }

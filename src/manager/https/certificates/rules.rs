@@ -28,23 +28,24 @@ impl Rules for Certificate {
     const DEPENDS_ON: &'static [&'static str] = &[HttpsSettings::KIND];
 
     fn redacted(self) -> Self {
-        let Self { name, hosts, source, chain, private_key: _, issuer, not_before, not_after, acme_url, root_epoch } =
-            self;
-        Self {
-            name,
-            hosts,
-            source,
-            chain,
-            private_key: Sensitive::default(),
-            issuer,
-            not_before,
-            not_after,
-            acme_url,
-            root_epoch,
-        }
+        let Self {
+            name: _,
+            hosts: _,
+            source: _,
+            chain: _,
+            private_key: _,
+            issuer: _,
+            not_before: _,
+            not_after: _,
+            acme_url: _,
+            root_epoch: _,
+            is_untrusted: _,
+            is_for_front: _,
+        } = &self;
+        Self { private_key: Sensitive::default(), ..self }
     }
 
-    /// Rebuilds a user's certificate from only its name, chain and key. The PEM is encoded anew, because HAProxy would
+    /// Rebuilds a user's certificate from only its name, marks, chain and key. The PEM is encoded anew, because HAProxy would
     /// read any text after a blank line as commands.
     fn normalized(self) -> Result<Self, Status> {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._-".contains(&byte);
@@ -58,12 +59,22 @@ impl Rules for Certificate {
             return Err(invalid(format!("the chain and its key have more than {} bytes", Self::LIMIT.bytes)));
         }
         let certificate = site::from_chain(&self.chain, &self.private_key, Timestamp(wall_ms()))?;
-        Ok(Self { name: self.name, source: Source::Own, ..certificate })
+        Ok(Self {
+            name: self.name,
+            source: Source::Own,
+            is_untrusted: self.is_untrusted,
+            is_for_front: self.is_for_front,
+            ..certificate
+        })
     }
 
     /// Refuses a certificate that has expired, or that would leave a site without a valid certificate.
-    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(new) = new else { return Ok(()) };
+        if new.is_for_front && state.feature_level() < https::FRONT_LIMITS_LEVEL {
+            let message = "--front needs this version of skep on every manager";
+            return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
+        }
         let now = Timestamp(wall_ms());
         if new.not_after <= now {
             return Err(invalid(format!("the certificate expired at {}", new.not_after)).with_hint("get a new one"));

@@ -5,7 +5,6 @@ use crate::https::dns;
 use crate::records::{self, Rules as _};
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::Node;
-use skep_base::types::workload::https::certificate::Certificate;
 use skep_base::types::workload::https::dns::{DnsStatus, ManagerStatus, WildcardStatus};
 use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
 use skep_base::types::{Revision, Role};
@@ -32,7 +31,7 @@ pub fn status(state: &State, now_ms: u64) -> Option<DnsStatus> {
     let judge = Judge::new(facts);
     let mut wildcards = Vec::new();
     for host in &settings.wildcards {
-        let served = Certificate::best_for(&judge.facts.certificates, host, judge.facts.now);
+        let served = judge.facts.served(host);
         // The problem is only a warning here. A route that suffers from it has an error of its own.
         let mut problem = certificates::problem(&judge, host, served);
         // A renewal shows whether new settings work, so `skep https enable` waits for it.

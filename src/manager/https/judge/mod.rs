@@ -55,6 +55,8 @@ pub struct Facts<'a> {
     /// The certificate orders, by host.
     pub orders: BTreeMap<String, Order>,
     pub certificates: Vec<Certificate>,
+    /// The hosts with `tls=front`. They are collected only if a certificate is meant for such hosts.
+    pub front_hosts: BTreeSet<String>,
     /// Whether the swarm has a provider for DNS-01.
     pub has_dns_provider: bool,
     /// The advice of the authority, by host.
@@ -118,14 +120,22 @@ impl<'a> Facts<'a> {
     }
 
     fn of_routes(state: &'a State, now_ms: u64) -> Self {
+        let certificates: Vec<Certificate> = records::list(state).collect();
+        let needs_front_hosts = certificates.iter().any(|certificate| certificate.is_for_front);
         Self {
             orders: records::list::<Order>(state).map(|order| (order.host.clone(), order)).collect(),
-            certificates: records::list(state).collect(),
+            certificates,
+            front_hosts: if needs_front_hosts { route::front_hosts(state.services()) } else { BTreeSet::new() },
             has_dns_provider: records::of_kind(state, DnsSettings::KIND).next().is_some(),
             former_certificates: records::list::<FormerCertificates>(state).flat_map(|it| it.certificates).collect(),
             advice: records::list::<RenewalAdvice>(state).map(|advice| (advice.host.clone(), advice)).collect(),
             ..Self::of_entry_nodes(state, now_ms)
         }
+    }
+
+    /// Returns the certificate that the entry nodes serve for a host.
+    fn served(&self, host: &str) -> Option<&Certificate> {
+        Certificate::served_for(&self.certificates, host, &self.front_hosts, self.now)
     }
 }
 
@@ -199,7 +209,7 @@ pub fn certificates(state: &State, now_ms: u64) -> Vec<HostCertificate<'_>> {
 
     let mut host_certificates = Vec::new();
     for (host, service) in service_by_host {
-        let served = Certificate::best_for(&facts.certificates, &host, facts.now);
+        let served = facts.served(&host);
         let user_certificate = served.filter(|served| served.source == Source::Own);
         let order_meta = facts.orders.get(&host).and_then(|order| records::meta(state, order));
         let needed_since = match order_meta {
@@ -254,7 +264,7 @@ impl<'a> Judge<'a> {
     /// Judges one route, and lists its problems with the gravest first.
     pub fn route(&self, service: &Service, route: &HttpRoute, route_facts: RouteFacts) -> RouteStatus {
         let ready_tasks = route_facts.ready_tasks;
-        let served = Certificate::best_for(&self.facts.certificates, &route.host, self.facts.now);
+        let served = self.facts.served(&route.host);
         let mut status = RouteStatus {
             address: route.address(),
             url: route.url(),
@@ -266,6 +276,7 @@ impl<'a> Judge<'a> {
                 name: served.name.clone(),
                 source: served.source,
                 not_after: served.not_after,
+                is_untrusted: served.is_untrusted,
             }),
             is_applied: self.serving().all(|(_, report)| report.applied >= route_facts.revision),
             problems: self.shared.clone(),

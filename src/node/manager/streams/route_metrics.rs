@@ -35,7 +35,7 @@ impl Server {
             .iter()
             .filter(|it| it.status.state != NodeState::Down && it.description.feature_level() >= Some(LEVEL));
         let able: Vec<_> = able.map(|node| node.id).collect();
-        let mut text = expiries(&records::list(&state).collect::<Vec<_>>(), &routes);
+        let mut text = expiries(&state, &routes);
         drop(state);
         let server = self.this();
         let mut answers = ask_nodes("traffic", able, timeout, move |node| server.traffic(node));
@@ -62,11 +62,13 @@ fn services_by_route(state: &State) -> Routes {
 }
 
 /// By host, of the certificate that is served. One that no route uses expires without harm.
-fn expiries(certificates: &[Certificate], routes: &Routes) -> String {
+fn expiries(state: &State, routes: &Routes) -> String {
+    let certificates: Vec<Certificate> = records::list(state).collect();
+    let front_hosts = route::front_hosts(state.services());
     let now = Timestamp(wall_ms());
     let expiry = |address: &String| {
         let host = address.split('/').next()?;
-        let served = Certificate::best_for(certificates, host, now)?;
+        let served = Certificate::served_for(&certificates, host, &front_hosts, now)?;
         Some((format!("{{host={host:?},source={}}}", serde_json::json!(served.source)), served.not_after.0 / 1000))
     };
     let mut text = String::new();

@@ -109,9 +109,18 @@ fn a_wildcard_excludes_the_hosts_that_have_a_certificate_of_the_users_own() {
     let mut keys = Keys::default();
     let own = Certificate { source: Source::Own, ..certificate("own", "a.x.test", 0..9) };
     keys.replace(vec![own, certificate("any", "*.x.test", 0..9)]);
-    let listings = keys.listings(["*.x.test", "a.x.test", "b.x.test"].into_iter(), Timestamp(1));
+    let listings = keys.listings(["*.x.test", "a.x.test", "b.x.test"].into_iter(), &BTreeSet::new(), Timestamp(1));
     let lines: BTreeSet<_> = listings.iter().map(|listing| listing.hosts.as_str()).collect();
     assert_eq!(lines, ["*.x.test !a.x.test", "a.x.test", "b.x.test"].into());
+}
+
+#[test]
+fn a_certificate_for_a_proxy_serves_only_the_hosts_behind_it() {
+    let mut keys = Keys::default();
+    keys.replace(vec![Certificate { is_for_front: true, ..certificate("origin", "*.x.test", 0..9) }]);
+    let listings = keys.listings(["a.x.test", "b.x.test"].into_iter(), &["b.x.test".to_owned()].into(), Timestamp(1));
+    let lines: Vec<_> = listings.iter().map(|listing| listing.hosts.as_str()).collect();
+    assert_eq!(lines, ["b.x.test"]);
 }
 
 pub(super) fn certificate(name: &str, host: &str, valid: std::ops::Range<u64>) -> Certificate {
@@ -133,7 +142,9 @@ fn a_host_gets_the_best_certificate_of_the_moment_that_is_not_refused() {
     let mut keys = Keys::default();
     keys.replace(vec![certificate("wide", "*.a.test", 0..100), certificate("later", "x.a.test", 50..200)]);
     let listings = |keys: &Keys, now| {
-        keys.listings(["x.a.test", "y.a.test", "b.test"].into_iter(), Timestamp(now)).into_iter().collect::<Vec<_>>()
+        keys.listings(["x.a.test", "y.a.test", "b.test"].into_iter(), &BTreeSet::new(), Timestamp(now))
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     let hosts = |keys: &Keys, now| listings(keys, now).into_iter().map(|it| it.hosts).collect::<BTreeSet<_>>();
     assert_eq!(hosts(&keys, 10), ["x.a.test y.a.test".to_owned()].into());
@@ -502,7 +513,7 @@ fn haproxy_keeps_hostile_values_as_values() {
     let commands =
         Certificate { chain: "\n\nshutdown frontend entry;\n".to_owned(), ..certificate("commands", "a.test", 0..9) };
     keys.replace(vec![mismatched, commands, certificate("good", "a.test", 0..5)]);
-    haproxy.follow_keys(&mut keys, |keys| keys.listings(["a.test"].into_iter(), Timestamp(1)));
+    haproxy.follow_keys(&mut keys, |keys| keys.listings(["a.test"].into_iter(), &BTreeSet::new(), Timestamp(1)));
     assert_eq!(keys.refusals().into_keys().collect::<Vec<_>>(), ["commands", "mismatched"]);
     let hello = Probe {
         path: String::new(),
@@ -524,7 +535,7 @@ fn a_renewal_keeps_its_store_and_only_many_removals_need_a_new_haproxy() {
         hosts: vec!["a.test".to_owned(), "b.test".to_owned()],
         ..certificate(&format!("v{number}"), &format!("v{number}.test"), 0..number + 1)
     };
-    let listings = |keys: &Keys, host: &str| keys.listings([host].into_iter(), Timestamp(1));
+    let listings = |keys: &Keys, host: &str| keys.listings([host].into_iter(), &BTreeSet::new(), Timestamp(1));
     let config = EntryConfig::default();
     let routes = routes(&[site("a.test", &[])]);
     let mut keys = Keys::default();

@@ -1,5 +1,7 @@
 //! The records that store sites' certificates, certificate orders, the ACME account and the private root.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::types::Timestamp;
@@ -34,6 +36,13 @@ pub struct Certificate {
     /// The value that [`PrivateRoot::epoch`] had when the private root signed this certificate. 0 for other sources.
     #[serde(skip_serializing_if = "is_zero")]
     pub root_epoch: u32,
+    /// Whether the chain led to no root that the machine of `skep cert add` trusted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_untrusted: bool,
+    /// Whether the certificate is meant for a proxy, as a CDN's origin certificate is. It then serves only the hosts that
+    /// have a route with `tls=front`, and no task mounts it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_front: bool,
 }
 
 /// Where a certificate comes from.
@@ -98,7 +107,18 @@ impl Certificate {
         })
     }
 
-    /// Chooses the certificate that is served for a host. Valid certificates rank first. Among equals, the user's own
+    /// Chooses the certificate that entry nodes serve for a host. `front_hosts` have a route with `tls=front`.
+    pub fn served_for<'a>(
+        all: impl IntoIterator<Item = &'a Self>,
+        host: &str,
+        front_hosts: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> Option<&'a Self> {
+        let usable = all.into_iter().filter(|certificate| !certificate.is_for_front || front_hosts.contains(host));
+        Self::best_for(usable, host, now)
+    }
+
+    /// Chooses among the certificates that cover a host. Valid certificates rank first. Among equals, the user's own
     /// certificate wins, then one that is not from a staging server, and after that the latest expiry.
     pub fn best_for<'a>(all: impl IntoIterator<Item = &'a Self>, host: &str, now: Timestamp) -> Option<&'a Self> {
         let covering = all.into_iter().filter(|certificate| certificate.covers(host));

@@ -118,7 +118,7 @@ pub fn is_label(key: &str) -> bool {
 /// from [`stale_at`] on. The host's own name beats a wildcard, so that the renewals of both do not each replace the tasks.
 /// A certificate from a staging server is the last choice among the valid ones.
 pub fn choose<'a>(all: &'a [Certificate], host: &str, now: Timestamp) -> Option<&'a Certificate> {
-    let covering = all.iter().filter(|certificate| certificate.covers(host));
+    let covering = all.iter().filter(|certificate| certificate.covers(host) && !certificate.is_for_front);
     covering.max_by_key(|candidate| {
         let is_fresh = now < stale_at(candidate.not_before, candidate.not_after);
         let is_from_user = candidate.source == Source::Own;

@@ -154,6 +154,9 @@ pub struct ServedCertificate {
     pub name: String,
     pub source: Source,
     pub not_after: Timestamp,
+    /// See [`Certificate::is_untrusted`](super::certificate::Certificate::is_untrusted).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_untrusted: bool,
 }
 
 /// Something that is wrong with an entry node or a route.

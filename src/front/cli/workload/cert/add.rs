@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-use super::changes::{self, Changes};
+use super::changes::{self, Changes, Usage};
 use crate::command::context::{CommandContext, read_data};
 use crate::command::exit::{Ended, Failure};
 use crate::command::output::{tell, warn};
@@ -13,9 +13,11 @@ use crate::command::question;
 use crate::command::text::TextFile;
 use skep_base::pki::site::{Assembled, Parts, subject_of};
 use skep_base::sys::time::wall_ms;
-use skep_base::types::Timestamp;
 use skep_base::types::api::Filter;
+use skep_base::types::record::UPGRADE_HINT;
+use skep_base::types::workload::https::FRONT_LIMITS_LEVEL;
 use skep_base::types::workload::https::certificate::{Certificate, Source};
+use skep_base::types::{Code, Timestamp};
 
 /// Assembles a certificate from the files, and warns if its chain may be incomplete or it is not valid yet.
 pub fn read(files: &[PathBuf], is_json: bool) -> Result<Certificate, Failure> {
@@ -56,12 +58,13 @@ fn is_system_root(subject: &str) -> bool {
     system_roots.iter().any(|root| subject_of(root).as_deref() == Some(subject))
 }
 
-/// Stores the certificate, unless the swarm has it already. `name` is the value of `--name`, and `is_confirmed`
-/// that of `--yes`.
+/// Stores the certificate, unless the swarm has it already. `name`, `front` and `is_confirmed` are the values of
+/// `--name`, `--front` and `--yes`.
 pub fn run(
     context: &mut CommandContext,
     mut certificate: Certificate,
     name: Option<&str>,
+    front: Option<bool>,
     is_confirmed: bool,
 ) -> Ended {
     let records = context.client.records::<Certificate>("", false, context.timeout)?;
@@ -71,7 +74,11 @@ pub fn run(
     // Look for the same chain in the swarm. With `--name`, it must also be stored under that name.
     for stored in &user_certificates {
         let is_name_right = name.is_none() || name == Some(stored.name.as_str());
-        if stored.chain == certificate.chain && is_name_right {
+        if stored.chain != certificate.chain || !is_name_right {
+            continue;
+        }
+        certificate.name.clone_from(&stored.name);
+        if front.is_none_or(|front| front == stored.is_for_front) {
             if !context.out.json {
                 tell("skep: the swarm has this certificate already");
             }
@@ -83,18 +90,31 @@ pub fn run(
     if let Some(name) = name {
         certificate.name = name.to_owned();
     }
-    let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
-    let changes = Changes::of(&routes, &certificates, &certificate, &changes::system_roots(), Timestamp(wall_ms()));
+    let summaries = context.client.services(&Filter::default(), false, context.timeout)?;
+    let services: Vec<_> = summaries.into_iter().map(|summary| summary.service).collect();
+    let roots = changes::system_roots();
+    let usage = Usage { services: &services, stored: &certificates, roots: &roots, now: Timestamp(wall_ms()) };
+    if context.swarm_has_level(FRONT_LIMITS_LEVEL)? {
+        certificate.is_untrusted = !usage.is_trusted(&certificate);
+        certificate.is_for_front = front.unwrap_or_else(|| usage.is_meant_for_front(&certificate));
+    } else if front == Some(true) {
+        let why = "--front needs a newer version of skep on every manager";
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
+    }
+    let changes = usage.changes(&certificate);
     let is_answered = confirm(context, &changes, is_confirmed)?;
     context.client.put_record(&certificate, None, context.timeout)?;
 
     if !changes.changed.is_empty() && !context.out.json {
         tell(&format!("The certificate is now served for {}.", changes::list(&changes.changed)));
     }
-    if !changes.distrusted.is_empty() && !is_answered {
-        let hosts = changes::list(&changes.distrusted);
+    if certificate.is_for_front && !context.out.json {
+        tell("Only hosts with tls=front get it. With --front=false, all hosts that it covers would.");
+    }
+    if !changes.refused.is_empty() && !is_answered {
+        let hosts = changes::list(&changes.refused);
         let undo = format!("`skep cert rm {}` removes it", certificate.name);
-        warn(context.out.json, &format!("browsers will now refuse {hosts}, because {DISTRUST}; {undo}"));
+        warn(context.out.json, &format!("clients without its root will refuse {hosts}, because {DISTRUST}; {undo}"));
     }
 
     // Warn if the certificate has replaced one that covered more hosts.
@@ -117,7 +137,7 @@ fn confirm(context: &mut CommandContext, changes: &Changes, is_confirmed: bool) 
     }
     let text = format!(
         "Browsers will refuse these sites, which have a trusted certificate now: {}\n\
-         The reason is that {DISTRUST}. If it is the origin certificate of a CDN, give their routes tls=front first.",
+         The reason is that {DISTRUST}. If it is the origin certificate of a CDN, give the CDN's routes tls=front, and add --front.",
         changes::list(&changes.distrusted)
     );
     question::ask_admin(context, &text, is_confirmed)?;

@@ -55,8 +55,9 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     }
     // The leader renews no certificate for a route with `tls=front`, although the route uses it.
     let mut wanted = used.clone();
+    let front_hosts = route::front_hosts(services.iter().map(|summary| &summary.service));
     for route in services.iter().flat_map(|summary| route::of(&summary.service.spec.annotations.labels)) {
-        if is_on && let Some(served) = Certificate::best_for(&certificates, &route.host, now) {
+        if is_on && let Some(served) = Certificate::served_for(&certificates, &route.host, &front_hosts, now) {
             used.insert(&served.name);
             if !route.is_behind_front {
                 wanted.insert(&served.name);
@@ -152,6 +153,7 @@ fn row(
         "name": certificate.name,
         "hosts": certificate.hosts,
         "source": certificate.source,
+        "front_only": certificate.is_for_front,
         "issuer": certificate.issuer,
         "expires_at": expires_at,
         "renews_at": null,
@@ -167,6 +169,9 @@ fn row(
 fn flatten(row: &mut Value) {
     let hosts: Vec<_> = row["hosts"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     row["hosts"] = hosts.join(",").into();
+    if row["front_only"] == true {
+        row["source"] = "own (front)".into();
+    }
     for field in ["expires_at", "renews_at", "cause", "error", "retry_at"] {
         row[field] = row[field].as_str().unwrap_or_default().into();
     }

@@ -39,7 +39,7 @@ pub enum CertCommand {
         #[command(flatten)]
         format: FormatArg,
     },
-    /// Add or replace a certificate of your own; it serves every route that it covers, and skep does not renew it
+    /// Add or replace a certificate of your own; it serves the routes that it covers, and skep does not renew it
     Add {
         /// A certificate of this name is replaced [default: its first host, with _ for *]
         #[arg(long)]
@@ -47,6 +47,9 @@ pub enum CertCommand {
         /// The certificate, its intermediates and its key, in PEM or DER and in any order; - is standard input
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
+        /// Serve it only for hosts with tls=front; `--front=false` serves it for all [default: true for an untrusted certificate that only such hosts need]
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        front: Option<bool>,
         /// Do not ask before a trusted certificate gives way to one that browsers refuse
         #[arg(short, long)]
         yes: bool,
@@ -77,10 +80,11 @@ pub fn cert(common: &Common, command: &CertCommand, out: Output) -> Ended {
     let open = || CommandContext::open(common, out);
     match command {
         CertCommand::Ls { quiet, format } => list::run(&mut open()?, *quiet, format),
-        CertCommand::Add { name, files, yes } => {
+        CertCommand::Add { name, files, front, yes } => {
             // The files are read before connecting, so that a bad file is reported even without a swarm.
             let certificate = add::read(files, common.json);
-            let added = certificate.and_then(|certificate| add::run(&mut open()?, certificate, name.as_deref(), *yes));
+            let added =
+                certificate.and_then(|certificate| add::run(&mut open()?, certificate, name.as_deref(), *front, *yes));
             added.map_err(cannot("add", "the certificate"))
         }
         CertCommand::Rm { names } => remove(&mut open()?, names),

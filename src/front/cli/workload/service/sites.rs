@@ -86,6 +86,13 @@ fn list(routes: &[RouteStatus], is_json: bool) {
     };
     let is_served = |route: &&RouteStatus| route.problems.iter().all(is_harmless);
     let (served, others): (Vec<_>, Vec<_>) = routes.iter().partition(is_served);
+    for route in routes.iter().filter(|route| !route.is_behind_front) {
+        if let Some(certificate) = route.certificate.as_ref().filter(|certificate| certificate.is_untrusted) {
+            let what = format!("{} gets your certificate {}", route.address, certificate.name);
+            let advice = "if it is a CDN's origin certificate, repeat `skep cert add` with --front";
+            warn(is_json, &format!("{what}, which clients without its root refuse; {advice}"));
+        }
+    }
     for route in served.into_iter().chain(others) {
         if is_json {
             tell_json(&json!({ "url": route.url, "service": route.service, "state": state(&route.problems) }));

@@ -182,7 +182,8 @@ impl Issuer {
         }
         // The user has added this certificate. It may cover many hosts, and is remembered without its key.
         self.make_due_where(|host, _| certificate.covers(host));
-        if exists {
+        // One that is meant for a proxy makes no order unnecessary.
+        if exists && !certificate.is_for_front {
             self.own.insert(certificate.name.clone(), certificate.redacted());
         } else {
             self.own.remove(&certificate.name);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use self::level::Seal;
 use super::Cidr;
 use crate::types::ObjectId;
-use crate::types::object::{PortConfig, Protocol, Sensitive};
+use crate::types::object::{PortConfig, Protocol, Sensitive, Service};
 use crate::types::workload::Backend;
 
 /// The key of the label that holds a service's route. Further routes have the key `skep.route.NAME`.
@@ -79,6 +79,12 @@ pub fn exclusive_ports(wanted: &[PortConfig], mapped: &[PortConfig]) -> BTreeSet
 /// Returns the tasks' ports that the routes in these labels lead to.
 pub fn ports(labels: &BTreeMap<String, String>) -> BTreeSet<u16> {
     of(labels).iter().filter_map(HttpRoute::port).collect()
+}
+
+/// Returns the hosts that have a route with `tls=front`. Their DNS records lead to the proxy, whatever other routes they have.
+pub fn front_hosts<'a>(services: impl IntoIterator<Item = &'a Service>) -> BTreeSet<String> {
+    let routes = services.into_iter().flat_map(|service| of(&service.spec.annotations.labels));
+    routes.filter(|route| route.is_behind_front).map(|route| route.host).collect()
 }
 
 /// Returns the name and the unparsed text of each label that holds a route.
