@@ -295,7 +295,8 @@ fn explain(cause: OrderCause, addresses: &str) -> Obstacle {
             Cause::DnsProviderFailed,
             "lego cannot set the challenge at the DNS provider",
             "check that the credentials may edit the name's zone, and give new ones with `skep https enable \
-             --dns-env-file FILE`; with split DNS, add --dns-resolver"
+             --dns-env-file FILE`; with split DNS, add --dns-resolver; if a wildcard CNAME leads into another zone, add \
+             LEGO_DISABLE_CNAME_SUPPORT=true to that file"
                 .to_owned(),
         ),
         OrderCause::DnsRecordUnseen => (

@@ -85,6 +85,10 @@ pub(super) fn input(lego: &Lego, order: &DnsOrder, request: &[u8], proxies: &Pro
     }
     if let Some(wait_ms) = order.settings.wait_ms {
         flags.push(wait_flag(&lego.dialect, wait_ms.div_ceil(1000), &mut input));
+    } else if lego.dialect == Dialect::V5 {
+        // Version 5 also polls the recursive resolver, which then caches that the record is missing (challenge/dns01,
+        // `newPreCheck`). It refuses this flag beside a fixed wait (cmd/internal/flags/validation.go).
+        flags.push("--dns.propagation.disable-rns".to_owned());
     }
     if lego.dialect == Dialect::V5 {
         input.arguments.extend(["run", "--cert.name=site"].map(str::to_owned));
@@ -184,7 +188,7 @@ mod tests {
     use skep_base::types::workload::https::certificate::{AcmeAccount, Registration};
     use skep_base::types::workload::https::dns::DnsSettings;
 
-    fn check(dialect: Dialect) -> Input {
+    fn check(dialect: Dialect, wait_ms: Option<u64>) -> Input {
         let registration = Some(Registration::default());
         let order = DnsOrder {
             acme_url: "https://ca.test:14000/dir".to_owned(),
@@ -192,7 +196,7 @@ mod tests {
             account: AcmeAccount { private_key: site::generate_key(), registration, ..AcmeAccount::default() },
             settings: DnsSettings {
                 provider: "hetzner".to_owned(),
-                wait_ms: Some(90_000),
+                wait_ms,
                 environment: [("HETZNER_API_KEY".to_owned(), text("HIDE-ME"))].into(),
                 ..DnsSettings::default()
             },
@@ -206,16 +210,24 @@ mod tests {
     }
 
     #[test]
+    fn version_5_never_waits_for_a_caching_resolver() {
+        let has_flag = |dialect, wait_ms| check(dialect, wait_ms).arguments.concat().contains("disable-rns");
+        assert!(has_flag(Dialect::V5, None));
+        assert!(!has_flag(Dialect::V5, Some(1000)) && !has_flag(Dialect::Late4, None));
+    }
+
+    #[test]
     fn each_version_gets_its_own_flags_and_finds_the_account() {
-        let early = check(Dialect::Early4 { interval_variable: Some("HETZNER_POLLING_INTERVAL".to_owned()) });
+        let early =
+            check(Dialect::Early4 { interval_variable: Some("HETZNER_POLLING_INTERVAL".to_owned()) }, Some(90_000));
         assert!(early.arguments.join(" ").ends_with("--dns.disable-cp --eab --filename=site run"));
         assert_eq!(early.environment.last(), Some(&("HETZNER_POLLING_INTERVAL".to_owned(), text("90"))));
 
-        let late = check(Dialect::Late4);
+        let late = check(Dialect::Late4, Some(90_000));
         assert!(late.arguments.join(" ").ends_with("--dns.propagation-wait=90s --eab --filename=site run"));
         assert_eq!(late.placed_files[0].0, "accounts/ca.test_14000/swarm@skep.invalid/keys/swarm@skep.invalid.key");
 
-        let newest = check(Dialect::V5);
+        let newest = check(Dialect::V5, Some(90_000));
         let line = newest.arguments.join(" ");
         assert!(line.starts_with("run --cert.name=site") && line.ends_with("--dns.propagation.wait=90s"));
         assert_eq!(newest.placed_files[0].0, "accounts/ca.test_14000/swarm@skep.invalid/swarm@skep.invalid.key");
