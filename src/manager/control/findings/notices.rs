@@ -14,6 +14,7 @@ pub(super) fn judge(round: &mut Round<'_>, service: &Service, routes: &[RouteSta
     round.conclude_undated(FindingKey::Proxy(service.id), stuck_proxy(service, routes));
     let missing_guard = open_login(service, routes)
         .or_else(|| bypassed_login(service, routes))
+        .or_else(|| open_route(service, routes))
         .or_else(|| ignored_guard(service, routes));
     round.conclude_undated(FindingKey::Guard(service.id), missing_guard);
 }
@@ -46,6 +47,12 @@ fn bypassed_login(service: &Service, routes: &[RouteStatus]) -> Option<Finding> 
         }
     }
     None
+}
+
+fn open_route(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
+    let (route, problem) = first_problem(routes, &[status::Cause::OpenRoute])?;
+    let summary = format!("{} {OPEN_LOGIN_WORDS} to pages that another route protects", route.address);
+    Some(describe(Cause::LoginOpen, service, route, problem, summary))
 }
 
 fn ignored_guard(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {

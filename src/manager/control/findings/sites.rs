@@ -115,7 +115,7 @@ const fn rule(cause: status::Cause) -> Rule {
         | NameRefused | AuthorityUnreachable | AccountRefused | OrderFailed | NotRenewed | ExpiresSoon
         | CertificateInvalid | CertificateRefused | NoDefaultCertificate => Rule::Certificate,
 
-        RedirectLoop | UntrustedProxy | TraefikGuardIgnored | LoginAdmitsAll => Rule::Notice,
+        RedirectLoop | UntrustedProxy | TraefikGuardIgnored | LoginAdmitsAll | OpenRoute => Rule::Notice,
 
         LegoUnfit | DnsProviderFailed | DnsRecordUnseen => Rule::Certificate,
 

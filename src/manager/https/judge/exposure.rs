@@ -1,9 +1,9 @@
 //! Finds services that are more open than their owner probably intends.
 
-use super::guards::{Definitions, Guard};
+use super::guards::{Definitions, Guard, tinyauth_rule};
 use skep_base::types::labels::PORT_ADDRESSES;
 use skep_base::types::object::{PortConfig, Protocol, Service};
-use skep_base::types::workload::https::route::{self, HttpRoute};
+use skep_base::types::workload::https::route::{self, HttpRoute, protection};
 use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
 
 /// Returns a warning if a published port bypasses the route's protection or its proxy in front. For an open route, it
@@ -11,13 +11,37 @@ use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity}
 pub(super) fn problem(service: &Service, route: &HttpRoute, definitions: &Definitions) -> Option<Problem> {
     let port = route.port()?;
     if route.is_protected() {
-        return bypass(service, route, port);
+        return bypass(service, route, port).or_else(|| ignored_login_rule(service, route));
     }
     let problem = ignored_guard(service, route, definitions);
     if problem.is_none() && route.is_behind_front {
         return bypass(service, route, port);
     }
     problem
+}
+
+/// Warns if the route is open, and serves what another of `all` routes of its service protects.
+pub(super) fn open_route(route: &HttpRoute, all: &[HttpRoute]) -> Option<Problem> {
+    for protected in all {
+        let Some(address) = protection::way_around(protected, route, all) else { continue };
+        let text = format!("{address} is open to all, and leads to the same port and path as {}", protected.address());
+        let mut hint = format!("give {address} a route with the same protection, or with redirect=");
+        if protected.path.is_empty() && protected.host != route.host {
+            hint += &format!("; if it is another site, say so with `request-header=Host: {}`", route.host);
+        }
+        return Some(warning(Cause::OpenRoute, text, hint));
+    }
+    None
+}
+
+/// Warns of a rule that tinyauth reads from Docker's containers. Without the rule, it admits every user who signs in.
+fn ignored_login_rule(service: &Service, route: &HttpRoute) -> Option<Problem> {
+    route.login.as_ref()?;
+    let Guard { what, .. } = tinyauth_rule(service)?;
+    let name = &service.spec.annotations.name;
+    let text = format!("{name} may admit every user who signs in: skep does not give tinyauth {what}");
+    let hint = "move the rule into tinyauth's own configuration, and remove the label".to_owned();
+    Some(warning(Cause::TraefikGuardIgnored, text, hint))
 }
 
 /// Warns of a published port that reaches the route's `port` from other machines.
@@ -183,6 +207,11 @@ mod tests {
         let guarded = "host=a.test,port=80,auth=staff";
         let other = ("traefik.enable", "true");
         let login = ("traefik.http.middlewares.sso.forwardAuth.address", "http://sso");
+        let with_login = "host=a.test,port=80,forward-auth=http://tinyauth/api/auth/traefik";
+        for route in [open, with_login] {
+            assert_eq!(check(route, 81, ("tinyauth.apps.a.users.allow", "ann")), Some(Cause::TraefikGuardIgnored));
+            assert_eq!(check(route, 81, ("tinyauth.apps.users.config.domain", "a.test")), None);
+        }
         assert_eq!(check(guarded, 80, other), Some(Cause::Bypassed));
         assert_eq!(check("host=a.test,port=80,tls=front", 80, other), Some(Cause::Bypassed));
         assert_eq!(check(open, 80, login), Some(Cause::TraefikGuardIgnored));

@@ -79,6 +79,7 @@ impl Definitions {
         let mut guards = self.traefik_guards(&labels);
         guards.extend(self.caddy_guards(&labels));
         guards.extend(self.nginx_guards(service, &labels));
+        guards.extend(tinyauth_rule(service));
         guards.order_by_key(|guard| !guard.is_certain);
         guards
     }
@@ -189,6 +190,12 @@ impl Definitions {
     }
 }
 
+/// Returns a label of the service with which tinyauth would admit only some users or addresses.
+pub(super) fn tinyauth_rule(service: &Service) -> Option<Guard> {
+    let is_rule = |key: &String| key.starts_with("tinyauth.") && TINYAUTH_RULES.iter().any(|end| key.ends_with(end));
+    labels_of(service).into_keys().find(is_rule).map(|key| label_guard(&key))
+}
+
 /// A middleware of Traefik, or a snippet of Caddy.
 #[derive(Default)]
 struct Definition {
@@ -214,7 +221,8 @@ fn labels_of(service: &Service) -> Labels {
     let mut labels = Labels::new();
     for (key, value) in container_labels.chain(&service.spec.annotations.labels) {
         let key = key.trim().to_ascii_lowercase();
-        if key.starts_with("traefik.") || key.starts_with("caddy") || key == VERIFY_CLIENT_LABEL {
+        if ["traefik.", "caddy", "tinyauth."].iter().any(|prefix| key.starts_with(prefix)) || key == VERIFY_CLIENT_LABEL
+        {
             labels.insert(key, value.trim().to_ascii_lowercase());
         }
     }
@@ -301,5 +309,7 @@ const HARMLESS_KINDS: &str = "addprefix buffering circuitbreaker compress conten
 /// `authorize` is a directive of the plugin caddy-security.
 const CADDY_GUARDS: [&str; 7] =
     ["authorize", "basic_auth", "basicauth", "client_auth", "client_ip", "forward_auth", "remote_ip"];
+/// The endings of tinyauth's labels that restrict access, such as `tinyauth.apps.NAME.users.allow`.
+const TINYAUTH_RULES: [&str; 6] = [".users", ".users.allow", ".ip.allow", ".block", ".whitelist", ".groups"];
 const VERIFY_CLIENT_LABEL: &str = "com.github.nginx-proxy.nginx-proxy.ssl_verify_client";
 const PASSWORD_DIRECTORY: &str = "/etc/nginx/htpasswd";

@@ -169,10 +169,9 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
             };
             let route_facts = judge.route_facts(state, service, route, ready_backends);
             let mut status = judge.route(service, route, route_facts);
-            if let Some(problem) = login::problem(judge, state, route) {
-                status.problems.push(problem);
-                status.problems.order_by_key(|problem| Reverse(problem.severity));
-            }
+            status.problems.extend(login::problem(judge, state, route));
+            status.problems.extend(exposure::open_route(route, &routes));
+            status.problems.order_by_key(|problem| Reverse(problem.severity));
             // An older manager would not tell its entry nodes of a round.
             if state.feature_level() >= visit::LEVEL {
                 status.visit = visits::of(judge, service, &status, round);

@@ -282,6 +282,8 @@ pub enum Cause {
     /// The login service admits a request that has no credentials.
     LoginAdmitsAll,
     Bypassed,
+    /// The route is open, and leads to a port and path that another route of the service protects.
+    OpenRoute,
     /// The service has a guard for Traefik, caddy-docker-proxy or nginx-proxy, and its route has none.
     TraefikGuardIgnored,
 

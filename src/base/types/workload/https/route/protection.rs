@@ -1,8 +1,9 @@
-//! Finds the routes that lose `forward-auth=`, `auth=` or `allow=` when services change.
+//! Finds the routes that lose `forward-auth=`, `auth=` or `allow=` when services change, or that another route leads around.
 
 use std::fmt;
 
-use super::HttpRoute;
+use super::syntax::is_at_or_below;
+use super::{HttpRoute, Target};
 use crate::types::object::ServiceSpec;
 
 /// The protections that one route loses.
@@ -105,6 +106,35 @@ pub fn fallback<'a>(route: &HttpRoute, all: &'a [HttpRoute]) -> Option<&'a HttpR
     covering_routes.into_iter().max_by_key(|other| other.path.len())
 }
 
+/// Returns the address at which the route `open` serves all that `protected` guards. Both are among `all`, which are
+/// the routes of one service. An open route for only a part of that, such as a webhook, is taken to be deliberate.
+pub fn way_around(protected: &HttpRoute, open: &HttpRoute, all: &[HttpRoute]) -> Option<String> {
+    if !protected.is_protected() || open.is_protected() || protected.port()? != open.port()? {
+        return None;
+    }
+    let guarded_path = path_at_task(protected);
+    if guarded_path.is_empty() && is_another_site(open, protected) {
+        return None;
+    }
+    let path = format!("{}{}", open.path, guarded_path.strip_prefix(path_at_task(open))?);
+    let matching = all.iter().filter(|route| route.host == open.host && is_at_or_below(&path, &route.path));
+    let chosen = matching.max_by_key(|route| route.path.len())?;
+    (chosen.path == open.path).then(|| format!("{}{path}", open.host))
+}
+
+/// Returns the path below which the route's requests arrive at a task.
+fn path_at_task(route: &HttpRoute) -> &str {
+    if matches!(route.target, Target::Port { strips_path: true, .. }) { "" } else { &route.path }
+}
+
+/// Whether `route` shows that the tasks choose a site by the host: it is a wildcard, or sets a `Host` of its own.
+fn is_another_site(route: &HttpRoute, other: &HttpRoute) -> bool {
+    match route.request_headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host")) {
+        Some((_, host)) => !host.eq_ignore_ascii_case(&other.host),
+        None => route.host.starts_with('*') && route.host != other.host,
+    }
+}
+
 fn routes(spec: &ServiceSpec) -> Vec<HttpRoute> {
     super::of(&spec.annotations.labels)
 }
@@ -145,6 +175,26 @@ mod tests {
 
     fn check(before: &[&str], after: &[&str]) -> String {
         describe(&losses(&[&spec("web", before)], &[&spec("web", after)]))
+    }
+
+    #[test]
+    fn an_open_route_to_a_protected_port_and_path_is_a_way_around() {
+        let admin = "host=a.test,path=/admin,port=80,auth=b";
+        for (labels, expected) in [
+            (&[admin, "host=a.test,host=www.a.test,port=80"][..], "www.a.test/admin"),
+            (&[admin, "host=a.test,path=/v1,strip=true,port=80"], "a.test/v1/admin"),
+            (&[admin, "*.a.test:80"], "*.a.test/admin"),
+            (&[WIKI, "b.test:80"], "b.test"),
+            (&[WIKI, "host=b.test,port=80,request-header=Host: a.test"], "b.test"),
+            (&[WIKI, "host=b.test,port=80,request-header=Host: b.test", "*.a.test:80", "c.test:81"], ""),
+            (&[WIKI, "host=a.test,path=/hooks,port=80", "host=b.test,path=/hooks,port=80"], ""),
+            (&[admin, "host=b.test,path=/ad,port=80"], ""),
+            (&[admin, "b.test:80", "host=b.test,path=/admin,redirect=https://a.test/admin"], ""),
+        ] {
+            let all = routes(&spec("web", labels));
+            let found: String = all.iter().filter_map(|open| way_around(&all[0], open, &all)).collect();
+            assert_eq!(found, expected, "{labels:?}");
+        }
     }
 
     #[test]

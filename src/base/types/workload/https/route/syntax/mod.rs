@@ -377,7 +377,7 @@ fn path(text: &str) -> Result<String, String> {
 }
 
 /// Whether `path` is `parent` itself, or `parent` followed by further segments.
-fn is_at_or_below(path: &str, parent: &str) -> bool {
+pub(super) fn is_at_or_below(path: &str, parent: &str) -> bool {
     let Some(rest) = path.strip_prefix(parent) else { return false };
     rest.is_empty() || rest.starts_with('/')
 }
