@@ -1,11 +1,12 @@
 //! Users are people and CI jobs that reach the managers over the network. Each user has a key and a role.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::record::Record;
+use super::workload::https::route::syntax::Inherited;
 use super::{Code, ObjectId, Status, Timestamp, preview};
 
 /// The feature level from which a swarm can have users.
@@ -69,6 +70,9 @@ pub struct User {
     /// The lifetime of the newest key, which a renewal uses again. Managers of feature level 5 do not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// The text of the [`Inherited`] options of each entry in `hosts` that has any. Such an entry is only for previews.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_options: BTreeMap<String, String>,
 }
 
 /// A user's role, stacks and hosts, which together say what the user may do.
@@ -77,6 +81,7 @@ pub struct Rights {
     pub role: UserRole,
     /// The names of stacks, and the patterns.
     pub stacks: BTreeSet<String>,
+    /// The grants of hosts, each with its options.
     pub hosts: BTreeSet<String>,
 }
 
@@ -150,7 +155,18 @@ impl User {
 
     pub fn rights(&self) -> Rights {
         let stacks = self.stacks.union(&self.stack_patterns).cloned().collect();
-        Rights { role: self.role, stacks, hosts: self.hosts.clone() }
+        let with_options = |host: &String| match self.host_options.get(host) {
+            Some(options) => format!("{host},{options}"),
+            None => host.clone(),
+        };
+        Rights { role: self.role, stacks, hosts: self.hosts.iter().map(with_options).collect() }
+    }
+
+    /// Returns the options that the user's previews have on this host. Of the grants with options, the narrowest decides.
+    pub fn options_for(&self, host: &str) -> Option<Inherited> {
+        let matching = self.host_options.iter().filter(|(pattern, _)| preview::matches_host(pattern, host));
+        let (_, text) = matching.max_by_key(|(pattern, _)| (!pattern.contains('*'), pattern.len()))?;
+        Inherited::parse(text).ok()
     }
 
     /// Returns whether the user has a right that needs [`preview::LEVEL`].
@@ -191,6 +207,7 @@ impl User {
             generation: 0,
             former: None,
             ttl_ms: None,
+            host_options: BTreeMap::new(),
         }
     }
 }

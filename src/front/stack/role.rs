@@ -14,6 +14,7 @@ use super::storage::DIRECTORY_LABEL;
 use super::{NAMESPACE_LABEL, Stack};
 use skep_base::types::object::{Mount, MountKind, Runtime, Service, ServiceSpec};
 use skep_base::types::user::User;
+use skep_base::types::workload::https::route;
 use skep_base::types::{Code, Kind, ObjectId, Status};
 use skep_manager::users::fields::{self, Denial, Inventory, Labels};
 use skep_transport::client::{Client, ClientError};
@@ -31,6 +32,23 @@ pub(super) fn drop_logins(user: &User, stack: &mut Stack, warnings: &mut Warning
                 "--with-registry-auth has no effect for the deployer {}: a service keeps the login that an admin has given it",
                 user.name
             ));
+        }
+    }
+}
+
+/// Gives each route of a preview the login and the `tls=front` that its host is granted with.
+pub(super) fn inherit_options(user: &User, stack: &mut Stack) {
+    if user.pattern_for(&stack.name).is_none() {
+        return;
+    }
+    for spec in stack.specs_mut() {
+        let labels = &mut spec.annotations.labels;
+        for declared in route::of(labels) {
+            if let Some(options) = user.options_for(&declared.host)
+                && let Some(text) = labels.get_mut(&route::key(&declared.name))
+            {
+                *text = options.add_to(text);
+            }
         }
     }
 }

@@ -66,6 +66,7 @@ impl Swarm<'_> {
         let deployer = self.client.restricted_user(self.timeout)?;
         if let Some(user) = &deployer {
             role::drop_logins(user, stack, warnings);
+            role::inherit_options(user, stack);
         }
         let mut inputs = self.prepare_deploy(stack, options, deployer.is_some(), warnings)?;
         let mut storage = self.plan_storage(stack, &mut inputs, options, warnings)?;

@@ -4,6 +4,7 @@ use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::user::{self, User, UserRole};
+use skep_base::types::workload::https::route::syntax::Inherited;
 use skep_base::types::{Code, Status, preview};
 use skep_consensus::store::State;
 
@@ -29,6 +30,7 @@ impl Rules for User {
             generation: _,
             former: _,
             ttl_ms: _,
+            host_options: _,
         } = &self;
         self
     }
@@ -49,6 +51,7 @@ impl Rules for User {
             return invalid(user::STACK_RULE);
         }
         check_patterns_and_hosts(state, new)?;
+        check_host_options(state, new)?;
 
         // An update must either renew the key, or change only the rights.
         let Some(old) = old else { return Ok(()) };
@@ -60,6 +63,7 @@ impl Rules for User {
             stacks: new.stacks.clone(),
             stack_patterns: new.stack_patterns.clone(),
             hosts: new.hosts.clone(),
+            host_options: new.host_options.clone(),
             ..old.clone()
         };
         if *new != old_with_new_rights {
@@ -93,6 +97,21 @@ fn check_patterns_and_hosts(state: &State, user: &User) -> Result<(), Status> {
     if state.feature_level() < preview::LEVEL {
         let why = "a deployer's patterns and hosts need this version of skep on every manager";
         return Err(Status::new(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
+    }
+    Ok(())
+}
+
+/// Checks the options that the user's previews inherit.
+fn check_host_options(state: &State, user: &User) -> Result<(), Status> {
+    if !user.host_options.is_empty() && state.feature_level() < preview::OPTIONS_LEVEL {
+        let why = "the options of a host need this version of skep on every manager";
+        return Err(Status::new(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
+    }
+    for (host, options) in &user.host_options {
+        if !user.hosts.contains(host) {
+            return Err(Status::new(Code::InvalidArgument, format!("{host:.80?} has options, but is not granted")));
+        }
+        Inherited::parse(options).map_err(|why| Status::new(Code::InvalidArgument, why))?;
     }
     Ok(())
 }

@@ -3,11 +3,14 @@
 //! A route is free if an admin has granted its hosts to the deployer. In a preview, constraints and the labels of
 //! backups are free too, so that the project's ordinary Compose file works. A constraint only narrows the nodes that a
 //! service could use anyway, and a preview has no backups.
+//!
+//! A grant may carry a login and `tls=front`. The client adds them to each route of a preview, so that its plan shows what
+//! will be stored. The leader refuses a new or changed route that lacks them.
 
 use std::collections::BTreeSet;
 
 use super::restricted::{self, Restricted};
-use super::{Deployer, labels, stack_of};
+use super::{Denial, Deployer, denied, labels, stack_of};
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::preview::matches_host;
 use skep_base::types::workload::https::dns::wildcard_over;
@@ -16,6 +19,7 @@ use skep_base::types::workload::https::route::{self, HttpRoute};
 use skep_base::types::{Kind, ObjectId};
 
 pub(super) const OUTSIDE_GRANT: &str = "its host is a wildcard, or is not among the user's hosts";
+pub(super) const UNGRANTED_OPTION: &str = "forward-auth= and tls=front are an admin's options";
 
 /// Returns the settings in `spec` that this deployer may not write.
 pub(super) fn restricted_settings(deployer: &Deployer<'_>, spec: &ServiceSpec) -> Vec<Restricted> {
@@ -24,7 +28,7 @@ pub(super) fn restricted_settings(deployer: &Deployer<'_>, spec: &ServiceSpec) -
         settings
             .retain(|setting| setting.key != restricted::CONSTRAINTS && !labels::is_free_in_preview(&setting.label));
     }
-    let may_have_routes = deployer.is_preview || !deployer.hosts.is_empty();
+    let may_have_routes = deployer.is_preview || !deployer.user.hosts.is_empty();
     if !may_have_routes || !route::is_routed(&spec.annotations.labels) {
         return settings;
     }
@@ -47,7 +51,37 @@ pub(super) fn restricted_settings(deployer: &Deployer<'_>, spec: &ServiceSpec) -
     kept
 }
 
-/// Returns whether `setting` is a route of `spec` that has no option of an admin, whatever its hosts are.
+/// Checks that the routes of a preview's service have the options of their grants, unless the routes are unchanged.
+pub(super) fn check_inherited(
+    deployer: &Deployer<'_>,
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+) -> Result<(), Denial> {
+    if !deployer.is_preview {
+        return Ok(());
+    }
+    let old_routes = old.map(|old| route::of(&old.annotations.labels)).unwrap_or_default();
+    let new_routes = route::of(&new.annotations.labels);
+    if new_routes == old_routes {
+        return Ok(());
+    }
+    for route in &new_routes {
+        if let Some(options) = deployer.user.options_for(&route.host)
+            && !options.are_in(route)
+        {
+            let message =
+                format!("the deployer {} may route {} only with {}", deployer.name, route.host, options.text());
+            return Err(denied(
+                "labels",
+                &message,
+                "add that to the route; this version's `skep up` does so by itself",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `setting` is a route of `spec` that some grant of hosts would make free.
 pub(super) fn is_plain_route(deployer: &Deployer<'_>, spec: &ServiceSpec, setting: &Restricted) -> bool {
     let Some(text) = route_text(spec, setting) else { return false };
     let Ok(routes) = route::syntax::parse(text.trim()) else { return false };
@@ -104,8 +138,8 @@ impl<'a> HostGrant<'a> {
     fn why_restricted(&self, text: &str) -> Option<&'static str> {
         let Ok(routes) = route::syntax::parse(text.trim()) else { return Some("it is not a valid route") };
         for route in &routes {
-            if !self.deployer.hosts.iter().any(|pattern| matches_host(pattern, &route.host)) {
-                return Some(OUTSIDE_GRANT);
+            if let Some(why) = why_not_granted(self.deployer, route) {
+                return Some(why);
             }
             if self.foreign_hosts.contains(&route.host) {
                 return Some("another stack has a route or a certificate for its host");
@@ -121,7 +155,26 @@ impl<'a> HostGrant<'a> {
     }
 }
 
-/// Returns why one of the route's options needs an admin, if one does.
+/// Returns why no grant covers the route's host, its login and its `tls=front`.
+///
+/// A grant with a login covers any login, so that a preview can follow a change of the grant. [`check_inherited`] decides
+/// which login may be written.
+fn why_not_granted(deployer: &Deployer<'_>, route: &HttpRoute) -> Option<&'static str> {
+    let user = deployer.user;
+    let patterns: Vec<_> = user.hosts.iter().filter(|pattern| matches_host(pattern, &route.host)).collect();
+    if patterns.is_empty() {
+        return Some(OUTSIDE_GRANT);
+    }
+    if !deployer.is_preview && patterns.iter().all(|pattern| user.host_options.contains_key(*pattern)) {
+        return Some("its host is granted with options, and so only for previews");
+    }
+    let options = if deployer.is_preview { user.options_for(&route.host) } else { None };
+    let covers_login = route.login.is_none() || options.as_ref().is_some_and(|options| options.login.is_some());
+    let covers_front = !route.is_behind_front || options.is_some_and(|options| options.is_behind_front);
+    if covers_login && covers_front { None } else { Some(UNGRANTED_OPTION) }
+}
+
+/// Returns why one of the route's options needs an admin, whatever its grant carries.
 ///
 /// The free options are listed, so a new option is an admin's until it is added to them.
 fn admins_option(deployer: &Deployer<'_>, route: &HttpRoute) -> Option<&'static str> {
@@ -137,10 +190,12 @@ fn admins_option(deployer: &Deployer<'_>, route: &HttpRoute) -> Option<&'static 
         request_headers: route.request_headers.clone(),
         compresses: route.compresses,
         sticky_cookie: route.sticky_cookie.clone(),
+        login: route.login.clone(),
+        is_behind_front: route.is_behind_front,
         ..HttpRoute::default()
     };
     if *route != with_free_options {
-        return Some("it has an admin's option, such as shared=true, forward-auth= or tls=front");
+        return Some("it has an admin's option, such as shared=true");
     }
     if let Some(name) = &route.auth_secret {
         let secret = deployer.swarm.object(Kind::Secret, ObjectId(0), name);

@@ -26,7 +26,7 @@ pub(super) fn check(deployer: &Deployer<'_>, old: Option<&ServiceSpec>, new: &Se
         let Some(login) = &protected.login else { continue };
         let (key, why) = if login.service.eq_ignore_ascii_case(&new.annotations.name) {
             ("name", "a route has it as its login service")
-        } else if added_routes.iter().any(|route| takes_requests_of(route, &protected, login)) {
+        } else if added_routes.iter().any(|route| takes_requests_of(deployer, route, &protected, login)) {
             ("labels", "the host of its route belongs to a site with a login, or to the sign-in page of one")
         } else {
             continue;
@@ -38,9 +38,11 @@ pub(super) fn check(deployer: &Deployer<'_>, old: Option<&ServiceSpec>, new: &Se
 }
 
 /// Whether `route` is on the host of the `protected` route, or would serve the host of its sign-in page.
-fn takes_requests_of(route: &HttpRoute, protected: &HttpRoute, login: &Login) -> bool {
+fn takes_requests_of(deployer: &Deployer<'_>, route: &HttpRoute, protected: &HttpRoute, login: &Login) -> bool {
     if route.host == protected.host {
-        return true;
+        // All routes of a preview on such a host get the grant's login, and `granted` keeps it off other stacks' hosts.
+        let has_granted_login = deployer.user.options_for(&route.host).is_some_and(|options| options.login.is_some());
+        return !(deployer.is_preview && has_granted_login);
     }
     let Some(rest) = login.sign_in.as_deref().and_then(|url| url.strip_prefix("https://")) else { return false };
     let sign_in_host = rest.split(['/', ':']).next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();

@@ -129,6 +129,7 @@ pub fn check_service(
         // A new service may have no admin-only settings, except those that it copies from a service of its stack.
         deployer.check_unchanged(&[], &deployer.unshared_settings(&new))?;
     }
+    granted::check_inherited(&deployer, old, &new)?;
     logins::check(&deployer, old, &new)?;
     images::check(&deployer, &new)
 }
@@ -266,8 +267,8 @@ impl Inventory for State {
 struct Deployer<'a> {
     swarm: &'a dyn Inventory,
     name: &'a str,
-    /// The hosts that an admin has granted to the deployer.
-    hosts: &'a BTreeSet<String>,
+    /// The deployer's record, which has the hosts that an admin has granted.
+    user: &'a User,
     stack: &'a str,
     is_preview: bool,
     /// The kind and the name of the object, such as `service shop_web`.
@@ -320,7 +321,7 @@ impl<'a> Deployer<'a> {
             let hint = if is_preview { "rename it".to_owned() } else { format!("rename it, or {ADMIN_HINT}") };
             return Err(denied("name", &message, &hint));
         }
-        Ok(Some(Self { swarm, name, hosts: &user.hosts, stack, is_preview, object }))
+        Ok(Some(Self { swarm, name, user, stack, is_preview, object }))
     }
 
     /// Returns the services of the stack that the deployer writes to.
@@ -399,6 +400,11 @@ impl<'a> Deployer<'a> {
         let hint = if *why == granted::OUTSIDE_GRANT {
             format!(
                 "`skep user ls` shows them, and an admin grants another with `skep user update {} --host-add`",
+                self.name
+            )
+        } else if self.is_preview && *why == granted::UNGRANTED_OPTION {
+            format!(
+                "an admin gives them to all previews with `skep user update {} --host-add 'PATTERN,OPTIONS'`",
                 self.name
             )
         } else if self.is_preview && *key == "image" {

@@ -9,6 +9,34 @@ use skep_base::types::Code;
 use skep_base::types::preview::{self, Preview};
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::user::{self, User, UserRole};
+use skep_base::types::workload::https::route::syntax::Inherited;
+
+/// The value of `--host`.
+#[derive(Clone, Debug)]
+pub struct HostGrant {
+    pattern: String,
+    /// The options that previews inherit.
+    options: Option<String>,
+}
+
+impl HostGrant {
+    /// Reads `PATTERN` or `PATTERN,OPTIONS`.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let (pattern, options) = match text.split_once(',') {
+            Some((pattern, options)) => (pattern, Some(Inherited::parse(options)?.text())),
+            None => (text, None),
+        };
+        Ok(Self { pattern: preview::host_pattern(pattern)?, options })
+    }
+
+    /// Adds the grant. Without options, it keeps those that the user has for the pattern, so that no login is lost unasked.
+    pub fn give_to(&self, user: &mut User) {
+        user.hosts.insert(self.pattern.clone());
+        if let Some(options) = &self.options {
+            user.host_options.insert(self.pattern.clone(), options.clone());
+        }
+    }
+}
 
 /// Parses the value of `--stack`, which is the name of a stack or a pattern.
 pub fn stack(text: &str) -> Result<String, String> {
@@ -41,7 +69,11 @@ pub fn check(role: UserRole, has_stacks: bool, has_hosts: bool) -> Result<(), Fa
 }
 
 /// Refuses patterns and hosts while a manager is too old to enforce them.
-pub fn check_level(context: &CommandContext, user: &User) -> Result<(), Failure> {
+pub fn check_level(context: &mut CommandContext, user: &User) -> Result<(), Failure> {
+    if !user.host_options.is_empty() && !context.swarm_has_level(preview::OPTIONS_LEVEL)? {
+        let why = "the options of a host need a newer version of skep on every manager";
+        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
+    }
     if user.has_patterns_or_hosts() && context.client.hello().feature_level < preview::LEVEL {
         let why = "a pattern of stacks and --host need a newer version of skep on every manager";
         return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));

@@ -5,7 +5,7 @@
 mod grant;
 mod update;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use skep_base::sys::lookup;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, Filter, QueryKind};
 use skep_base::types::duration::short_duration;
-use skep_base::types::preview::{Preview, host_pattern};
+use skep_base::types::preview::Preview;
 use skep_base::types::record::Versioned;
 use skep_base::types::user::{self, FormerKey, User, UserRole};
 use skep_base::types::workload::addresses::is_public;
@@ -50,9 +50,9 @@ pub enum UserCommand {
         /// A stack that a deployer may change, or a pattern for its previews such as 'shop-pr-*'; may be repeated
         #[arg(long, value_name = "STACK", value_parser = grant::stack)]
         stack: Vec<String>,
-        /// A host that a deployer may route, or a pattern such as '*.preview.example.com'; may be repeated
-        #[arg(long, value_name = "HOST", value_parser = host_pattern)]
-        host: Vec<String>,
+        /// A host that a deployer may route, or a pattern such as '*.preview.example.com'; append ',tls=front' or ',forward-auth=URL' for its previews; may be repeated
+        #[arg(long, value_name = "HOST", value_parser = grant::HostGrant::parse)]
+        host: Vec<grant::HostGrant>,
     },
     /// Give a user a new key and print its context; the old key works for a while
     Renew {
@@ -124,7 +124,13 @@ fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
     })
 }
 
-fn add(context: &mut CommandContext, args: &KeyArgs, role: UserRole, stacks: &[String], hosts: &[String]) -> Ended {
+fn add(
+    context: &mut CommandContext,
+    args: &KeyArgs,
+    role: UserRole,
+    stacks: &[String],
+    hosts: &[grant::HostGrant],
+) -> Ended {
     grant::check(role, !stacks.is_empty(), !hosts.is_empty())?;
     let ttl = args.ttl.unwrap_or(TTL);
     let key = NewKey::make(context, args, ttl)?;
@@ -134,7 +140,8 @@ fn add(context: &mut CommandContext, args: &KeyArgs, role: UserRole, stacks: &[S
         role,
         stacks: BTreeSet::new(),
         stack_patterns: BTreeSet::new(),
-        hosts: hosts.iter().cloned().collect(),
+        hosts: BTreeSet::new(),
+        host_options: BTreeMap::new(),
         key: key.claim.key.clone(),
         expires: key.claim.expires,
         generation: 0,
@@ -143,6 +150,9 @@ fn add(context: &mut CommandContext, args: &KeyArgs, role: UserRole, stacks: &[S
     };
     for stack in stacks {
         grant::set_for(&mut user, stack).insert(stack.clone());
+    }
+    for host in hosts {
+        host.give_to(&mut user);
     }
     grant::check_level(context, &user)?;
     warn_of_access_to_nodes(context, &user)?;
@@ -222,7 +232,7 @@ fn list(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> End
 
 /// Returns the user as `--json` prints it.
 fn document(user: &User, now: Timestamp) -> Value {
-    let User { name, id, role, stacks, stack_patterns, hosts, expires, .. } = user;
+    let User { name, id, role, stacks, stack_patterns, hosts, host_options, expires, .. } = user;
     json!({
         "name": name,
         "id": id,
@@ -230,6 +240,7 @@ fn document(user: &User, now: Timestamp) -> Value {
         "stacks": stacks,
         "stack_patterns": stack_patterns,
         "hosts": hosts,
+        "host_options": host_options,
         "expires": expires,
         "expired": *expires <= now,
         "former_key_expires": former_key_expiry(user, now),
@@ -243,7 +254,7 @@ fn row(user: &User, previews: &[Preview], now: Timestamp) -> Value {
         expires += &format!(" (the old key {})", describe_expiry(former_expires, now));
     }
     let stacks: Vec<&str> = user.stacks.union(&user.stack_patterns).map(String::as_str).collect();
-    let hosts: Vec<&str> = user.hosts.iter().map(String::as_str).collect();
+    let hosts: Vec<String> = user.rights().hosts.into_iter().collect();
     let mut preview_count = String::new();
     if !user.stack_patterns.is_empty() {
         preview_count = grant::stacks_of(previews, &user.stack_patterns).len().to_string();

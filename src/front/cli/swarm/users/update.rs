@@ -2,11 +2,11 @@
 
 use clap::{ArgGroup, Args};
 
-use super::grant::{self, stack};
+use super::grant::{self, HostGrant, stack};
 use super::{LIST_HINT, document, find, name, role, warn_of_access_to_nodes, write_failure};
 use crate::command::context::CommandContext;
 use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::tell;
+use crate::command::output::{tell, warn};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::preview::host_pattern;
 use skep_base::types::record::UPGRADE_HINT;
@@ -32,11 +32,11 @@ pub struct UpdateArgs {
     #[arg(long, value_name = "STACK", group = "change", value_parser = stack)]
     stack_rm: Vec<String>,
     /// Replace a deployer's hosts with this one; may be repeated
-    #[arg(long, value_name = "HOST", group = "change", conflicts_with_all = ["host_add", "host_rm"], value_parser = host_pattern)]
-    host: Vec<String>,
-    /// Give a deployer another host, or a pattern such as '*.preview.example.com'; may be repeated
-    #[arg(long, value_name = "HOST", group = "change", value_parser = host_pattern)]
-    host_add: Vec<String>,
+    #[arg(long, value_name = "HOST", group = "change", conflicts_with_all = ["host_add", "host_rm"], value_parser = HostGrant::parse)]
+    host: Vec<HostGrant>,
+    /// Give a deployer another host, or a pattern such as '*.preview.example.com'; append ',tls=front' or ',forward-auth=URL' for its previews; may be repeated
+    #[arg(long, value_name = "HOST", group = "change", value_parser = HostGrant::parse)]
+    host_add: Vec<HostGrant>,
     /// Take a host from a deployer; may be repeated
     #[arg(long, value_name = "HOST", group = "change", value_parser = host_pattern)]
     host_rm: Vec<String>,
@@ -53,6 +53,8 @@ fn update(context: &mut CommandContext, args: &UpdateArgs) -> Ended {
     }
     let old = find(context, &args.name)?;
     let user = changed(&old.value, args)?;
+    grant::check_level(context, &user)?;
+    let has_other_options = user.host_options != old.value.host_options;
 
     // Warn only about the stacks that the user gains.
     let gained_stacks = user.stacks.difference(&old.value.stacks).cloned().collect();
@@ -62,6 +64,10 @@ fn update(context: &mut CommandContext, args: &UpdateArgs) -> Ended {
     let written = context.client.update_record(old, |stored| stored.clone_from(&user), context.timeout);
     written.map_err(|error| write_failure(error, LIST_HINT))?;
     grant::warn_of_orphans(context, former_patterns);
+    if has_other_options {
+        let text = "a running preview gets new options with its next deploy; to drop one, remove the preview first";
+        warn(context.out.json, text);
+    }
 
     if context.out.json {
         context.out.document(&document(&user, Timestamp(wall_ms())))?;
@@ -90,6 +96,7 @@ fn changed(old: &User, args: &UpdateArgs) -> Result<User, Failure> {
             return Err(Failure::refused(Code::NotFound, format!("it has no host {host}")).with_hint(LIST_HINT));
         }
         user.hosts.remove(host);
+        user.host_options.remove(host);
     }
 
     // Only a deployer has stacks, and `--stack` replaces all of them.
@@ -103,8 +110,11 @@ fn changed(old: &User, args: &UpdateArgs) -> Result<User, Failure> {
     }
     if !is_deployer || !args.host.is_empty() {
         user.hosts.clear();
+        user.host_options.clear();
     }
-    user.hosts.extend(args.host.iter().chain(&args.host_add).cloned());
+    for host in args.host.iter().chain(&args.host_add) {
+        host.give_to(&mut user);
+    }
 
     let has_stacks = !user.rights().stacks.is_empty();
     let removes_last_stack = !has_stacks && !args.stack_rm.is_empty();
@@ -154,6 +164,8 @@ mod tests {
             ("--stack-add pr-* --stack-rm crm --stack-rm shop", "deployer of pr-*"),
             ("--host-rm a.example.com", "it has no host a.example.com"),
             ("--role viewer --host-add a.example.com", "--host is for deployers"),
+            ("--stack pr-* --host-add a.test,tls=front --host-add a.test", "deployer of pr-* on a.test,tls=front"),
+            ("--host a.test,shared=true", "usage"),
             ("--stack *", "usage"),
             ("", "usage"),
         ] {

@@ -128,6 +128,39 @@ fn a_preview_has_routes_only_on_free_hosts_of_the_grant() {
 }
 
 #[test]
+fn a_preview_has_the_login_of_its_grant_and_follows_a_change_of_it() {
+    let mut world = world();
+    let grant = |world: &mut World, options: &str| {
+        let host_options = [("*.example".to_owned(), options.to_owned())].into();
+        world.apply(records::put(&world.state(), &User { host_options, ..user() }).unwrap());
+    };
+    let update = |options: &str| WorkloadWrite::UpdateService {
+        service: format!("{STACK}_web"),
+        spec: routed("web", &format!("host=a.example,port=80,{options}")),
+        if_version: None,
+    };
+    let login = "tls=front,forward-auth=http://sso/check";
+    let other_login = "tls=front,forward-auth=http://other/check";
+    world.write(ci(), WorkloadWrite::CreateService(routed("web", "a.example:80"))).unwrap();
+    assert_refused(world.write(ci(), update(login)), "an admin's options");
+
+    grant(&mut world, login);
+    world.write(ci(), update(login)).unwrap();
+    for options in ["", "tls=front", "forward-auth=http://sso/check", other_login] {
+        assert_refused(world.write(ci(), update(options)), "only with");
+    }
+    let api = "host=a.example,path=/api,port=80";
+    assert_refused(world.write(ci(), WorkloadWrite::CreateService(routed("api", api))), "only with");
+    world.write(ci(), WorkloadWrite::CreateService(routed("api", &format!("{api},{login}")))).unwrap();
+
+    grant(&mut world, other_login);
+    world.write(ci(), update(other_login)).unwrap();
+    grant(&mut world, "tls=front");
+    assert_refused(world.write(ci(), update("tls=front")), "may not");
+    world.write(ci(), remove_service(&format!("{STACK}_web"))).unwrap();
+}
+
+#[test]
 fn a_preview_takes_no_host_from_a_protected_wildcard() {
     for (option, is_protected) in [("forward-auth=http://sso/", true), ("allow=10.0.0.0/8", true), ("", false)] {
         let mut world = world();

@@ -4,12 +4,14 @@
 //! Only a header's value may hold a space or a quote.
 
 mod headers;
+mod inherited;
 mod international;
 mod login;
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+pub use self::inherited::Inherited;
 pub use self::login::with_login_service;
 use super::{CHALLENGE_PATH, HttpRoute, Scheme, Target};
 use crate::types::duration::any_duration;
