@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use regex_lite::Regex;
 
 use crate::command::Ended;
+use crate::frame::Host;
 
 pub enum Step {
     Save {
@@ -57,6 +58,22 @@ impl Block {
                 "unlike the page, it exited with {code:?} after:\n{stdout}"
             );
             std::thread::sleep(Duration::from_secs(1));
+        }
+    }
+}
+
+/// Does on one host what a page says. Each pair in `stand_ins` replaces a text of the page that cannot work in a test.
+pub fn follow_on(host: &Host, page: &str, stand_ins: &[(&str, &str)]) {
+    let mut page = page.to_owned();
+    for (text, stand_in) in stand_ins {
+        page = page.replace(text, stand_in);
+    }
+    for step in parse(&page) {
+        match step {
+            Step::Save { name, text } => host.write(&name, text),
+            Step::Run(block) if block.is_skipped => {}
+            Step::Run(block) => block.run(host.patience, |script| host.sh(&format!("exec 2>&1\n{script}"))),
+            Step::SetLink(_) => panic!("a page for one host loses no machine"),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{DAY, fetch, route, row};
 use crate::frame::{Host, Lan, Pebble};
+use crate::page::follow_on;
 
 const WILDCARD: &str = "*.preview.shop.test";
 /// The secret of the key with which Knot accepts updates.
@@ -96,6 +97,28 @@ fn each_fault_of_dns_01_is_named_and_a_host_without_an_address_gets_its_certific
     m.skep("https enable --unset dns").ok();
     assert!(m.skep("--json https enable").json()["dns"].is_null());
     m.until(&fetch(&m, "intranet.shop.test", &pebble.root_file()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_command_of_the_guide_to_wildcards_works() {
+    let Some(lan) = Lan::start_with(&["haproxy", "lego", "knotd"]) else { return };
+    let Some(pebble) = Pebble::start(&lan, DAY) else { return };
+    serve_zone(&lan.outside);
+    let m = lan.host("m");
+    m.start_node("--containers none");
+    write_credentials(&m, &lan.outside, SECRET);
+    m.sh("cp dns.env new.env").ok();
+    let provider = format!("--dns rfc2136 {}", pebble.flags());
+    let resolver = lan.outside.address.to_string();
+    // Both domains have the same length, so the page's table keeps its columns.
+    let stand_ins =
+        [("example.com", "sample.test"), ("--dns cloudflare", provider.as_str()), ("9.9.9.9", resolver.as_str())];
+    follow_on(&m, include_str!("../../../docs/guides/wildcards.md"), &stand_ins);
+
+    route(&m, "preview", "pr-12.preview.sample.test");
+    m.until(&fetch(&m, "pr-12.preview.sample.test", &pebble.root_file()));
+    assert_eq!(pebble.certificates(), 1);
 }
 
 /// Replaces Pebble's name server by a Knot with the zone `test`.

@@ -6,6 +6,7 @@ mod failures;
 mod front;
 mod gaps;
 mod guests;
+mod guides;
 mod libraries;
 mod login;
 mod mounted;
