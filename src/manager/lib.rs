@@ -15,6 +15,7 @@
 //! | `records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
 //! | `images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `volumes` | the claims that keep tasks with their named volumes |
+//! | `traffic` | which tasks get traffic, also while their node has no daemon |
 //! | `previews` | the stacks that deployers have created through patterns, and clearing up after them |
 //! | `allocator` | gives out published ports, subnets and addresses |
 //! | `encryption` | which tasks need a tunnel, and which nodes can have one |
@@ -66,6 +67,7 @@ pub mod settings;
 pub mod term;
 #[cfg(test)]
 mod testing;
+pub mod traffic;
 pub mod users;
 pub mod verdict;
 pub mod volumes;

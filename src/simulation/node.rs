@@ -51,6 +51,8 @@ pub struct SimNode {
     /// Nothing from the managers reaches it.
     pub is_deaf: bool,
     pub is_frozen: bool,
+    /// Its daemon is dead, and its shim reports to the leader.
+    pub is_shim_heard: bool,
     /// How far its wall clock is ahead of the true time.
     pub clock_error_ms: i64,
     pub dialect: ReportFormat,
@@ -112,6 +114,7 @@ impl SimNode {
             cut_since_ms: None,
             is_deaf: false,
             is_frozen: false,
+            is_shim_heard: false,
             clock_error_ms: 0,
             dialect: ReportFormat::Present,
             volumes: BTreeMap::new(),

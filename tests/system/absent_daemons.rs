@@ -58,11 +58,14 @@ fn check(containers: Containers) {
         await_answer(h3, &web().network(), &format!("{address}:80"), &client_name);
     }
 
-    // The managers now list no task of `client`, which still runs.
+    // The task of `client` keeps its traffic, also from the other nodes.
     h1.until_eq("down", || h1.skep("--json node inspect h2").json()["status"]["state"].clone());
     h1.skep("service update -q --force web").ok();
     check_web();
-    await_answer(h2, &outside, &format!("{}:8081", h2.address), &client_name);
+    h1.until_says("status", "the daemon of h2 is down, and its machine runs");
+    for host in [h1, h2] {
+        await_answer(host, &outside, &format!("{}:8081", host.address), &client_name);
+    }
     h1.skep("cluster update --rotate-traffic-keys --force").ok();
     check_web();
 

@@ -58,7 +58,7 @@ pub fn report(context: &mut CommandContext, concerns: impl Fn(&VolumeSummary) ->
 fn way_out(context: &mut CommandContext, Claim { name, node, .. }: &Claim) -> Option<String> {
     let known = context.client.record::<BackupState>(Part::of_claim(name).as_str(), true, context.timeout).ok()??;
     let age = short_duration(wall_ms().saturating_sub(known.value.last_good?.time.0));
-    let is_up = |it: &Node| it.id == *node && it.status.state != NodeState::Down;
+    let is_up = |it: &Node| it.id == *node && (it.status.state != NodeState::Down || it.is_unattended());
     let is_lost = !backup_jobs::nodes(context).ok()?.iter().any(is_up);
     is_lost.then(|| format!("; if that node is lost, `skep volume restore {name}` brings back the backup of {age} ago"))
 }

@@ -24,7 +24,7 @@ use super::stops::Stops;
 use super::stream::Stream;
 use super::tunnels::Tunnels;
 use crate::controller::Changed;
-use crate::{records, settings};
+use crate::{records, settings, traffic};
 use skep_base::sys::time::Instant;
 use skep_base::types::labels::DEVICES;
 use skep_base::types::object::{PublishMode, Service, TaskState};
@@ -161,6 +161,12 @@ impl<K: Copy + Ord> Assignments<K> {
                         urgency = urgency.max(overlays::urgency(change));
                         self.sites.mark(change);
                         self.stops.mark(change);
+                        if traffic::changes_stand_ins(store, change) {
+                            services.extend(self.ingress_ports.keys());
+                            networks.extend(self.overlays.ids());
+                            urgency = Urgency::High;
+                            self.sites.mark_all_services();
+                        }
                     }
                 }
                 Err(_) => return self.mark_everything(store),

@@ -9,7 +9,7 @@ use super::silence::Silence;
 use crate::controller::absences::AbsenceInbox;
 use skep_base::sys::time::Instant;
 use skep_base::types::object::{Node, NodeState};
-use skep_base::types::{Code, NodeId, Status};
+use skep_base::types::{Code, NodeId, ObjectId, Status};
 use skep_consensus::store::Store;
 
 /// After so long without a leader a manager keeps no sessions.
@@ -45,6 +45,8 @@ pub(super) struct Lists {
     pub going_down: BTreeSet<NodeId>,
     /// Nodes of which a refused copy has spoken since the presence service last looked, each with the notice for people.
     pub copied: BTreeMap<NodeId, String>,
+    /// The nodes whose shim has reported in this round, each with its failed tasks.
+    pub shims: BTreeMap<NodeId, BTreeSet<ObjectId>>,
     absences: AbsenceInbox,
 }
 
@@ -111,6 +113,12 @@ impl SessionTable {
     #[doc(hidden)]
     pub fn note_copy(&self, node_id: NodeId, source: &str) {
         self.lists().copied.insert(node_id, super::takeover::notice(source));
+    }
+
+    /// On the leader: the node's shim has said that it runs without a daemon.
+    #[doc(hidden)]
+    pub fn note_shim(&self, node_id: NodeId, failed_tasks: BTreeSet<ObjectId>) {
+        self.lists().shims.insert(node_id, failed_tasks);
     }
 
     /// On the leader, after a linearizable read: promises not to declare the node down for [`skep_base::types::session::LEASE`].

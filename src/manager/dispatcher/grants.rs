@@ -2,7 +2,7 @@
 
 use crate::orchestrator::isolation;
 use crate::orchestrator::record::Record;
-use crate::scheduler::awaited::is_awaited;
+use crate::traffic::is_awaited;
 use crate::{settings, volumes};
 use skep_base::codec::{digest128, envelope};
 use skep_base::types::object::{RestartCondition, Task};

@@ -4,12 +4,12 @@ use crate::allocator::TaskPorts;
 use crate::constraint::host;
 use crate::orchestrator::isolation;
 use crate::settings::proxy_protocol;
-use skep_base::types::Selector;
+use crate::traffic;
 use skep_base::types::object::{Node, PortConfig, PublishMode, Service, Task};
 use skep_base::types::workload::{Backend, IngressPort};
 use skep_consensus::store::State;
 
-/// Returns the ingress ports of a service. Their backends are the tasks that run, are healthy, and are meant to go on.
+/// Returns the ingress ports of a service. Their backends are its [`traffic::receivers`].
 ///
 /// A port has one version of the PROXY protocol, because a proxy sends the header before the node at the other end of a tunnel
 /// chooses the task. While an update changes the version, the port has the larger group of tasks.
@@ -19,10 +19,8 @@ pub fn ingress_ports_of(state: &State, service: &Service) -> Vec<IngressPort> {
     if ports.is_empty() {
         return Vec::new();
     }
-    let serving = state.tasks(Selector::Service(service.id)).filter(|it| it.is_wanted() && it.is_serving());
-    let serving = serving.filter(|task| !isolation::is_isolated(task));
-    let placed = serving.filter_map(|task| Some((task, state.node(task.node_id?)?)));
-    let mut reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.takes_traffic()).collect();
+    let mut reachable = traffic::receivers(state, service.id);
+    reachable.retain(|(task, _)| !isolation::is_isolated(task));
     let wanted = proxy_protocol::of_spec(&service.spec);
     let expects = |task: &Task, version| proxy_protocol::of_task(task, service) == version;
     let rank =

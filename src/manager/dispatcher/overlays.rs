@@ -9,6 +9,7 @@ use crate::allocator::networks;
 use crate::constraint::host;
 use crate::controller::Changed;
 use crate::orchestrator::isolation;
+use crate::traffic;
 use crate::volumes::hostnames;
 use skep_base::template::{Context, NodeFields};
 use skep_base::types::labels::DNS_UNREADY;
@@ -116,7 +117,8 @@ pub(super) fn urgency(change: Changed<'_>) -> Urgency {
 /// What the endpoints of a task are made of, as far as it can change.
 fn listing(task: &Task) -> impl PartialEq {
     let container = task.status.container.as_ref().map(|container| &container.container_id);
-    let states = (task.is_wanted(), task.is_serving(), task.status.state == TaskState::Running);
+    let states =
+        (task.is_wanted(), traffic::is_awaited(task), task.is_serving(), task.status.state == TaskState::Running);
     (states, task.status.state >= TaskState::Assigned, task.node_id, &task.networks, container)
 }
 
@@ -126,14 +128,21 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
     let options = &network.driver_state.as_ref()?.options;
     let mut nodes = BTreeMap::new();
     let mut endpoints = Vec::new();
+    // Only the services that have a stand-in get an entry.
+    let mut receivers = BTreeMap::<ObjectId, BTreeSet<ObjectId>>::new();
     let mut process_hosts = BTreeMap::<ObjectId, BTreeSet<String>>::new();
     for task in state.tasks(Selector::ReferencedNetwork(id)).filter(|task| !task.status.state.is_terminal()) {
         if isolation::is_isolated(task) {
             continue;
         }
         let Some(node) = task.node_id.and_then(|node| state.node(node)) else { continue };
-        let state = endpoint_state(task, node);
         let service = task.service_id;
+        let stands_in = traffic::is_stand_in(state, task, node)
+            && service.is_some_and(|service| {
+                let find = || traffic::receivers(state, service).iter().map(|(task, _)| task.id).collect();
+                receivers.entry(service).or_insert_with(find).contains(&task.id)
+            });
+        let state = if stands_in { EndpointState::Ready } else { endpoint_state(task, node) };
         if let Some(service) = service
             && state == EndpointState::Ready
             && !is_container(task)

@@ -93,6 +93,10 @@ impl Sites {
         self.stale.everything = true;
     }
 
+    pub const fn mark_all_services(&mut self) {
+        self.stale.all_services = true;
+    }
+
     /// Notes what a change in the store may have made stale. The next [`Self::refresh`] recomputes that.
     pub fn mark(&mut self, change: Changed<'_>) {
         let is_routed = |service: &&Service| route::is_routed(&service.spec.annotations.labels);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::sites::Sites;
 use crate::controller::Changed;
 use crate::records;
-use crate::scheduler::awaited::is_awaited;
+use crate::traffic::is_awaited;
 use skep_base::sys::time::Instant;
 use skep_base::types::labels::DRAIN;
 use skep_base::types::object::{NodeState, Task};

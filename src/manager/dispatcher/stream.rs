@@ -19,7 +19,7 @@ use crate::allocator::networks::lacks_addresses;
 use crate::https::mounted;
 use crate::images::names;
 use crate::orchestrator::isolation;
-use crate::scheduler::awaited::is_awaited;
+use crate::traffic::is_awaited;
 use crate::{records, volumes};
 use skep_base::codec::envelope;
 use skep_base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};

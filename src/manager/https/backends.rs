@@ -7,7 +7,7 @@ use crate::constraint::host;
 use crate::encryption;
 use crate::settings::proxy_protocol;
 use crate::settings::routes::{is_for_route, leads_to};
-use skep_base::types::Selector;
+use crate::traffic;
 use skep_base::types::object::{Node, PortConfig, Service, Task};
 use skep_base::types::workload::Backend;
 use skep_base::types::workload::https::LEVEL;
@@ -15,21 +15,10 @@ use skep_base::types::workload::https::route::{self, HttpRoute, Target};
 use skep_base::types::workload::tunnel::Encryption;
 use skep_consensus::store::State;
 
-/// Returns the backends for each port of the service's `routes`. A backend is a healthy task that is not being stopped.
+/// Returns the backends for each port of the service's `routes`.
 pub fn of(state: &State, service: &Service, routes: &[HttpRoute]) -> BTreeMap<u16, Vec<Backend>> {
-    // Find the healthy tasks on nodes that entry nodes can send requests to.
-    let mut ready_tasks = Vec::new();
-    for task in state.tasks(Selector::Service(service.id)) {
-        if task.is_wanted()
-            && task.is_serving()
-            && let Some(node_id) = task.node_id
-            && let Some(node) = state.node(node_id)
-            && node.takes_traffic()
-            && is_reachable(state, node)
-        {
-            ready_tasks.push((task, node));
-        }
-    }
+    let mut ready_tasks = traffic::receivers(state, service.id);
+    ready_tasks.retain(|(_, node)| is_reachable(state, node));
 
     // For each port of the routes, find the port on each task's node that leads there.
     let route_ports: BTreeSet<_> = routes.iter().filter_map(HttpRoute::port).collect();

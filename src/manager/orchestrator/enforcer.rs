@@ -67,7 +67,8 @@ fn reconcile(clock: &Clock, state: &State, id: NodeId, batch: &mut Batch) -> Opt
     let mut tasks: Vec<&Task> = state.tasks(Selector::Node(id.into())).filter(|task| holds_resources(task)).collect();
     tasks.order_by_key(|task| (clock.created_ms(task), task.meta.created_at));
     let node = state.node(id);
-    let down = node.filter(|node| node.status.state == NodeState::Down);
+    // The tasks of an unattended node still run, and may have traffic.
+    let down = node.filter(|node| node.status.state == NodeState::Down && !node.is_unattended());
     let orphaned_at_ms =
         down.map(|node| clock.restarted_ms(clock.node_updated_ms(node)).saturating_add(ORPHAN_AFTER_MS));
     let mut load = NodeLoad::default();

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 
 use super::isolation;
 use crate::https::mounted::{self, TaskCertificate};
-use crate::scheduler::{PREFERRED_NODE_LABEL, awaited, preferred_node};
+use crate::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
+use crate::traffic::AWAITED_LABEL;
 use crate::volumes::{DATA_NODE_LABEL, data_node, hostnames};
 use skep_base::types::object::Task;
 use skep_base::types::workload::{GLOBAL_JOB_LABEL, pull};
@@ -240,7 +241,7 @@ impl Record {
 /// The task with the mark that gives its slot another one, whatever the restart policy says.
 pub fn to_be_replaced(task: &Task) -> Task {
     let mut task = task.clone();
-    task.annotations.labels.remove(awaited::LABEL);
+    task.annotations.labels.remove(AWAITED_LABEL);
     task.annotations.labels.insert(WAS_STOPPED.to_owned(), "1".to_owned());
     task
 }
@@ -263,7 +264,7 @@ const ORIGINS: &Marks<Origin> = &[(Origin::EarlySuccessor, "skep.early"), (Origi
 const ENDINGS: &Marks<Ending> = &[(Ending::Lost, "skep.lost"), (Ending::ExitedEarly, "skep.exited-early")];
 const SUCCESSIONS: &Marks<Succession> = &[
     (Succession::Stopped, WAS_STOPPED),
-    (Succession::Awaited, awaited::LABEL),
+    (Succession::Awaited, AWAITED_LABEL),
     (Succession::TimedOut, "skep.timed-out"),
 ];
 const REBALANCES: &Marks<Rebalance> = &[(Rebalance::MustMove, "skep.must-move")];

@@ -4,13 +4,16 @@
 //! dispatcher does not tell the node to stop the task. When the node is back, the scheduler also leaves the successor alone, so
 //! that the orchestrator decides first: it either wants the task again and deletes the successor, or removes the mark.
 //!
+//! If the node has only lost its daemon, an awaited task is a stand-in (`traffic`). A stateless one keeps the mark, and with it
+//! its traffic, until its successor serves.
+//!
 //! The task has kept its addresses and its ports, because a task holds them until it has ended.
 
 use super::global;
 use super::plan::Plan;
 use super::record::{Record, Succession};
 use super::view::{Entry, Slot, View};
-use crate::scheduler::awaited::is_awaited;
+use crate::traffic::{self, is_awaited};
 use crate::volumes::{self, Ties};
 use skep_base::types::object::{Task, TaskState};
 
@@ -30,7 +33,7 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
             continue;
         }
         let is_replaced = has_successor(slot, entry) || is_held(view, entry.task);
-        if !is_replaced && view.is_unreachable(entry.task) {
+        if view.is_unreachable(entry.task) && (!is_replaced || covers_for_successor(view, slot, entry.task)) {
             continue;
         }
         let record = Record { succession: Succession::ByPolicy, ..entry.record.clone() };
@@ -50,6 +53,21 @@ fn has_successor(slot: &Slot<'_>, awaited: &Entry<'_>) -> bool {
         let is_rival = other.record.sequence > awaited.record.sequence || other.task.is_wanted();
         is_rival && other.task.was_assigned()
     })
+}
+
+/// Whether the task is a stateless stand-in whose successor has not taken over yet.
+fn covers_for_successor(view: &View<'_>, slot: &Slot<'_>, task: &Task) -> bool {
+    let is_stand_in = view.node_of(task).is_some_and(|node| traffic::is_stand_in(view.state, task, node));
+    if !is_stand_in || !volumes::keeps_no_data(&task.spec) {
+        return false;
+    }
+    let reached_by = view.probes().reaching(task);
+    let has_taken_over = |successor: &Task| {
+        !view.is_unreachable(successor)
+            && view.has_settled(successor)
+            && (reached_by.is_empty() || view.probes().unanswered(successor, &reached_by).is_none())
+    };
+    !slot.wanted().any(|entry| has_taken_over(entry.task))
 }
 
 /// Whether a restore, a move or a backup holds one of the task's volumes on its node.

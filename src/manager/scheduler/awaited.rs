@@ -1,18 +1,9 @@
-//! The mark of a task that the orchestrator may take back when its node returns. Its successor then waits for that decision.
+//! The orchestrator may take an awaited task back when its node returns. Its successor waits for that decision.
 
 use super::slot_tasks;
-use skep_base::types::object::{NodeState, Task, TaskState};
+use crate::traffic::is_awaited;
+use skep_base::types::object::{NodeState, Task};
 use skep_consensus::store::State;
-
-/// The label of an awaited task.
-pub const LABEL: &str = "skep.awaited";
-
-/// Whether the task was retired only because its node was lost, and may still be taken back.
-pub fn is_awaited(task: &Task) -> bool {
-    task.desired_state == TaskState::Shutdown
-        && !task.status.state.is_terminal()
-        && task.annotations.labels.contains_key(LABEL)
-}
 
 /// Whether the slot of a pending task has an awaited task whose node is back.
 pub(super) fn has_returned_predecessor(state: &State, task: &Task) -> bool {

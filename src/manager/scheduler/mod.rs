@@ -13,6 +13,7 @@ use crate::backup::standby;
 use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::https::mounted;
 use crate::records;
+use crate::traffic;
 use crate::volumes::presence::{self, MountPoints};
 use crate::volumes::search::Search;
 use crate::volumes::{self, Inquiries, Surveys, Ties, affinity};
@@ -28,7 +29,7 @@ use skep_base::types::workload::volumes::Claim;
 use skep_base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
 use skep_consensus::store::State;
 
-pub mod awaited;
+mod awaited;
 mod filter;
 mod held;
 mod load;
@@ -191,7 +192,7 @@ impl Scheduler {
         if let Some(old) = old {
             self.loads.count(old, -1);
             let keeps_all = new.is_some_and(|new| holds_resources(new) && new.is_wanted() == old.is_wanted());
-            self.retry_all |= awaited::is_awaited(old) && !new.is_some_and(awaited::is_awaited);
+            self.retry_all |= traffic::is_awaited(old) && !new.is_some_and(traffic::is_awaited);
             self.retry_all |= mounted::is_waiting(old) && new.is_some_and(|new| !mounted::is_waiting(new));
             // A pending task that did not take what was set aside for it in a batch frees it too.
             self.retry_all |= holds_resources(old) && !keeps_all || is_due(old) && !new.is_some_and(Task::is_wanted);

@@ -115,6 +115,13 @@ impl Workloads {
                     }
                     Step::Answer(Bytes::new())
                 }
+                (node, NodeReport::Unattended { instance, failed_tasks }) => {
+                    // The shim of a copy says nothing about the node's tasks.
+                    if store.view(|state| state.node(node)?.description.instance()) == Some(instance) {
+                        attendance.note_shim(node, failed_tasks);
+                    }
+                    Step::Answer(Bytes::new())
+                }
                 (node, NodeReport::Duplicate) => {
                     attendance.note_copy(node, &request.addr);
                     Step::Answer(envelope::encode_v2(&()).into())

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::SimNode;
-use skep_base::types::object::TaskState;
+use skep_base::types::object::{Availability, NodeState, TaskState};
 use skep_base::types::workload::IngressPort;
 use skep_base::types::{NodeId, ObjectId};
 use skep_consensus::store::State;
@@ -24,7 +24,7 @@ impl Traffic {
         let mut stale = BTreeMap::new();
         for id in node.ingress_ports.iter().flat_map(|port| &port.backends).map(|backend| backend.task) {
             assert!(self.were_healthy.contains(&id), "promise 8: traffic goes to {id}, which was never healthy");
-            if node.is_informed() && !state.task(id).is_some_and(|task| task.is_wanted() && task.is_serving()) {
+            if node.is_informed() && !may_get_traffic(state, id) {
                 let since_ms = *stale.entry(id).or_insert(former.get(&id).copied().unwrap_or(now_ms));
                 assert!(now_ms - since_ms < DRAIN_MS, "promise 8: node {} is too slow to take {id} out", node.id);
             }
@@ -37,6 +37,18 @@ impl Traffic {
             assert!(*kept == node.ingress_ports, "promise 8: node {} is cut off, and has not kept its ports", node.id);
         }
     }
+}
+
+/// Whether a task is healthy, and is either wanted or was given up only because its node has lost its daemon.
+pub(super) fn may_get_traffic(state: &State, id: ObjectId) -> bool {
+    let Some(task) = state.task(id).filter(|task| task.is_serving()) else { return false };
+    let is_awaited = task.desired_state == TaskState::Shutdown && task.annotations.labels.contains_key("skep.awaited");
+    let node = task.node_id.and_then(|id| state.node(id)).filter(|node| node.spec.availability != Availability::Drain);
+    let answers = node.is_some_and(|node| match node.unattended() {
+        Some(report) => !report.failed_tasks.contains(&id),
+        None => node.status.state != NodeState::Down,
+    });
+    task.is_wanted() || is_awaited && answers
 }
 
 /// The longest time that a node waits for a task's connections before the stop signal. By then no other node may send new ones.

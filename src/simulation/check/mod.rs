@@ -212,9 +212,12 @@ impl Checker {
             );
             holds_no_more_than_it_has(state.node(node.id).unwrap(), node.live().map(|process| &process.task));
             for backend in node.ingress_ports.iter().flat_map(|port| &port.backends) {
-                let task =
-                    state.task(backend.task).filter(|task| task.is_wanted() && task.status.state == TaskState::Running);
-                assert!(task.is_some(), "promise 8: node {} still sends traffic to {}", node.id, backend.task);
+                assert!(
+                    ingress::may_get_traffic(state, backend.task),
+                    "promise 8: node {} still sends traffic to {}",
+                    node.id,
+                    backend.task
+                );
             }
         }
         for node in &connected {
@@ -294,7 +297,7 @@ fn knows_its_networks(state: &State, node: &SimNode) {
     let known = node.overlays.iter().flat_map(|overlay| overlay.endpoints.iter().map(|it| (overlay.id, it.task)));
     assert_eq!(known.collect::<BTreeSet<_>>(), stored, "node {} has outdated overlays", node.id);
     for endpoint in node.overlays.iter().flat_map(|it| &it.endpoints).filter(|it| it.state == EndpointState::Ready) {
-        let serves = state.task(endpoint.task).is_some_and(|task| task.is_wanted() && task.is_serving());
+        let serves = ingress::may_get_traffic(state, endpoint.task);
         assert!(serves, "promise 8: node {} still sends traffic to {}", node.id, endpoint.task);
     }
 }

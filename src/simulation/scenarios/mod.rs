@@ -47,6 +47,7 @@ mod shutdowns;
 mod spare_images;
 mod standby;
 mod tools;
+mod unattended;
 mod unplaced;
 mod updates;
 mod verdicts;

@@ -137,7 +137,7 @@ fn a_task_that_restarts_gets_no_traffic_until_it_is_healthy() {
 }
 
 /// Begins a move or a restore of the volume `data`.
-fn hold(world: &mut World, intent: Intent) {
+pub(super) fn hold(world: &mut World, intent: Intent) {
     let Ok(WorkloadAnswer::TransferPlan(json)) = world.read(&WorkloadRead::PlanTransfer(intent.clone())) else {
         panic!("it has no plan")
     };

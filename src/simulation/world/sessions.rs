@@ -4,7 +4,8 @@ use super::{DOWN_AFTER_MS, SILENT_AFTER_MS, World};
 use crate::node::EXECUTORS;
 use skep_base::sys::time::Instant;
 use skep_base::types::NodeId;
-use skep_base::types::object::{NodeState, UpdateOrder};
+use skep_base::types::object::{NodeState, TaskState, UpdateOrder};
+use skep_base::types::workload::facts::Unattended;
 use skep_worker::tasks::LeaseRequest;
 
 impl World {
@@ -29,6 +30,19 @@ impl World {
         self.cut_outgoing(number);
         self.cut_incoming(number);
         self.node(number).is_frozen = true;
+    }
+
+    /// The node's tasks and its shim run on, until [`Self::start_daemon`].
+    pub fn kill_daemon(&mut self, number: usize) {
+        self.cut(number);
+        self.freeze(number);
+        self.node(number).is_shim_heard = true;
+    }
+
+    pub fn start_daemon(&mut self, number: usize) {
+        self.restart_daemon(number);
+        self.reconnect(number);
+        self.node(number).is_shim_heard = false;
     }
 
     /// Ends a cut or a freeze.
@@ -103,11 +117,18 @@ impl World {
                 Some(since_ms) if since_ms + DOWN_AFTER_MS <= self.now_ms => NodeState::Down,
                 Some(_) => continue,
             };
-            if stored.status.state != state {
+            let node = &self.nodes[number - 1];
+            let failed = node.processes.values().filter(|it| it.status.state != TaskState::Running);
+            let unattended = (state == NodeState::Down && node.is_shim_heard)
+                .then(|| Unattended { failed_tasks: failed.map(|it| it.task.id).collect() });
+            if stored.status.state != state || stored.unattended() != unattended {
                 for process in self.node(number).processes.values_mut() {
                     process.was_given_up = true;
                 }
-                self.change_node(number, |node| node.status.state = state);
+                self.change_node(number, |node| {
+                    node.status.state = state;
+                    node.description.update_facts(|facts| facts.unattended = unattended);
+                });
             }
         }
     }

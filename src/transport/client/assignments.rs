@@ -15,7 +15,7 @@ use skep_base::types::api::Call;
 use skep_base::types::record::{Record, ReportedRecord};
 use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
-use skep_base::types::{ChangeId, Code, Status};
+use skep_base::types::{ChangeId, Code, ObjectId, Status};
 
 #[derive(Debug)]
 pub struct AssignmentStream {
@@ -48,7 +48,7 @@ impl AssignmentStream {
         Self::begin(client, &instance.map_or(NodeCall::Assignments, NodeCall::AssignmentsOf))
     }
 
-    /// Opens the stream of [`NodeCall::Routing`]. Only [`Self::ping`] may be sent on it, because a call counts as a heartbeat.
+    /// Opens the stream of [`NodeCall::Routing`]. [`Self::call`] must not be used on it, because a call counts as a heartbeat.
     pub fn open_routing(client: Client, instance: Instance) -> Result<Self, ClientError> {
         if client.hello().feature_level < ROUTING_LEVEL {
             let status = Status::new(Code::FailedPrecondition, "its version of skep is too old for this");
@@ -161,6 +161,17 @@ impl AssignmentStream {
         Ok(())
     }
 
+    /// Tells the leader that the shim runs without a daemon. Does nothing while too many reports are unanswered.
+    pub fn report_unattended(&mut self, instance: Instance, failed: &BTreeSet<ObjectId>) -> Result<(), ClientError> {
+        if self.can_report() {
+            let failed_tasks = failed.iter().copied().take(MAX_FAILED_TASKS).collect();
+            let stream =
+                self.send(Call::Report, &envelope::encode_v2(&NodeReport::Unattended { instance, failed_tasks }))?;
+            self.reports.insert(stream);
+        }
+        Ok(())
+    }
+
     /// One record is under way at a time, so that an older one cannot overtake a newer one.
     pub const fn can_report_record(&self) -> bool {
         self.record_report.is_none() && self.record_retry_at.is_none()
@@ -225,5 +236,7 @@ const CONFIRM_LEVEL: u32 = 4;
 const INSTANCE_LEVEL: u32 = 5;
 const ROUTING_LEVEL: u32 = 6;
 const MAX_OPEN_REPORTS: usize = 8;
+/// A report has at most 32 KiB.
+const MAX_FAILED_TASKS: usize = 1000;
 /// Large enough for the ingress ports of a service with the maximum number of ports and backends.
 const MAX_RECORD_BYTES: usize = 64 << 20;

@@ -1,14 +1,15 @@
-//! The thread `routing`, which reads from a manager where the swarm's tasks are while no daemon is connected.
+//! The thread `routing`, which reads from a manager where the swarm's tasks are while no daemon is connected. It also
+//! tells the leader that the machine runs, so that the node's own tasks can keep their traffic.
 //!
-//! The thread only reads. The shim's loop takes what it has read and passes that on, so nothing of it arrives after the loop has
+//! The shim's loop takes what the thread has read and passes that on, so nothing of it arrives after the loop has
 //! dropped the [`RoutingThread`] for a new daemon. A manager opens the stream after a linearizable read, so its lists are never
 //! older than those of the last daemon.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::event::PollFlags;
@@ -19,12 +20,14 @@ use crate::network::resolver::Resolver;
 use crate::network::routing::Routing;
 use skep_base::sys::backoff::{self, Backoff};
 use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::Latest;
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
 use skep_base::sys::wake::Wake;
 use skep_base::types::object::Sensitive;
-use skep_base::types::{Code, NodeId, Status};
+use skep_base::types::workload::facts::Unattended;
+use skep_base::types::{Code, NodeId, ObjectId, Status};
 use skep_transport::client::{AssignmentStream, ClientError};
 
 /// The handle of the thread. Dropping it ends the thread.
@@ -34,6 +37,7 @@ struct Shared {
     /// Those of the last daemon.
     settings: ShimSettings,
     latest: Latest<Routing>,
+    failed_tasks: Mutex<BTreeSet<ObjectId>>,
     /// Wakes the shim's loop.
     on_change: Arc<dyn Fn() + Send + Sync>,
     wake: Wake,
@@ -52,10 +56,22 @@ impl RoutingThread {
         let resolved = wake.clone();
         let resolver = Resolver::new(Arc::new(move || resolved.wake()));
         let must_stop = AtomicBool::new(false);
-        let shared = Arc::new(Shared { settings, latest: Latest::default(), on_change, wake, must_stop });
+        let shared = Arc::new(Shared {
+            settings,
+            latest: Latest::default(),
+            failed_tasks: Mutex::default(),
+            on_change,
+            wake,
+            must_stop,
+        });
         let runner = Runner { shared: shared.clone(), access, resolver, pause: Duration::ZERO };
         thread::spawn("routing", move || runner.run())?;
         Ok(Self(shared))
+    }
+
+    /// Sets the tasks of this node that must get no traffic, for the next report to the leader.
+    pub fn set_failed_tasks(&self, tasks: BTreeSet<ObjectId>) {
+        *lock(&self.0.failed_tasks) = tasks;
     }
 
     /// Returns the managers' lists if they have changed since the last call.
@@ -108,10 +124,11 @@ impl Runner {
         if client.hello().lineage != self.access.lineage && client.hello().raft_id.is_some() {
             return Err(Status::new(Code::Aborted, "the swarm was recovered or restored"));
         }
+        let takes_reports = client.hello().feature_level >= Unattended::LEVEL;
         let mut stream =
             AssignmentStream::open_routing(client, self.access.instance).map_err(ClientError::into_status)?;
         routing.restart();
-        let mut ping_at = monotonic() + PING_INTERVAL;
+        let mut ping_at = monotonic();
         while !self.must_stop() {
             let is_readable = self.shared.wake.wait(Some((stream.socket(), PollFlags::IN)), ping_at.since(monotonic()));
             let records = if is_readable { stream.receive().map_err(ClientError::into_status)? } else { Vec::new() };
@@ -136,6 +153,10 @@ impl Runner {
                 }
                 ping_at = monotonic() + PING_INTERVAL;
                 stream.ping().map_err(ClientError::into_status)?;
+                if takes_reports {
+                    let failed_tasks = lock(&self.shared.failed_tasks).clone();
+                    stream.report_unattended(self.access.instance, &failed_tasks).map_err(ClientError::into_status)?;
+                }
             }
         }
         Ok(())

@@ -338,6 +338,9 @@ impl Server {
             return;
         }
         self.next_tick = now + TICK;
+        if let Some(routing) = &self.routing {
+            routing.set_failed_tasks(self.supervisor.failed());
+        }
         self.peers.update(&self.proxy.silences() | &self.networks.silences());
         self.networks.set_proxy_encryption(self.proxy.encryption());
         if let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.connection.is_flushed()) {
@@ -371,11 +374,11 @@ impl Server {
         }
     }
 
-    /// Begins to follow the managers in place of the daemon, if the node has anything that leads to other nodes.
+    /// Begins to follow the managers in place of the daemon, if the node has tasks, or anything that leads to other nodes.
     fn start_routing(&mut self) {
         let has_traffic =
             self.proxy.has_ports() || self.networks.is_in_use() || self.https.is_in_use() || !self.containers.is_idle();
-        if has_traffic
+        if (has_traffic || !self.supervisor.is_idle())
             && !self.is_stopping
             && let Some(access) = &self.manager_access
             && let Some(settings) = &self.last_settings

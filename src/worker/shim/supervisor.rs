@@ -271,6 +271,11 @@ impl Supervisor {
         &self.excluded
     }
 
+    /// Returns the tasks that have ended, and those that are [excluded](Self::excluded).
+    pub fn failed(&self) -> BTreeSet<ObjectId> {
+        self.tasks.keys().filter(|id| !self.live.contains(id)).chain(&self.excluded).copied().collect()
+    }
+
     /// The status of every task. Nothing counts as changed afterwards.
     pub fn take_all(&mut self) -> BTreeMap<ObjectId, Status> {
         self.changed.clear();

@@ -103,7 +103,7 @@ fn an_entry_node_without_its_daemon_follows_updates_also_when_it_is_down_or_encr
     update(2);
     m.until_eq("down", || m.skep("--json node inspect h3").json()["status"]["state"].clone());
     update(3);
-    // The managers list no task of this service any more, but its task still runs.
+    // The task of this service still runs, although its node is down.
     client.post("pinned.test").unwrap();
     // The shim cannot set up a new restriction, so it must close the route.
     m.skep("service update -d --route-add host=pinned.test,port=80,allow=192.0.2.0/24 pinned").ok();

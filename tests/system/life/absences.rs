@@ -39,7 +39,7 @@ impl Life<'_> {
 
     /// Deploys while the daemon of one entry node is dead. Its shim must lead that node's visitors to the new version.
     pub fn deploy_without_daemon(&mut self, actor: Actor, version: Version) -> Verdict {
-        // Only a daemon starts tasks, and the data of a node that is down is out of reach. So the machine has no data,
+        // Only a daemon starts tasks. So the machine has no data,
         // and gets no new task.
         let index = self.spare_machine()?;
         if self.machine_of("queue")? == index {

@@ -177,7 +177,7 @@ fn explanations(action: Action) -> Vec<Explanation> {
         }
         // The daemon may die during a backup, and the queue may have to leave its node first.
         Action::DeployWithoutDaemon => vec![any(&["node-down", "flapping", "backup"]), tasks_of("queue")],
-        Action::LoseDaemon(_) => vec![any(&["node-down", "flapping", "backup"]), second_site],
+        Action::LoseDaemon(_) => vec![any(&["node-down", "flapping", "backup"])],
         Action::LoseMajority(_) => vec![any(&["majority-lost", "flapping"])],
         Action::AbandonDataWithDocker
         | Action::Break(..)

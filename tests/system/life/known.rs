@@ -10,20 +10,4 @@ pub struct KnownFailure {
     pub after_s: u64,
 }
 
-pub const ALL: &[KnownFailure] = &[TASK_WITHOUT_DAEMON, DATA_WITHOUT_DAEMON];
-
-pub const TASK_WITHOUT_DAEMON: KnownFailure = KnownFailure {
-    name: "task-without-daemon",
-    summary: "when a node without a daemon is declared down, its working task loses its visitors before another serves",
-    after_s: DOWN_S,
-};
-
-pub const DATA_WITHOUT_DAEMON: KnownFailure = KnownFailure {
-    name: "data-without-daemon",
-    summary: "when a node without a daemon is declared down, its working task with pinned data gets no traffic from other \
-              nodes, and a site that the node itself still serves is reported as down",
-    after_s: DOWN_S,
-};
-
-/// A node is declared down at least 30 s after its last heartbeat, and sends one every 5 s.
-const DOWN_S: u64 = 25;
+pub const ALL: &[KnownFailure] = &[];

@@ -44,7 +44,7 @@ pub fn play(
     let mut life = Life { options, model: Model::begin(), visitors: Visitors::default(), entries: Vec::new(), world };
     let played = life.take_all(name, steps);
     life.record_alerts(&mut tally.lock().unwrap());
-    tally.lock().unwrap().known_failures.extend(life.model.diary.known_failures.iter().map(|(_, known)| *known));
+    tally.lock().unwrap().known_failures.extend(&life.model.diary.known_failures);
     if let Err((finding, begun)) = played {
         return Some(life.fail(finding, begun));
     }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use super::judges::{Verdict, require, time};
 use super::known::{self, KnownFailure};
-use super::model::now_s;
 use super::play::Life;
 use super::project::{SERVERS, STORES, Version};
 use super::steps::{Action, Change, Step};
@@ -41,22 +40,7 @@ impl Life<'_> {
             Action::RestoreDatabase => replaced(&["db"]),
             Action::MoveQueue => replaced(&["queue"]),
             Action::RetireMachine(service) => replaced(&self.services_beside(service)?),
-            Action::DeployWithoutDaemon => {
-                let services = self.services_of(self.spare_machine()?)?;
-                let mut gaps = replaced(&services);
-                if services.contains(&"api") {
-                    gaps.insert("api", Gap::Known(known::TASK_WITHOUT_DAEMON));
-                }
-                gaps
-            }
-            Action::LoseDaemon(service) => {
-                let mut gaps = Gaps::new();
-                for service in self.services_beside(service)? {
-                    let known = if service == "api" { known::TASK_WITHOUT_DAEMON } else { known::DATA_WITHOUT_DAEMON };
-                    gaps.insert(service, Gap::Known(known));
-                }
-                gaps
-            }
+            Action::DeployWithoutDaemon => replaced(&self.services_of(self.spare_machine()?)?),
             Action::DrainMachine(service, _) => {
                 // The other services have data, and wait for their machine.
                 let mut services = self.services_beside(service)?;
@@ -78,6 +62,7 @@ impl Life<'_> {
             | Action::DeployWithoutBuild
             | Action::DeployWithoutEnvFile
             | Action::FailInvoices
+            | Action::LoseDaemon(_)
             | Action::Preview(_)
             | Action::PruneAndDeploy
             | Action::RestartWithDocker
@@ -95,7 +80,7 @@ impl Life<'_> {
         for known in known::ALL {
             if failures.iter().any(|failure| gaps.get(failure.service) == Some(&Gap::Known(*known))) {
                 self.world.note(&format!("known failure: {}", known.name));
-                self.model.diary.known_failures.push((step_began_s..now_s(), *known));
+                self.model.diary.known_failures.push(*known);
             }
         }
         if self.options.has_judge("requests") { judge(&failures, gaps, step_began_s) } else { Ok(()) }
@@ -186,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_known_failure_covers_no_other_service_and_no_earlier_request() {
-        let gaps = Gaps::from([("api", Gap::Known(known::TASK_WITHOUT_DAEMON))]);
+        let known = KnownFailure { name: "late", summary: "it fails after a while", after_s: 25 };
+        let gaps = Gaps::from([("api", Gap::Known(known))]);
         assert!(judge(&[failure("api", 125)], &gaps, 100).is_ok());
         assert!(judge(&[failure("api", 124)], &gaps, 100).is_err());
         assert!(judge(&[failure("web", 125)], &gaps, 100).is_err());

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::Deserialize;
 
 use super::judges::{Verdict, require, time};
-use super::known::{self, KnownFailure};
+use super::known::KnownFailure;
 
 /// A span of time, in seconds since 1970.
 pub type Span = Range<u64>;
@@ -57,8 +57,8 @@ pub struct Diary {
     /// Good updates ran in these spans, so the entry nodes could hold requests.
     pub updates: Vec<Span>,
     pub explanations: Vec<(Span, Explanation)>,
-    /// The steps that have met a known failure.
-    pub known_failures: Vec<(Span, KnownFailure)>,
+    /// The known failures that the steps have met.
+    pub known_failures: Vec<KnownFailure>,
 }
 
 /// The alerts that a step may cause. For a watched site only the visitor's requests count.
@@ -166,16 +166,10 @@ impl Timeline {
         if !is_of_outage || watched.is_empty() {
             return require(self.is_explained(message), UNEXPLAINED, message.describe());
         }
-        let is_known = self.diary.known_failures.iter().any(|(span, known)| {
-            *known == known::DATA_WITHOUT_DAEMON && (span.start..=span.end + WAIT_S).contains(&message.arrived_s)
-        });
         for site in watched {
             // The visitors and skep do not see an outage begin and end at the same moments, so half the wait is enough.
-            let (spans, least_s) = if message.impact == "down" && !is_known {
-                (self.outages(site), WAIT_S / 2)
-            } else {
-                (self.troubles(site), 1)
-            };
+            let (spans, least_s) =
+                if message.impact == "down" { (self.outages(site), WAIT_S / 2) } else { (self.troubles(site), 1) };
             let down_s = downtime_s(&spans, message.arrived_s, DUE_S);
             let evidence = format!("{site} was down for {down_s} of the {DUE_S} s before {}", message.describe());
             require(down_s >= least_s, FALSE, evidence)?;

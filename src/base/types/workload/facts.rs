@@ -4,7 +4,7 @@
 //! store unread. The facts of 0.3.0 stay in the entries that its managers read and edit (`legacy::plugins`), and have no copy
 //! in the JSON that could fall behind. Each report replaces the whole description, so a downgraded node leaves nothing stale.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use ipnet::{IpNet, Ipv4Net};
@@ -15,6 +15,7 @@ use super::https::dns::LegoReport;
 use super::instance::Instance;
 use super::legacy::plugins;
 use super::{extensible, printable, tunnel};
+use crate::types::ObjectId;
 use crate::types::api::FEATURE_LEVEL;
 use crate::types::object::NodeDescription;
 
@@ -37,6 +38,8 @@ pub struct NodeFacts {
     pub lego: Option<LegoReport>,
     /// The node's machine has stopped answering. The leader sets this, and the node's next report removes it.
     pub is_silent: bool,
+    /// The node is down, and its shim still answers. The leader sets this, and the node's next report removes it.
+    pub unattended: Option<Unattended>,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.
@@ -68,6 +71,20 @@ pub struct NodeFacts {
     /// The leader sets it, whatever the node has stated.
     #[serde(skip)]
     pub address_check: AddressCheck,
+}
+
+/// What the shim of a node without a daemon has reported.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Unattended {
+    /// The tasks that the store shows as running, and that have since ended or become unhealthy. The shim does not see the
+    /// containers of Docker and Podman.
+    pub failed_tasks: BTreeSet<ObjectId>,
+}
+
+impl Unattended {
+    /// An older leader would never remove the fact.
+    pub const LEVEL: u32 = 7;
 }
 
 /// The images that a node can run. Each text is a platform, such as `linux/arm/v7`.
@@ -165,7 +182,7 @@ impl NodeDescription {
     }
 
     /// The fields that serde does not skip.
-    fn json_facts(&self) -> NodeFacts {
+    pub(super) fn json_facts(&self) -> NodeFacts {
         let of_older_node =
             || NodeFacts { is_shutting_down: plugins::says_shutting_down(self), ..NodeFacts::default() };
         self.entries(ENTRY).next().map_or_else(of_older_node, extensible::decode)

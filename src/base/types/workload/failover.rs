@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::facts::Unattended;
 use crate::types::object::{Node, NodeState};
 use crate::types::record::Record;
 
@@ -30,6 +31,18 @@ impl FailoverSettings {
 }
 
 impl Node {
+    /// Returns the shim's report if the node is *unattended*: it is down only because its daemon does not run.
+    #[doc(hidden)]
+    pub fn unattended(&self) -> Option<Unattended> {
+        if self.status.state == NodeState::Down { self.description.json_facts().unattended } else { None }
+    }
+
+    /// Returns whether [`Self::unattended`] has a report.
+    #[doc(hidden)]
+    pub fn is_unattended(&self) -> bool {
+        self.unattended().is_some()
+    }
+
     /// Returns whether the node's machine has stopped answering, while the node is not down yet.
     #[doc(hidden)]
     pub fn is_silent(&self) -> bool {

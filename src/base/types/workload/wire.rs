@@ -338,6 +338,11 @@ pub enum NodeReport {
         change: ChangeId,
         record: ReportedRecord,
     },
+    /// The caller is the shim of a node whose daemon does not run. It repeats this every second. Needs feature level 7.
+    Unattended {
+        instance: super::instance::Instance,
+        failed_tasks: BTreeSet<ObjectId>,
+    },
 }
 
 /// Connects or disconnects a standalone container. The caller repeats it until the answer is `Done`.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::round::{LastingFailure, Round, Timer, Verdict, Wait, list};
-use super::services::{HeldUpServices, ServiceTroubles, serving_tasks, subject_of};
+use super::services::{HeldUpServices, ServiceTroubles, service_named, serving_tasks, subject_of};
 use crate::control::workload::lost;
 use crate::previews;
 use crate::{records, volumes};
@@ -61,8 +61,14 @@ fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&HeldUp
 /// Describes a node that is down. The impact is `Down` if a service waits for the node and has no serving task.
 fn lost_node<'a>(state: &'a State, node: &Node, held_up: HeldUpServices<'a>, since_ms: u64) -> LastingFailure<'a> {
     let subject = Subject { node: Some(node.description.hostname.clone()), ..Subject::default() };
-    let summary = lost_node_summary(node, &held_up);
-    let mut draft = Finding::new(Cause::NodeDown, subject, summary, removal_hint(state, node));
+    let is_unattended = node.is_unattended();
+    let mut draft = if is_unattended {
+        let summary = lost_daemon_summary(state, node, &held_up);
+        Finding::new(Cause::NodeDown, subject, summary, lost::daemon_advice(node)).named("daemon")
+    } else {
+        let summary = lost_node_summary(node, &held_up);
+        Finding::new(Cause::NodeDown, subject, summary, removal_hint(state, node)).named("machine")
+    };
     for task in held_up.values().filter_map(|id| state.task(*id)) {
         let Some(service) = task.service_id.and_then(|id| state.service(id)) else { continue };
         let subject = subject_of(service);
@@ -73,6 +79,9 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: HeldUpServices<'a>, sin
         draft.held_up.push(subject);
     }
     draft.held_up.truncate(MAX_HELD_UP);
+    if is_unattended {
+        return LastingFailure { since_ms, draft, complete: None };
+    }
 
     let complete = move |finding: &mut Finding, _may_scan_tasks: bool| {
         finding.hint = format!("{}; {}", recovery_steps(state, &held_up).join("; "), finding.hint);
@@ -95,6 +104,19 @@ fn lost_node_summary(node: &Node, held_up: &HeldUpServices<'_>) -> String {
     summary
 }
 
+fn lost_daemon_summary(state: &State, node: &Node, held_up: &HeldUpServices<'_>) -> String {
+    let mut summary = format!("the daemon of {} is down, and its machine runs", node.description.hostname);
+    let serves = |name: &&str| service_named(state, name).is_some_and(|it| serving_tasks(state, it).next().is_some());
+    let (serving, waiting): (Vec<&str>, Vec<&str>) = held_up.keys().copied().partition(serves);
+    if !waiting.is_empty() {
+        summary += &format!("; it holds up {}", list(&waiting));
+    }
+    if !serving.is_empty() {
+        summary += &format!("; nothing restarts or backs up its tasks of {}", list(&serving));
+    }
+    summary
+}
+
 fn removal_hint(state: &State, node: &Node) -> String {
     let reference = lost::reference(state, node.id).unwrap_or_default();
     if node.role == Role::Manager {
@@ -111,7 +133,7 @@ fn recovery_steps(state: &State, held_up: &HeldUpServices<'_>) -> Vec<String> {
     let tasks = held_up.values().filter_map(|task| state.task(*task));
     let tasks_with_claim = tasks.filter_map(|task| Some((task, volumes::claims(state, task).into_iter().next()?)));
     for (task, claim) in tasks_with_claim.take(MAX_NAMED_VOLUMES) {
-        let step = match lost::remedy(state, task) {
+        let step = match lost::remedy(state, task).or_else(|| lost::later_remedy(state, task)) {
             Some(remedy) => remedy.dated(),
             None => format!("volume {} is on that node, and has no backup", claim.name),
         };

@@ -8,7 +8,7 @@ use super::tracker::{ServiceHealth, ServiceTracker};
 use crate::control::workload::{self, causes, lost};
 use crate::orchestrator::progress;
 use crate::orchestrator::record::Record;
-use crate::records;
+use crate::{records, traffic};
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
 use skep_base::types::labels::STOPPED;
@@ -46,7 +46,9 @@ pub(super) fn judge<'a>(round: &mut Round<'a>, tracker: &mut ServiceTracker) -> 
         }
         for (node, waiting) in &health.lost_nodes {
             troubles.held_up.entry(*node).or_default().insert(name, waiting.task);
-            if waiting.node_has_data {
+            let is_unattended = round.state.node(*node).is_some_and(Node::is_unattended);
+            let is_served = is_unattended && serving_tasks(round.state, service).next().is_some();
+            if waiting.node_has_data && !is_served {
                 stacks_without_data.extend(stack_of(service));
             }
         }
@@ -258,11 +260,11 @@ pub(super) fn update_state(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }
 
-/// Returns the tasks of the service that serve requests, on nodes that are up.
+/// Returns the tasks of the service that serve requests.
 pub(super) fn serving_tasks<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
     state.tasks(Selector::Service(service.id)).filter(move |task| {
         let node = task.node_id.and_then(|id| state.node(id));
-        task.is_wanted() && task.is_serving() && node.is_some_and(Node::takes_traffic)
+        node.is_some_and(|node| traffic::is_ready(task, node) || traffic::is_stand_in(state, task, node))
     })
 }
 

@@ -4,7 +4,7 @@ use super::transfers;
 use crate::volumes::replicas;
 use crate::{backup, records, volumes};
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{NodeState, Task};
+use skep_base::types::object::{Node, NodeState, Task};
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::details::TaskCause;
@@ -32,9 +32,31 @@ impl Remedy {
 }
 
 pub(super) fn advice(state: &State, now_ms: u64, task: &Task) -> Option<String> {
+    let claims = volumes::claims(state, task);
+    if let Some(node) = claims.iter().filter_map(|claim| state.node(claim.node)).find(|node| node.is_unattended()) {
+        return Some(daemon_advice(node));
+    }
     let Remedy { text, copy_time } = remedy(state, task)?;
     let Some(copy_time) = copy_time else { return Some(text) };
     Some(format!("{text} brings back its backup of {} ago", short_duration(now_ms.saturating_sub(copy_time.0))))
+}
+
+/// Returns the advice for a node that is down only because its daemon does not run.
+pub(crate) fn daemon_advice(node: &Node) -> String {
+    format!(
+        "start the daemon on {} with `systemctl start skep`, and restore nothing; `skep doctor` there says why it has stopped",
+        node.description.hostname
+    )
+}
+
+/// Returns the command that restores a task's data, if its node is away and [`remedy`] has none yet, as during a shutdown.
+pub(crate) fn later_remedy(state: &State, task: &Task) -> Option<Remedy> {
+    volumes::claims(state, task).iter().find_map(|claim| {
+        let copy_time = Some(backups(state, claim)?.last_good?.time);
+        let text =
+            format!("if node {} is lost for good: `skep volume restore {}`", claim.hostname, quoted(&claim.name));
+        Some(Remedy { text, copy_time })
+    })
 }
 
 /// For a task that does not run: the command that restores its data, if that is lost and has a copy. One command is enough,
@@ -49,6 +71,7 @@ pub(crate) fn remedy(state: &State, task: &Task) -> Option<Remedy> {
         let copy_time = if replicated.contains(name) { None } else { Some(backups(state, claim)?.last_good?.time) };
         let (case, node) = match state.node(claim.node) {
             None => (format!("{name} was on a removed node; if that machine still has it, join it again with its volumes, or else"), other_node(state, claim)),
+            Some(node) if node.is_unattended() => return None,
             Some(node) if node.status.state == NodeState::Down => {
                 (format!("if node {} is lost for good", node.description.hostname), other_node(state, claim))
             }

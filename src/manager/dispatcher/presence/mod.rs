@@ -11,6 +11,9 @@
 //! the managers from before a recovery. Thousands of nodes take longer than the missed rounds to reconnect after a manager's death, so
 //! the silent ones also get more rounds while a crowd is still coming back.
 //!
+//! A node that is down is also *unattended* while its shim reports (`shims`). One change stores both, so that its tasks do not
+//! lose their traffic in between.
+//!
 //! A node's message also says that a refused copy of its disk runs (`takeover`). Copies that state no instance cannot be refused.
 //! They show as two sessions that last longer than a dead one does, and that is written down too.
 
@@ -30,11 +33,13 @@ use skep_consensus::store::State;
 pub use super::attendance::{Place, SessionTable};
 
 mod monotonic;
+mod shims;
 #[cfg(test)]
 mod tests;
 mod transitions;
 
 pub use monotonic::MonotonicPresence;
+use shims::Shims;
 use transitions::Transitions;
 
 // Released names.
@@ -84,6 +89,7 @@ pub struct Presence {
     under_way: BTreeMap<u64, NodeId>,
     next_token: u64,
     transitions: Transitions,
+    shims: Shims,
     absences: AbsenceWatch,
     /// A round or a change has ended since the transitions were logged.
     has_news: bool,
@@ -98,6 +104,7 @@ impl Presence {
         lists.spoken.clear();
         lists.going_down.clear();
         lists.copied.clear();
+        lists.shims.clear();
         drop(lists);
         Self {
             attendance,
@@ -113,6 +120,7 @@ impl Presence {
             under_way: BTreeMap::new(),
             next_token: 0,
             transitions: Transitions::default(),
+            shims: Shims::default(),
             absences: AbsenceWatch::default(),
             has_news: true,
         }
@@ -123,7 +131,7 @@ impl Presence {
         self.note_spared(now_ms);
         self.note_copies(now_ms);
         if self.silent_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
-            self.due.extend(self.silent.drain(..).map(|id| (id, (NodeState::Down, SILENT.into()))));
+            self.due.extend(self.silent.drain(..).map(|id| (id, DOWN)));
         }
         let period_ms = heartbeat(state).as_millis() as u64;
         let next_ms = (state.count(Kind::Node) > 1).then_some(now_ms.saturating_add(period_ms));
@@ -142,11 +150,12 @@ impl Presence {
         while self.under_way.len() < MAX_UNDER_WAY
             && let Some((id, says)) = self.due.pop_first()
         {
-            let stored = state.node(id).filter(|node| is_watched(node));
-            if let Some(node) = stored.filter(|node| (node.status.state, &*node.status.message) != (says.0, &*says.1))
-                && (says.0 != NodeState::Down || !reachable.contains(&id) && self.begin_going_down(id))
+            let Some(stored) = state.node(id).filter(|node| is_watched(node)) else { continue };
+            let node = self.with_status(stored, says);
+            if node != *stored
+                && (node.status.state != NodeState::Down || !reachable.contains(&id) && self.begin_going_down(id))
             {
-                effects.push(self.write_down(now_ms, state, node, says));
+                effects.push(self.write_down(now_ms, state, node));
             }
         }
         // Nodes that go together are logged together.
@@ -194,6 +203,8 @@ impl Presence {
             let mut lists = self.attendance.lists();
             (std::mem::take(&mut lists.vouched), std::mem::take(&mut lists.spoken))
         };
+        let shims = std::mem::take(&mut self.attendance.lists().shims);
+        self.shims.end_round(state, shims);
         // A manager needs no session. One that has become a worker has no link any more.
         vouched.extend(words.keys().chain(reachable).filter(|node| state.member_of(**node).is_some()));
         self.attendance.absences().add(self.absences.end_round(state, &vouched, words.clone()));
@@ -235,6 +246,7 @@ impl Presence {
                     self.due.insert(node.id, READY)
                 }
                 false if is_there => self.due.insert(node.id, READY),
+                false if node.unattended() != self.shims.report_of(node) => self.due.insert(node.id, DOWN),
                 _ => self.due.remove(&node.id),
             };
         }
@@ -242,14 +254,21 @@ impl Presence {
         self.has_news = true;
     }
 
-    fn write_down(&mut self, now_ms: u64, state: &State, node: &Node, (is, message): Says) -> Effect {
+    /// Returns the node as it is to be stored.
+    fn with_status(&self, node: &Node, (state, message): Says) -> Node {
+        let unattended = if state == NodeState::Down { self.shims.report_of(node) } else { None };
+        let mut node = node.clone();
+        node.set_silent(false);
+        node.status.state = state;
+        node.status.message = if unattended.is_some() { NO_DAEMON.to_owned() } else { message.into_owned() };
+        node.description.update_facts(|facts| facts.unattended = unattended);
+        node
+    }
+
+    fn write_down(&mut self, now_ms: u64, state: &State, node: Node) -> Effect {
         let token = self.next_token;
         self.next_token += 1;
         self.under_way.insert(token, node.id);
-        let mut node = node.clone();
-        node.set_silent(false);
-        node.status.state = is;
-        node.status.message = message.into_owned();
         // The term is in it, because a change of a former leader under the same id may have been refused for its term.
         let term = state.applied().term.0;
         let version = node.meta.version.0;
@@ -321,6 +340,8 @@ const LOOKS_PER_ROUND: u64 = 5;
 type Says = (NodeState, Cow<'static, str>);
 
 const READY: Says = (NodeState::Ready, Cow::Borrowed(""));
+const DOWN: Says = (NodeState::Down, Cow::Borrowed(SILENT));
 const SILENT: &str = "no manager has a session with it";
+const NO_DAEMON: &str = "its machine runs, but its daemon does not";
 const TWO_MACHINES: &str = "two machines use its certificate, as when a disk was copied: stop one of them, remove \
      its data directory, and join it again";

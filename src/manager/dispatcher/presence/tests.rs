@@ -416,3 +416,26 @@ fn a_missed_round_is_an_absence_unless_the_worker_has_lost_its_manager() {
     let absent: Vec<NodeId> = bench.attendance.absences().take().into_keys().collect();
     assert_eq!(absent, [NodeId(10)]);
 }
+
+#[test]
+fn a_node_whose_shim_reports_goes_down_as_unattended_and_stays_so_until_the_shim_is_silent() {
+    let mut bench = Bench::new(2);
+    let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
+    cluster.feature_level = 7;
+    cluster.spec.heartbeat_period_ms = ROUND_MS;
+    bench.apply(vec![Operation::Create(Object::Cluster(cluster))], 2);
+    let unattended = |bench: &Bench| [10, 11].map(|id| bench.state.node(NodeId(id)).unwrap().is_unattended());
+    bench.look();
+    let mut written = Vec::new();
+    for _ in 0..2 * MISSED {
+        bench.attendance.note_shim(NodeId(10), BTreeSet::new());
+        written.extend(bench.round(&[]));
+    }
+    assert_eq!(written, [(10, NodeState::Down), (11, NodeState::Down)]);
+    assert_eq!(unattended(&bench), [true, false]);
+
+    bench.presence = Presence::new(bench.attendance.clone());
+    bench.look();
+    assert_eq!(bench.silence(), 3 * VOUCH);
+    assert_eq!(unattended(&bench), [false, false]);
+}

@@ -74,6 +74,13 @@ fn of_node(facts: &Facts<'_>, node: &Node, floating_ip: Option<&FloatingIp>) -> 
         ..EntryStatus::default()
     };
     if let Some(problem) = obstacle(node) {
+        // HAProxy and keepalived go on without a daemon.
+        if node.is_unattended()
+            && let Some(report) = facts.reports.get(&node.id)
+        {
+            status.is_serving = report.fault.is_none();
+            status.holds_floating_ip = matches!(report.floating, Some(FloatingState::Holding { .. }));
+        }
         return EntryStatus { problems: vec![problem], ..status };
     }
     let report = match current_report(facts, node) {
@@ -120,7 +127,9 @@ pub fn of_report(name: &str, report: &EntryReport) -> Vec<Problem> {
 fn obstacle(node: &Node) -> Option<Problem> {
     let name = &node.description.hostname;
     let level = node.description.feature_level();
-    let (cause, what, remedy) = if is_down(node) {
+    let (cause, what, remedy) = if node.is_unattended() {
+        (Cause::NodeDown, "is down, and serves only the routes that it had", "start its daemon")
+    } else if is_down(node) {
         (Cause::NodeDown, "is down", "start it")
     } else if level.is_none() && node.description.engine_version.is_empty() {
         // The node has not described itself yet, so nothing is known against it.

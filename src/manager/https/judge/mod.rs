@@ -468,9 +468,10 @@ impl<'a> Judge<'a> {
     /// Returns the name and the report of each entry node that serves.
     ///
     /// The last report of a silent node may say that a site works, and would hide that the others cannot reach it. So it counts
-    /// only if there is no other report.
+    /// only if there is no other report. That of a node which serves without its daemon never counts.
     fn serving(&self) -> impl Iterator<Item = (&str, &EntryReport)> {
         let nodes = self.status.entry_nodes.iter().filter(|node| node.is_serving);
+        let nodes = nodes.filter(|node| node.problems.iter().all(|problem| problem.cause != Cause::NodeDown));
         let silent: Vec<NodeId> = self.facts.entry_nodes.iter().filter(|it| it.is_silent()).map(|it| it.id).collect();
         let are_all_silent = nodes.clone().all(|node| silent.contains(&node.id));
         let nodes = nodes.filter(move |node| are_all_silent || !silent.contains(&node.id));

@@ -436,7 +436,9 @@ fn admin(order: &Admin) -> Rule {
 
 fn report(report: NodeReport) -> Rule {
     match report {
-        NodeReport::Statuses(_) | NodeReport::Duplicate | NodeReport::Record { .. } => as_node("reports"),
+        NodeReport::Statuses(_) | NodeReport::Duplicate | NodeReport::Record { .. } | NodeReport::Unattended { .. } => {
+            as_node("reports")
+        }
         NodeReport::Leave { .. } => does(Node, "leaves", "the swarm"),
         NodeReport::Attachment(request) => {
             let (verb, preposition) = match request.action {

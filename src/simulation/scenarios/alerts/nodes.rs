@@ -61,6 +61,29 @@ fn a_lost_node_is_one_alert_that_names_what_it_holds_up_also_while_it_comes_back
 }
 
 #[test]
+fn the_alert_tells_a_dead_daemon_from_a_dead_machine() {
+    let mut world = swarm(2, &[pinned("db")]);
+    world.kill_daemon(1);
+    let alert = check(&mut world, 7 * MINUTE, &[(NodeDown, OPEN)]).remove(0);
+    assert!(alert.summary.starts_with("the daemon of n1 is down, and its machine runs; nothing restarts"), "{alert:?}");
+    assert!(alert.hint.starts_with("start the daemon on n1") && alert.impact.name() == "degraded", "{alert:?}");
+
+    world.node(1).is_shim_heard = false;
+    let alert = check(&mut world, 7 * MINUTE, &[(NodeDown, OPEN)]).remove(0);
+    assert_eq!((alert.summary.as_str(), alert.impact.name()), ("node n1 is down; it holds up db", "down"));
+}
+
+#[test]
+fn the_alert_of_a_shutdown_names_the_backup_before_the_node_is_down() {
+    let mut world = swarm(2, &[pinned("db")]);
+    let last_good = Some(GoodCopy { time: Timestamp(world.wall_ms()), ..GoodCopy::default() });
+    put(&mut world, &BackupState { part: Part::of_claim("data"), last_good, ..BackupState::default() });
+    world.shut_down(1);
+    let hint = check(&mut world, 7 * MINUTE, &[(NodeDown, OPEN)]).remove(0).hint;
+    assert!(hint.contains("`skep volume restore data` brings back its backup of"), "{hint}");
+}
+
+#[test]
 fn a_reboot_opens_none_and_a_shutdown_that_lasts_opens_one() {
     for (away_ms, expected) in [(4 * MINUTE, &[][..]), (10 * MINUTE, &[(NodeDown, ENDED)])] {
         let mut world = site();

@@ -22,7 +22,7 @@ use skep_base::types::workload::backup::order::Job;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::volumes::transfer::{Action, Intent, Plan, RELOAD_LEVEL, Staging, Subject};
 use skep_base::types::workload::volumes::{Claim, path_of};
-use skep_base::types::{Code, Timestamp};
+use skep_base::types::{Code, NodeId, Timestamp};
 
 /// The claims that are restored together on one node.
 pub struct Group {
@@ -36,6 +36,8 @@ pub struct Group {
     members: Vec<Member>,
     /// Whether the target has the volumes' current and complete data before the restore, and is able to put it back.
     is_reversible: bool,
+    /// The nodes that are down only because their daemon does not run.
+    unattended: Vec<NodeId>,
     _loading: Option<Loading>,
 }
 
@@ -95,6 +97,7 @@ impl Group {
             mode,
             members: Vec::new(),
             is_reversible,
+            unattended: nodes(session.context)?.iter().filter(|it| it.is_unattended()).map(|it| it.id).collect(),
             _loading: None,
         };
         let mut members = Vec::new();
@@ -278,6 +281,12 @@ impl Group {
         let mut warnings = Vec::new();
         for Member { claim, new_data, has_data, .. } in &self.members {
             let name = &claim.name;
+            if self.unattended.contains(&claim.node) {
+                warnings.push(format!(
+                    "{name} is not lost: only the daemon of {} is down; start that daemon to keep the writes since the backup",
+                    claim.hostname
+                ));
+            }
             match new_data {
                 NewData::Nested => {}
                 NewData::Empty if *has_data => {
