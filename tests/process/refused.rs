@@ -39,6 +39,22 @@ fn refuses(manager: &mut Manager, code: i32) -> String {
     said
 }
 
+/// Starts a rolled-back manager, and returns what it has said by the time that it is a worker.
+#[track_caller]
+fn becomes_worker(swarm: &mut Swarm, place: usize) -> String {
+    // The leader waits until the node is down.
+    swarm.managers[swarm.leader()].skep(&["cluster", "update", "--heartbeat", "500ms"]).ok();
+    says(&mut swarm.managers[place], "this node is a worker now")
+}
+
+/// Starts a manager, and returns its log once that has `text`.
+#[track_caller]
+fn says(manager: &mut Manager, text: &str) -> String {
+    let before = manager.log_length();
+    manager.spawn();
+    eventually(text, || Some(manager.log_since(before)).filter(|said| said.contains(text)))
+}
+
 fn segments(manager: &Manager) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(manager.dir.join("raft")).unwrap().flatten();
     let mut segments: Vec<PathBuf> =
@@ -63,7 +79,7 @@ fn a_member_whose_log_was_wiped_is_refused() {
 }
 
 #[test]
-fn a_directory_rolled_back_is_turned_away_by_its_peers() {
+fn a_directory_rolled_back_goes_on_as_a_worker_and_can_be_promoted() {
     let mut swarm = Swarm::of(3);
     let old = swarm.followers()[0];
     swarm.managers[old].stop();
@@ -78,9 +94,15 @@ fn a_directory_rolled_back_is_turned_away_by_its_peers() {
     }
     std::fs::remove_dir_all(&swarm.managers[old].dir).unwrap();
     copy(&backup, &swarm.managers[old].dir);
-    let said = refuses(&mut swarm.managers[old], 5);
-    assert!(said.contains("was rolled back"), "{said}");
     let leader = swarm.leader();
+    let said = becomes_worker(&mut swarm, old);
+    assert!(said.contains("was rolled back"), "{said}");
+    let name = &swarm.managers[old].name;
+    let is_reported = || swarm.managers[leader].skep(&["status"]).stdout.contains("is no longer a manager");
+    eventually("the lost role is a finding", || is_reported().then_some(()));
+    swarm.managers[leader].skep(&["node", "promote", name]).ok();
+    swarm.votes(old);
+    eventually("the finding ends", || (!is_reported()).then_some(()));
     swarm.managers[leader].create_config("others-go-on", b"x");
     swarm.converge();
 }
@@ -102,7 +124,10 @@ fn a_leader_rolled_back_behind_its_own_writes_is_turned_away_by_its_peers() {
     swarm.managers[old].kill();
     std::fs::remove_dir_all(&swarm.managers[old].dir).unwrap();
     copy(&backup, &swarm.managers[old].dir);
-    let said = refuses(&mut swarm.managers[old], 5);
+    // A node that is not down yet stays a member, so the managers do not let it go on as a worker.
+    swarm.managers[swarm.leader()].skep(&["cluster", "update", "--heartbeat", "1m"]).ok();
+    let said = says(&mut swarm.managers[old], "must not vote any more");
+    swarm.managers[old].stop();
     assert!(said.contains("was rolled back"), "{said}");
     let leader = swarm.leader();
     assert_eq!(swarm.managers[leader].json(&["config", "ls"]).as_array().unwrap().len(), 10);
@@ -111,12 +136,14 @@ fn a_leader_rolled_back_behind_its_own_writes_is_turned_away_by_its_peers() {
 
     // It would be one start further now than its peers have seen of it, and nobody who knows more is there to object.
     swarm.managers[leader].kill();
-    let said = refuses(&mut swarm.managers[old], 5);
-    assert!(said.contains("it must not vote any more") && said.contains("was rolled back"), "{said}");
+    let said = says(&mut swarm.managers[old], "must not vote any more");
+    assert!(said.contains("was rolled back") && !said.contains("replayed the log"), "{said}");
+    let status = eventually("it says what it waits for", || swarm.managers[old].status());
+    assert!(status.to_string().contains("waiting to become a worker"), "{status}");
 }
 
 #[test]
-fn a_directory_from_before_a_mark_is_turned_away_by_peers_that_remember_no_start_and_it_joins_anew() {
+fn a_directory_from_before_a_mark_is_turned_away_by_peers_that_remember_no_start() {
     let mut swarm = Swarm::of(3);
     let old = swarm.followers()[0];
     let peers: Vec<usize> = (0..3).filter(|&place| place != old).collect();
@@ -149,17 +176,8 @@ fn a_directory_from_before_a_mark_is_turned_away_by_peers_that_remember_no_start
     swarm.leader();
     std::fs::remove_dir_all(&swarm.managers[old].dir).unwrap();
     copy(&backup, &swarm.managers[old].dir);
-    let said = refuses(&mut swarm.managers[old], 5);
+    let said = says(&mut swarm.managers[old], "must not vote any more");
     assert!(said.contains("was rolled back: its log ends at "), "{said}");
-    assert!(
-        said.contains("hint: the other managers are not affected; to rejoin, ") && said.contains("join again"),
-        "{said}"
-    );
-
-    // What the hint says.
-    std::fs::rename(&swarm.managers[old].dir, swarm.path().join("aside")).unwrap();
-    swarm.join(|_| {});
-    swarm.converge();
 }
 
 #[test]
@@ -175,7 +193,8 @@ fn of_two_processes_from_one_directory_one_is_fenced_and_the_swarm_goes_on() {
     swarm.votes(original);
     swarm.managers[original].create_config("before", b"x");
     let said = refuses(&mut swarm.managers[copied], 5);
-    assert!(said.contains("runs twice") || said.contains("was rolled back"), "{said}");
+    assert!(said.contains("another machine runs as node"), "{said}");
+    swarm.votes(original);
     swarm.managers[original].create_config("after", b"x");
     swarm.converge();
 }
@@ -319,8 +338,10 @@ fn a_disk_that_lost_what_was_acknowledged_fences_its_manager() {
     swarm.converge();
     swarm.managers[victim].kill();
     tear(&swarm.managers[victim]);
-    let said = refuses(&mut swarm.managers[victim], 5);
+    let said = says(&mut swarm.managers[victim], "must not vote any more");
     assert!(said.contains("the disk lost acknowledged data"), "{said}");
-    let leader = swarm.leader();
+    // The fenced node runs on, and becomes a worker.
+    let others: Vec<usize> = (0..3).filter(|place| *place != victim).collect();
+    let leader = swarm.leader_among(&others);
     swarm.managers[leader].create_config("others-go-on", b"x");
 }

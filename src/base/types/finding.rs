@@ -65,6 +65,8 @@ pub struct Finding {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FindingKey {
     Node(NodeId),
+    /// The role of a node.
+    Role(NodeId),
     /// The disks of a node.
     Disk(NodeId),
     /// The daily checks of a node.
@@ -169,6 +171,8 @@ pub enum Cause {
     /// The leader can store no change.
     NoRoom,
     NodeDown,
+    /// A manager has become a worker, because its disk went back in time.
+    ManagerRolledBack,
     /// An entry node fails while another one serves.
     EntryFault,
     ReplicasMissing,
@@ -368,6 +372,7 @@ impl FindingKey {
         };
         Some(match prefix {
             "node" => Self::Node(rest.parse().ok()?),
+            "role" => Self::Role(rest.parse().ok()?),
             "disk" => Self::Disk(rest.parse().ok()?),
             "checkup" => Self::Checkup(rest.parse().ok()?),
             "schedule" => Self::Schedule(rest.parse().ok()?),
@@ -398,6 +403,7 @@ impl fmt::Display for FindingKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(node) => write!(f, "node/{node}"),
+            Self::Role(node) => write!(f, "role/{node}"),
             Self::Disk(node) => write!(f, "disk/{node}"),
             Self::Checkup(node) => write!(f, "checkup/{node}"),
             Self::UserKeys => f.write_str("user-keys"),
@@ -460,7 +466,7 @@ impl Cause {
             | Self::RouteClosed
             | Self::LoginDown => AlertKind::SiteDown,
             Self::MajorityLost => AlertKind::MajorityLost,
-            Self::NodeDown => AlertKind::NodeDown,
+            Self::NodeDown | Self::ManagerRolledBack => AlertKind::NodeDown,
             Self::EntryFault | Self::PortUnavailable | Self::NoAddress | Self::TunnelFault => AlertKind::Network,
             Self::ProxyStuck | Self::GuardIgnored | Self::LoginOpen => AlertKind::Network,
             Self::ReplicasMissing => AlertKind::ReplicasMissing,

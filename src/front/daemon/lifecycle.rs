@@ -91,7 +91,8 @@ impl Daemon for Node {
             skep_node::Stopped::Fenced(why) => Stopped {
                 reason: why,
                 hint: format!(
-                    "the other managers are not affected; to rejoin, run `skep node rm --force NODE` on another \
+                    "the other managers are not affected; to use this copy in place of a running original, stop \
+                     that machine and start skep here; to rejoin, run `skep node rm --force NODE` on another \
                      manager (unless this node also runs elsewhere), stop the node's tasks (`skep shim --stop \
                      --data-dir {0}`), move {0} away (keep it: it holds the node's volumes) and join again with \
                      `skep run --join`; if the others have no majority, keep the directory for `skep recover`: it \

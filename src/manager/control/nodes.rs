@@ -49,6 +49,9 @@ pub(super) fn update(
             Status::new(Code::FailedPrecondition, message).with_hint("upgrade it, then promote it"),
         ));
     }
+    if role.is_some() {
+        node.description.update_facts(|facts| facts.was_rolled_back = false);
+    }
     node.spec.desired_role = role.unwrap_or(node.spec.desired_role);
     node.spec.availability = availability.unwrap_or(node.spec.availability);
     let labels = &mut node.spec.annotations.labels;

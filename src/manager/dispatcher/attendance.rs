@@ -159,6 +159,12 @@ impl SessionTable {
         lists.spoken.insert(manager, nodes);
     }
 
+    /// On the leader: whether any manager has named the node in its last word.
+    #[doc(hidden)]
+    pub fn is_vouched_for(&self, node_id: NodeId) -> bool {
+        self.lists().last_vouched.values().any(|nodes| nodes.contains(&node_id))
+    }
+
     /// Stores what this manager's probes have found, or `None` when they end.
     #[doc(hidden)]
     pub fn set_silences(&self, silences: Option<BTreeMap<IpAddr, Silence>>) {

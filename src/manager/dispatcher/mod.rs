@@ -236,7 +236,10 @@ pub fn report<W>(store: &Store, request: &Incoming, confirmed: bool, now_ms: u64
         next.status.message.clear();
         let check = address::check(node.role, &report.addr, &request.addr);
         let is_stated = !report.addr.is_empty() && !matches!(check, AddressCheck::Refused(_));
-        next.description.update_facts(|facts| facts.address_check = check);
+        next.description.update_facts(|facts| {
+            facts.address_check = check;
+            facts.was_rolled_back = node.description.was_rolled_back();
+        });
         next.status.addr = if is_stated { report.addr.clone() } else { host(&request.addr) };
         crate::encryption::refuse_copied_key(state, node, &mut next);
         Ok(Ok((next != *node).then_some(next)))

@@ -307,6 +307,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::ProxyStuck => format!("no proxy is seen to be stuck at {name} any more"),
         Cause::LoginOpen => format!("{name} asks for a login again"),
         Cause::GuardIgnored => format!("{name} no longer has a guard that skep ignores"),
+        Cause::ManagerRolledBack => format!("{name} has been given its role"),
         Cause::MajorityLost => format!("{name} has a leader again"),
         Cause::NoRoom => "the swarm can store changes again".to_owned(),
         Cause::EntryFault => format!("{name} serves its sites again"),

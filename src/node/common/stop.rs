@@ -18,7 +18,7 @@ pub enum Stopped {
     Demoted,
     /// A recovery or restore has superseded this manager's lineage, and the manager has had no leader for minutes.
     Outlived(String),
-    /// The manager has lost acknowledged writes and must not take part in Raft again.
+    /// The manager has lost acknowledged writes and must not take part in Raft again. It could not go on as a worker.
     Fenced(String),
     /// Another process runs as this node, from a copy of the same data directory.
     Twice(String),

@@ -69,8 +69,8 @@ pub struct NodeFile {
     /// this field set must never vote again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repaired: Option<String>,
-    /// Set to the reason when peers find that this member has lost acknowledged writes. This field blocks further
-    /// starts, because a restart raises the boot counter and peers might then accept the member.
+    /// Set to the reason when peers find that this member has lost acknowledged writes. It then never starts as a
+    /// member again, because a restart raises the boot counter and peers might then accept the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fenced: Option<String>,
     /// The name under which to keep the old log. Set while a recovery's replacement of the log is committed but

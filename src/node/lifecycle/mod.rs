@@ -1,11 +1,13 @@
 //! The life of a node: start, change of role, stop.
 //!
 //! `start` leads from a data directory to a running manager or `worker`. It waits in `locked` while the unlock key is
-//! missing. From then on, the thread in `role_loop` follows the node's role.
+//! missing. From then on, the thread in `role_loop` follows the node's role. A manager whose disk has gone back in time
+//! becomes a worker through `rolled_back`.
 
 mod locked;
 mod relay;
 mod role_loop;
+mod rolled_back;
 mod start;
 mod worker;
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::rolled_back;
 use super::worker::{Worker, WorkerEnd};
 use crate::common::StartError;
 use crate::common::error::internal;
@@ -168,6 +169,7 @@ impl RoleLoop {
             let next = match self.shared.active_role() {
                 ActiveRole::Manager(manager) => match self.manage(&manager) {
                     Some(reason) => return reason,
+                    None if self.file.fenced.is_some() => Ok(ActiveRole::Changing),
                     None => self.become_worker(true),
                 },
                 ActiveRole::Worker(worker) => match worker.wait() {
@@ -186,7 +188,14 @@ impl RoleLoop {
                         if is_early { Ok(ActiveRole::Changing) } else { self.become_manager() }
                     }
                 },
-                ActiveRole::Changing => self.become_worker(false),
+                ActiveRole::Changing => {
+                    if let Some(why) = self.file.fenced.clone()
+                        && let Err(reason) = rolled_back::step_down(&self.context, &mut self.file, &why)
+                    {
+                        return reason;
+                    }
+                    self.become_worker(false)
+                }
             };
             match next {
                 Ok(active_role) => {
@@ -212,7 +221,7 @@ impl RoleLoop {
     }
 
     /// Waits until the manager stops. Returns the reason if the whole node must stop. Returns `None` if the manager was
-    /// removed from the Raft group and may now be a worker.
+    /// removed from the Raft group or must leave it, and may now be a worker.
     fn manage(&mut self, manager: &Arc<Manager>) -> Option<Stopped> {
         let reason = manager.stop.wait();
         self.context.tasks.unfollow();
@@ -221,11 +230,14 @@ impl RoleLoop {
             manager.raft.stop();
         }
         if let Stopped::Fenced(why) = &reason {
-            // Save `fenced` in `node.json` at once, so that the next start is refused however this process ends.
+            // Save `fenced` in `node.json` at once, so that the node never votes again, however this process ends.
             self.file.fenced = Some(why.clone());
             if let Err(error) = self.context.dir.write(&self.file) {
                 error!("{error}");
             }
+            *self.shared.lock() = ActiveRole::Changing;
+            manager.halt(STOP_TIMEOUT, &reason);
+            return None;
         }
         let departed = matches!(reason, Stopped::Removed | Stopped::Demoted);
         let left = reason == Stopped::Removed && manager.stop.was_asked_to_leave();

@@ -11,7 +11,7 @@ use crate::common::exposure;
 use crate::common::sockets::{self, Sockets};
 use crate::common::startup_server::{Joiner, Progress, StartupServer};
 use crate::common::task_host::TaskHost;
-use crate::common::{Config, Options, StartError, StartFailure};
+use crate::common::{Config, Options, StartError};
 use crate::context::NodeContext;
 use crate::datadir::bootstrap;
 use crate::datadir::keys::unseal;
@@ -120,6 +120,7 @@ pub fn start(
             let waiting = waits.then_some(&mut waiting as _);
             join_begin(&config, &dir, &mut file, &sockets, &progress, unlock.as_ref(), waiting)?
         }
+        Phase::Member if file.fenced.is_some() => Opened { keys: node_keys(&dir, &file, unlock.as_ref())?, log: None },
         Phase::Member => {
             make_room(&dir);
             // Sync the new boot counter before any peer sees it.
@@ -174,6 +175,8 @@ pub fn start(
     // A member without a log was removed from the Raft group. It starts as a worker and asks the managers for its role.
     let takes_part = opened.log.is_some() || file.phase == Phase::Joining;
     let active_role = match listen {
+        // The role loop asks the leader whether the node may go on as a worker.
+        _ if file.fenced.is_some() => ActiveRole::Changing,
         Some(listen) if takes_part => {
             let advertise = context.sockets.advertise.clone();
             let manager = Starter::new(&context, file.clone(), listen, advertise, opened)?.run(file.join.as_slice())?;
@@ -188,16 +191,10 @@ pub fn start(
     role_loop::begin(context, file, active_role).map_err(internal)
 }
 
-/// Returns an error if this member may have lost acknowledged writes, and so must not vote again.
+/// Returns an error if a repair may have cut acknowledged writes off this member's log, so that it must not vote again.
 fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
-    let (failure, why) = match (&file.repaired, &file.fenced) {
-        (Some(cut), _) => (
-            StartFailure::Refused,
-            format!("its log was repaired ({cut}): a member that may have lost acknowledged writes must not vote"),
-        ),
-        (None, Some(why)) => (StartFailure::Damaged, format!("it must not vote any more: {why}")),
-        (None, None) => return None,
-    };
+    let cut = file.repaired.as_ref()?;
+    let why = format!("its log was repaired ({cut}): a member that may have lost acknowledged writes must not vote");
     let hint = format!(
         "with a majority of the other managers alive: remove this member there unless it runs elsewhere (`skep node \
          rm --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the directory aside \
@@ -205,7 +202,7 @@ fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
          of its own with `skep recover --data-dir {}`",
         dir.path().display()
     );
-    Some(StartError::new(failure, format!("cannot start from {}", dir.path().display()), why, hint))
+    Some(StartError::refused(format!("cannot start from {}", dir.path().display()), why, hint))
 }
 
 /// Detects an unset clock, as on a machine without a clock battery. If the clock is unset, makes the wall time continue

@@ -6,6 +6,7 @@
 //! - the boot counter went back;
 //! - the same boot counter comes with another nonce;
 //! - a new process connects while the previous one still answers;
+//! - the Raft id was removed, and the node has since joined under another one;
 //! - the log ends below the member's floor: the highest index that the replicated state records as on that member's
 //!   disk.
 //!
@@ -16,7 +17,7 @@
 //! - a copy that connects to a peer which the original cannot reach.
 //!
 //! A node that is rejected as rolled back cannot get accepted by restarting: it sets [`crate::NodeFile::fenced`],
-//! which blocks further starts. A node that is rejected as a duplicate may start again. Peers may disagree about which
+//! and can only go on as a worker. A node that is rejected as a duplicate may start again. Peers may disagree about which
 //! process is the original, and would otherwise fence both.
 //!
 //! A recovery or restore starts a new lineage, and members of other lineages are rejected. Revisions show which of two
@@ -188,6 +189,10 @@ impl Greetings {
         }
         let Some(raft_id) = hello.raft_id else { return Verdict::Welcome };
         if state.is_removed_raft_id(raft_id) {
+            if state.member_of(node).is_some() {
+                let message = format!("node {node} {ROLLED_BACK}: it has joined again since it had raft id {raft_id}");
+                return refused(Code::FailedPrecondition, message, ROLLED_BACK_HINT);
+            }
             return Verdict::Refused(taken_out(state, node));
         }
         if let Some(member) = state.members().get(&raft_id)
@@ -351,8 +356,7 @@ pub fn same_history(hello: &Hello, lineage: Lineage, ours: Revision) -> Result<(
 const REMOVED_HINT: &str = "to join again, start it on an empty data directory with a join token";
 const TWICE_HINT: &str = "keep one of the two processes, and move the other's data directory away (keep it: it \
      holds that machine's volumes)";
-const ROLLED_BACK_HINT: &str = "stop the node's tasks (`skep shim --stop --data-dir DIR`), move its data directory \
-     away (keep it: it holds the node's volumes) and start it on an empty one with --join and a token";
+const ROLLED_BACK_HINT: &str = "the node asks to go on as a worker; if it stops instead, run `skep doctor` on it";
 
 fn refused(code: Code, message: String, hint: &str) -> Verdict {
     Verdict::Refused(Status::new(code, message).with_hint(hint))

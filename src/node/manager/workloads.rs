@@ -20,7 +20,7 @@ use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
 use skep_base::types::{Code, NodeId, ObjectId, Outcome, Status};
 use skep_consensus::store::Store;
-use skep_manager::control::workload::{attachments, node_requests};
+use skep_manager::control::workload::{attachments, node_requests, rolled_back};
 use skep_manager::control::{self, Control};
 use skep_manager::dispatcher::assignments::Assignments;
 use skep_manager::dispatcher::presence::SessionTable;
@@ -126,8 +126,22 @@ impl Workloads {
                     attendance.note_copy(node, &request.addr);
                     Step::Answer(envelope::encode_v2(&()).into())
                 }
-                (_, NodeReport::Attachment(_) | NodeReport::Leave { .. } | NodeReport::Record { .. }) if !confirmed => {
-                    Step::Barrier
+                (
+                    _,
+                    NodeReport::Attachment(_)
+                    | NodeReport::Leave { .. }
+                    | NodeReport::Record { .. }
+                    | NodeReport::RolledBack { .. },
+                ) if !confirmed => Step::Barrier,
+                (node, NodeReport::RolledBack { change, instance }) => {
+                    let is_node_heard = node == here || attendance.is_vouched_for(node);
+                    let request = rolled_back::Request { node, instance, is_node_heard };
+                    rolled_back::decide(
+                        &store.snapshot(),
+                        request,
+                        control::nodes_attempt_id(change, attempt),
+                        wall_ms(),
+                    )
                 }
                 (node, NodeReport::Leave { change }) => {
                     node_requests::decide_leave(&store.snapshot(), node, change, attempt, wall_ms())
@@ -211,6 +225,7 @@ impl Workloads {
     pub fn ended<W>(store: &Store, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<W> {
         match decode(request) {
             _ if request.call == Call::Report => match decode(request) {
+                Ok(NodeReport::RolledBack { .. }) => Step::Refuse(rolled_back::under_way()),
                 Ok(NodeReport::Leave { .. }) => node_requests::leave_ended(outcome),
                 Ok(NodeReport::Record { .. }) => node_requests::record_ended(outcome),
                 _ => attachments::ended(outcome),

@@ -1,12 +1,14 @@
-//! Calls that stop a node's tasks before a shutdown, and that remove a worker from the swarm.
+//! Calls that stop a node's tasks before a shutdown, that remove a worker, and that demote a rolled-back manager.
 
 use std::time::Duration;
 
 use super::{Client, ClientError};
 use skep_base::codec::envelope;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::time::monotonic;
 use skep_base::types::ChangeId;
 use skep_base::types::api::Call;
+use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::volumes::VolumeSummary;
 use skep_base::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
 
@@ -44,6 +46,13 @@ impl Client {
     pub fn report_duplicate(&mut self, timeout: Duration) -> Result<(), ClientError> {
         let body = envelope::encode_v2(&NodeReport::Duplicate);
         self.read(timeout, |client, deadline| client.attempt_with(Call::Report, &body, deadline, envelope::decode_v2))
+    }
+
+    /// Sends [`NodeReport::RolledBack`] once.
+    #[doc(hidden)]
+    pub fn report_rollback(&mut self, instance: Option<Instance>, timeout: Duration) -> Result<(), ClientError> {
+        let body = envelope::encode_v2(&NodeReport::RolledBack { change: ChangeId(OsEntropy.next_u128()), instance });
+        self.attempt_with(Call::Report, &body, monotonic() + timeout, envelope::decode_v2)
     }
 
     fn shutdown_state(&mut self, begins: bool, timeout: Duration) -> Result<ShutdownState, ClientError> {

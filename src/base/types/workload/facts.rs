@@ -40,6 +40,9 @@ pub struct NodeFacts {
     pub is_silent: bool,
     /// The node is down, and its shim still answers. The leader sets this, and the node's next report removes it.
     pub unattended: Option<Unattended>,
+    /// The node was a manager until its disk went back in time. The leader sets this, and keeps it until somebody sets the
+    /// node's role.
+    pub was_rolled_back: bool,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.
@@ -151,6 +154,12 @@ impl NodeDescription {
     #[doc(hidden)]
     pub fn is_silent(&self) -> bool {
         self.json_facts().is_silent
+    }
+
+    /// Returns [`NodeFacts::was_rolled_back`] alone.
+    #[doc(hidden)]
+    pub fn was_rolled_back(&self) -> bool {
+        self.json_facts().was_rolled_back
     }
 
     /// [`NodeFacts::lacks_init`] alone.

@@ -343,6 +343,12 @@ pub enum NodeReport {
         instance: super::instance::Instance,
         failed_tasks: BTreeSet<ObjectId>,
     },
+    /// The caller is a manager that has lost acknowledged writes, and asks to go on as a worker. It is answered once the node
+    /// is one, and refused with `AlreadyExists` while another machine runs as the node. Needs feature level 7.
+    RolledBack {
+        change: ChangeId,
+        instance: Option<super::instance::Instance>,
+    },
 }
 
 /// Connects or disconnects a standalone container. The caller repeats it until the answer is `Done`.

@@ -21,6 +21,7 @@ use skep_consensus::store::State;
 pub(super) fn judge<'a>(round: &mut Round<'a>, troubles: &ServiceTroubles<'a>) {
     for node in round.state.nodes() {
         judge_node(round, node, troubles.held_up.get(&node.id));
+        judge_role(round, node);
     }
 }
 
@@ -56,6 +57,24 @@ fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&HeldUp
         Wait::Pending => Verdict::Unclear,
     };
     round.verdicts.insert(key, verdict);
+}
+
+fn judge_role(round: &mut Round<'_>, node: &Node) {
+    let key = FindingKey::Role(node.id);
+    let finding = node.description.was_rolled_back().then(|| lost_role(round.state, node));
+    if finding.is_some() || round.open.contains_key(&key) {
+        round.conclude(key, round.clock.node_updated_ms(node), finding);
+    }
+}
+
+fn lost_role(state: &State, node: &Node) -> Finding {
+    let name = &node.description.hostname;
+    let reference = lost::reference(state, node.id).unwrap_or_default();
+    let summary = format!("node {name} is no longer a manager, because its disk has gone back in time");
+    let hint = format!(
+        "`skep node promote {reference}` makes it a manager again, and `skep node demote {reference}` keeps it as a worker"
+    );
+    Finding::new(Cause::ManagerRolledBack, Subject { node: Some(name.clone()), ..Subject::default() }, summary, hint)
 }
 
 /// Describes a node that is down. The impact is `Down` if a service waits for the node and has no serving task.

@@ -17,6 +17,7 @@ pub mod node_requests;
 mod one_off;
 mod overview;
 mod read;
+pub mod rolled_back;
 mod transfers;
 mod validate;
 mod write;

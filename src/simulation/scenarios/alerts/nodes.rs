@@ -4,7 +4,9 @@ use super::*;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
 use skep_base::types::workload::disk::{Disk, DiskReport};
-use skep_base::types::{NodeId, Role, Timestamp};
+use skep_base::types::workload::instance::Instance;
+use skep_base::types::{Code, NodeId, Role, Timestamp};
+use skep_manager::control::workload::rolled_back;
 
 /// n1 has the database, a task that fits nowhere else, and a task of each other service.
 fn site() -> World {
@@ -81,6 +83,29 @@ fn the_alert_of_a_shutdown_names_the_backup_before_the_node_is_down() {
     world.shut_down(1);
     let hint = check(&mut world, 7 * MINUTE, &[(NodeDown, OPEN)]).remove(0).hint;
     assert!(hint.contains("`skep volume restore data` brings back its backup of"), "{hint}");
+}
+
+#[test]
+fn a_rolled_back_node_returns_only_without_an_original_and_its_database_then_waits() {
+    let mut world = swarm(2, &[pinned("db")]);
+    let ask = |world: &World, is_node_heard| {
+        let request = rolled_back::Request { node: NodeId(1), instance: Some(Instance::new(7)), is_node_heard };
+        rolled_back::operations(&world.state(), request, Timestamp(world.wall_ms())).map_err(|status| status.code)
+    };
+    assert_eq!(ask(&world, true).err(), Some(Code::AlreadyExists));
+    world.kill_daemon(1);
+    assert_eq!(ask(&world, false).err(), Some(Code::Aborted));
+    world.run(MINUTE);
+    assert_eq!(ask(&world, false).err(), Some(Code::AlreadyExists));
+
+    world.node(1).is_shim_heard = false;
+    world.run(1000);
+    world.commit(ask(&world, false).unwrap());
+    world.reboot(1);
+    world.reconnect(1);
+    world.run_watching(7 * MINUTE, |world| assert_eq!(world.serving("db"), [].into()));
+    let hints: String = all(&world).into_iter().map(|alert| alert.hint).collect();
+    assert!(hints.contains("`skep node promote n1`") && hints.contains("skep volume accept data"), "{hints}");
 }
 
 #[test]
