@@ -127,7 +127,7 @@ pub enum Command {
     Up(UpArgs),
     #[command(flatten)]
     Project(ProjectCommand),
-    /// Return a Compose project to an earlier revision; no job runs, and no data is restored
+    /// Return a Compose project to an earlier revision; no job runs, and only --with-data restores data
     Rollback(ProjectRollbackArgs),
     /// Keep the variables of a Compose project in the swarm, so that no checkout needs its .env
     #[command(subcommand)]

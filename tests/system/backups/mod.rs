@@ -2,6 +2,7 @@
 
 mod creation;
 mod databases;
+mod deploys;
 mod evidence;
 mod faults;
 mod guards;
@@ -9,6 +10,7 @@ mod guests;
 mod loading;
 mod losses;
 mod mistakes;
+mod recipes;
 mod speed;
 
 use serde_json::Value;

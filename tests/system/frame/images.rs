@@ -53,7 +53,7 @@ impl Image {
     }
 
     /// Runs as the user postgres, creates its database in `/data` if there is none, and trusts every client. It also has `psql`,
-    /// `pg_isready`, `pg_dump` and `pg_restore`.
+    /// `pg_isready`, `pg_dump`, `pg_dumpall` and `pg_restore`.
     pub fn postgres() -> Option<Self> {
         Self::postgres_in("/data")
     }
@@ -62,11 +62,23 @@ impl Image {
     pub fn postgres_in(data: &str) -> Option<Self> {
         let image =
             Self::of_programs(&[], json!({"Cmd": ["sh", "/start"], "User": "postgres", "StopSignal": "SIGINT"}))?;
-        image.add_postgres(&["pg_dump", "pg_restore"], &[])?;
+        image.add_postgres(&["pg_dump", "pg_dumpall", "pg_restore"], &[])?;
         // A new volume gets the owner of the image's directory.
         image.create_dir(data, 0o700);
         chown(image.path(data), Some(POSTGRES_UID), Some(POSTGRES_UID)).unwrap();
         image.write("/start", START_POSTGRES.replace("/data", data));
+        Some(image)
+    }
+
+    /// Creates its databases in `/data` if there are none. As the official image, it reads `MARIADB_ROOT_PASSWORD` and
+    /// `MARIADB_DATABASE`, and keeps a random password for the account `healthcheck` beside the data.
+    pub fn mariadb() -> Option<Self> {
+        let programs = ["mariadbd", "mariadb", "mariadb-dump", "mariadb-install-db", "my_print_defaults"];
+        let image = Self::of_programs(&programs, json!({"Cmd": ["sh", "-e", "/start"]}))?;
+        for path in ["/usr/share/mysql", "/usr/share/mariadb"].map(Path::new).into_iter().filter(|path| path.exists()) {
+            image.add(path);
+        }
+        image.write("/start", START_MARIADB);
         Some(image)
     }
 
@@ -282,6 +294,19 @@ fn output(command: &mut Command) -> String {
 const POSTGRES_UID: u32 = 102;
 const NGINX_CONF: &str = "user nginx; pid /tmp/pid; error_log stderr; events {}
     http { access_log /dev/stdout; include conf.d/*.conf; }";
+const START_MARIADB: &str = r#"
+    flags="--datadir=/data --skip-name-resolve --innodb-log-file-size=8M --user=root"
+    : >/tmp/init.sql
+    if [ ! -d /data/mysql ]; then
+        /usr/bin/mariadb-install-db $flags --skip-test-db --force
+        password=$(cat /proc/sys/kernel/random/uuid)
+        printf '[client]\nhost=127.0.0.1\nuser=healthcheck\npassword=%s\n' $password >/data/.my-healthcheck.cnf
+        echo "create database $MARIADB_DATABASE;
+            grant all on *.* to root@'%' identified by '$MARIADB_ROOT_PASSWORD' with grant option;
+            grant proxy on ''@'%' to root@'%' with grant option;
+            create user healthcheck@'127.0.0.1' identified by '$password';" >/tmp/init.sql
+    fi
+    exec mariadbd $flags --socket=/tmp/socket --init-file=/tmp/init.sql"#;
 const START_POSTGRES: &str =
     "[ -e /data/PG_VERSION ] || { initdb -N /data && echo 'host all all all trust' >>/data/pg_hba.conf; }
     exec postgres -D /data -i -k /tmp";

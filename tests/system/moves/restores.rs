@@ -52,7 +52,7 @@ fn one_restore_brings_back_the_volumes_and_paths_of_a_lost_node() {
 }
 
 #[test]
-#[ignore = "slow: waits a minute for a load that fails"]
+#[ignore = "slow: waits a minute for each load that fails"]
 fn a_dump_is_loaded_into_an_empty_volume_which_is_not_saved_until_then() {
     let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
     let m = lan.host("m");
@@ -70,7 +70,16 @@ fn a_dump_is_loaded_into_an_empty_volume_which_is_not_saved_until_then() {
     m.skep("service update -q --label-add 'skep.backup.dump=cat /data/rows' --label-add skep.backup.load=false db")
         .ok();
     let failed = m.sh_within(std::time::Duration::from_secs(120), "skep volume restore --yes data");
-    failed.refused_with_hint(3, &["data is EMPTY", "the former data is in"]);
+    failed.refused_with_hint(3, &["the former data is back"]);
+    assert_eq!(in_task(&m, "ls /data"), "rows\nstray");
+
+    // After an interruption, the next attempt replaces an empty volume, which must not come back as the former data.
+    m.spawn("restore", "skep volume restore --yes data");
+    m.until_eq(true, || m.log("restore").contains("trying again"));
+    m.kill("restore", "KILL");
+    in_task(&m, "touch /data/fresh");
+    let failed = m.sh_within(std::time::Duration::from_secs(120), "skep volume restore --yes data");
+    failed.refused_with_hint(3, &["data is EMPTY", "skep volume export --replaced"]);
     m.until_says("service why db", "emptied for a dump");
     assert_ne!(m.skep("backup now data").code, Some(0));
 
