@@ -1,17 +1,22 @@
 //! Finds a running task by the records on disk. The working directory is the shim's.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::docker::{Engine, Records};
+use crate::linux::cgroup::Cgroup;
 use crate::linux::procfs::{self, ProcessId};
 use crate::linux::usage;
 use crate::linux::user::Accounts;
+use crate::oci::bundle::{Bundle, PID};
 use crate::shim::Record;
 use crate::shim::layout::Layout;
+use skep_base::sys::files::{RealDisk, replace};
 use skep_base::types::ObjectId;
 use skep_base::types::workload::stream::Usage;
 
@@ -29,14 +34,37 @@ pub enum Kind {
     Engine { socket: PathBuf },
 }
 
+/// Says where the twin of a trial runs (`backup::trial`). The record is durable before the twin is created.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TwinRecord {
+    Builtin(Cgroup),
+    Engine { socket: PathBuf, name: String },
+}
+
+impl TwinRecord {
+    pub const FILE: &'static str = "twin.json";
+
+    pub fn save(&self, dir: &Path) -> io::Result<()> {
+        replace(&RealDisk, &dir.join(Self::FILE), &serde_json::to_vec(self)?)
+    }
+
+    pub fn load(dir: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(dir.join(Self::FILE)).ok()?).ok()
+    }
+}
+
 impl Target {
     /// Finds a task on this node. Fails if the task is not running.
     pub fn find(task: ObjectId) -> Result<Self, String> {
         Self::find_if_running(task)?.ok_or_else(|| "the task is not running".to_owned())
     }
 
-    /// Finds a task on this node. Returns `None` if the task is not running.
+    /// Finds a task or a twin on this node. Returns `None` if it is not running.
     pub fn find_if_running(task: ObjectId) -> Result<Option<Self>, String> {
+        if let Some(twin) = TwinRecord::load(&Layout::current().trial(task)) {
+            return Self::find_twin(task, twin);
+        }
         let Some(record) = Record::load(&Layout::current().task(task)) else { return Self::find_on_engine(task) };
         let main = record.process.filter(|process| !record.status.state.is_terminal() && process.is_alive());
         if main.is_none() {
@@ -44,6 +72,22 @@ impl Target {
         }
         let kind = if record.container.is_some() { Kind::Builtin } else { Kind::Process(Box::new(record)) };
         Ok(Some(Self { kind, main, cgroup_name: format!("skep-task-{task}") }))
+    }
+
+    fn find_twin(id: ObjectId, twin: TwinRecord) -> Result<Option<Self>, String> {
+        let TwinRecord::Engine { socket, name } = twin else {
+            let cgroup_name = format!("skep-task-{id}");
+            let main = Bundle(&Layout::current().trial(id)).pid(PID).and_then(|pid| member_of(&cgroup_name, pid));
+            return Ok(main.is_some_and(ProcessId::is_alive).then_some(Self {
+                kind: Kind::Builtin,
+                main,
+                cgroup_name,
+            }));
+        };
+        let found = Engine::unversioned(&socket).inspect(&name).map_err(|error| error.to_string())?;
+        let Some(container) = found.filter(|it| it.is_alive()) else { return Ok(None) };
+        let main = member_of(&container.id, container.pid);
+        Ok(Some(Self { kind: Kind::Engine { socket }, main, cgroup_name: container.id }))
     }
 
     fn find_on_engine(task: ObjectId) -> Result<Option<Self>, String> {

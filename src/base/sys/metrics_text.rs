@@ -82,6 +82,12 @@ const HELP: &[(&str, &str)] = &[
     ("skep_backup_overdue", "1 if the schedule has promised a newer good backup."),
     ("skep_backup_pause_seconds", "How long the writers were paused for the last good backup."),
     ("skep_backup_size_bytes", "The size of the data in the last good backup."),
+    ("skep_backup_trial_failed", "1 if a trial of the backup has failed, and none has passed since."),
+    (
+        "skep_backup_trial_stage",
+        "How far the last trial has got: 1 if it has restored the files, 2 if it has started a copy.",
+    ),
+    ("skep_backup_trial_timestamp_seconds", "When a trial of the backup last passed."),
     ("skep_backup_unsaved", "Volumes and paths that have no backup, although no label says so."),
     ("skep_certificate_expiry_timestamp_seconds", "When the certificate that is served for a host expires."),
     ("skep_certificate_jobs", "Checks, requests and signatures for certificates that the leader has under way."),

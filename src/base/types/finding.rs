@@ -110,6 +110,8 @@ pub enum FindingKey {
     Backup(String),
     /// The default schedule of one volume's backups, by the name of that part.
     BackupSchedule(String),
+    /// The trials of one part's backups, by the name of that part.
+    BackupTrials(String),
     /// A loss of data in the volume or path with this claim name.
     Loss(String),
     /// The backup repository as a whole.
@@ -220,6 +222,8 @@ pub enum Cause {
     ReceiverFails,
     /// A volume is saved daily instead of hourly, because its backups are slow.
     SlowBackup,
+    /// For a month, no trial of a backup was possible.
+    UntriedBackup,
     /// No second node has the image of some services, so their failover depends on a registry.
     NoSpareImage,
     /// The weekly check cannot find out whether some services have the newest image of their tag.
@@ -391,6 +395,7 @@ impl FindingKey {
             "lego" => Self::Lego(rest.parse().ok()?),
             "backup" => Self::Backup(rest.to_owned()),
             "backup-schedule" => Self::BackupSchedule(rest.to_owned()),
+            "backup-trials" => Self::BackupTrials(rest.to_owned()),
             "loss" => Self::Loss(rest.to_owned()),
             "receiver" => Self::Receiver(rest.parse().ok()?),
             // The key of a series begins with the serialized name of its cause.
@@ -426,6 +431,7 @@ impl fmt::Display for FindingKey {
             Self::Lego(node) => write!(f, "lego/{node}"),
             Self::Backup(part) => write!(f, "backup/{part}"),
             Self::BackupSchedule(part) => write!(f, "backup-schedule/{part}"),
+            Self::BackupTrials(part) => write!(f, "backup-trials/{part}"),
             Self::Loss(name) => write!(f, "loss/{name}"),
             Self::Repository => f.write_str("repository"),
             Self::Receiver(receiver) => write!(f, "receiver/{receiver}"),
@@ -476,7 +482,7 @@ impl Cause {
             Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
             Self::NodeCheck | Self::KeyExpires => AlertKind::Maintenance,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
-            Self::DataLoss | Self::Backup | Self::SlowBackup => AlertKind::Backup,
+            Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup => AlertKind::Backup,
             Self::Certificate | Self::LegoUnfit => AlertKind::Certificate,
             Self::ReceiverFails => AlertKind::Receiver,
             Self::NoSpareImage | Self::UncheckedImages | Self::OutdatedImages => AlertKind::Images,
@@ -506,7 +512,7 @@ impl Cause {
             | Self::OutdatedImages
             | Self::GuardIgnored
             | Self::LoginOpen => Impact::Notice,
-            Self::SlowBackup => Impact::Notice,
+            Self::SlowBackup | Self::UntriedBackup => Impact::Notice,
             Self::KeyExpires => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
             Self::ProxyStuck => Impact::Notice,
@@ -575,6 +581,7 @@ mod tests {
             (FindingKey::MountedCertificate(id), "mounted-certificate/ID"),
             (FindingKey::Backup("volumes/data".to_owned()), "backup/volumes/data"),
             (FindingKey::BackupSchedule("volume-data".to_owned()), "backup-schedule/volume-data"),
+            (FindingKey::BackupTrials("volume-data".to_owned()), "backup-trials/volume-data"),
             (FindingKey::Repository, "repository"),
             (FindingKey::Receiver(id), "receiver/ID"),
             (FindingKey::Flaps(Cause::SiteFlaps, id), "site-flaps/ID"),

@@ -55,6 +55,7 @@ fn common_flags_stand_after_any_command() {
         "backup enable s3:h/b --key-file k --env-file e --option s3.region=r --keep daily=7 --memory 256MiB --force",
         "backup now db swarm --force --detach",
         "backup check",
+        "backup test db --detach",
         "backup ls db",
         "backup restore f --data-dir /d --advertise h:1 --name n --dry-run --yes --passphrase-file p",
         "recover --data-dir /d --advertise h:1 --from-snapshot --yes --dry-run --json",

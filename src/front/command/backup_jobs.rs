@@ -195,6 +195,8 @@ pub fn describe_progress(progress: &Progress) -> String {
         Phase::Checking => "reading data back",
         Phase::Restoring => "restoring",
         Phase::Loading => "loading the dump",
+        Phase::Starting => "starting a copy of the service",
+        Phase::Testing => "running the test",
     };
     match (progress.done_bytes, progress.total_bytes) {
         (0, 0) => phase.to_owned(),

@@ -186,6 +186,8 @@ pub(super) fn backups(status: &BackupStatus) -> Value {
         json!({
             "name": path_of(&part.name).map_or_else(|| part.name.clone(), of_path),
             "age_ms": part.last_good().and(part.age_ms),
+            "trial": part.trial().map(|trial| trial.result),
+            "trial_age_ms": part.trial().map(|trial| status.now.0.saturating_sub(trial.ended.0)),
             "problem": if part.gap.is_some() { json!("unsaved") } else { json!(part.problems.first().map(|it| it.kind)) },
         })
     };

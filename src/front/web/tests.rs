@@ -103,7 +103,10 @@ fn the_page_has_no_detail_of_an_alert_and_no_path_or_error_of_a_backup() {
     let failed = PartStatus { name, services, problems: vec![problem], ..PartStatus::default() };
     let parts = vec![PartStatus { name: "swarm".to_owned(), ..PartStatus::default() }, failed];
     let backups = glance::backups(&BackupStatus { settings: Some(Default::default()), parts, ..Default::default() });
-    assert_eq!(backups["rows"][0], json!({ "name": "a directory of db", "age_ms": null, "problem": "failed" }));
+    assert_eq!(
+        backups["rows"][0],
+        json!({ "name": "a directory of db", "age_ms": null, "trial": null, "trial_age_ms": null, "problem": "failed" })
+    );
     let shown = format!("{backups} {}", glance::alerts(&[alert], 0));
     assert!(shown.contains("web fails") && !shown.contains("hidden"), "{shown}");
 }

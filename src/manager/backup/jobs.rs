@@ -3,6 +3,7 @@
 use super::machine::{Creation, Effect, NodeDelay};
 use super::pass::Pass;
 use super::schedule::SECOND_MS;
+use super::trials::Trying;
 use super::writers::Copying;
 use skep_base::types::object::NodeState;
 use skep_base::types::workload::backup::coverage::SlowBackups;
@@ -43,6 +44,8 @@ pub(super) enum Purpose {
     Forget,
     /// Reads the data of a part back.
     Check,
+    /// Restores the newest copies of some parts, to try them.
+    Trial(Trying),
     /// Tests that the packs of a part's repository exist, without reading the data.
     Packs,
 }
@@ -54,6 +57,7 @@ impl Purpose {
         match self {
             Self::Volumes(_) | Self::Swarm(_) => Some(Work::Save),
             Self::Check => Some(Work::Check),
+            Self::Trial(_) => Some(Work::Trial),
             Self::Forget | Self::Packs => None,
         }
     }
@@ -80,7 +84,10 @@ impl Pass<'_> {
                     self.note_abandoned_backup(part, job.node);
                 }
             }
-            self.end(job, result);
+            match job.purpose {
+                Purpose::Trial(_) => self.end_trial(job, result),
+                _ => self.end(job, result),
+            }
         }
     }
 
@@ -122,8 +129,10 @@ impl Pass<'_> {
             }
             let running = Running { work, node: job.node, began: job.began, progress: job.shown.clone() };
             for part in &job.parts {
-                if let Some(state) = self.states.get_mut(part) {
-                    state.running = Some(running.clone());
+                match self.states.get_mut(part) {
+                    Some(state) if work == Work::Trial => state.trials.running = Some(job.shown.clone()),
+                    Some(state) => state.running = Some(running.clone()),
+                    None => {}
                 }
             }
         }
@@ -169,6 +178,9 @@ impl Pass<'_> {
             }
         }
         self.check_up(job.node)?;
+        if matches!(job.purpose, Purpose::Trial(_)) {
+            job.parts.iter().try_for_each(|part| self.check_left_alone(part))?;
+        }
         if let Purpose::Volumes(copying) = &mut job.purpose {
             self.watch_writers(id, job.node, copying, &pause_events)?;
         } else if !pause_events.is_empty() {
@@ -217,6 +229,7 @@ impl Pass<'_> {
         }
         for (part, copy) in job.parts.iter().zip(copies) {
             self.note_copy(&job, part, copy);
+            self.note_recipe(part);
         }
         self.requests.retain(|_, request| !job.requests.contains(request));
         self.urgent.extend(job.parts);
@@ -236,7 +249,7 @@ impl Pass<'_> {
 
     /// Decides what follows a job's failure. Returns the fault to store, or `None` if the job is silently retried: soon
     /// on the same node, or at once on another node.
-    fn retry_or_report(&mut self, job: &Active, fault: Fault) -> Option<Fault> {
+    pub fn retry_or_report(&mut self, job: &Active, fault: Fault) -> Option<Fault> {
         let now_ms = self.clock.now_ms();
         // A busy or disconnected node gets a few more attempts.
         if matches!(fault.cause, Cause::Busy | Cause::NodeDown) {
@@ -264,6 +277,7 @@ impl Pass<'_> {
                 matches!(fault.cause, Cause::NoRestic | Cause::NodeDown | Cause::Incomplete | Cause::Vanished)
             }
             Purpose::Check | Purpose::Packs => matches!(fault.cause, Cause::NoRestic | Cause::NodeDown),
+            Purpose::Trial(_) => job.parts[0] == Part::swarm() && fault.cause == Cause::NoRestic,
             Purpose::Volumes(_) | Purpose::Forget => false,
         };
         if !may_work_elsewhere {
@@ -312,7 +326,7 @@ impl Pass<'_> {
                     self.urgent.insert(Part::swarm());
                 }
             }
-            Purpose::Forget | Purpose::Check | Purpose::Packs => {}
+            Purpose::Forget | Purpose::Check | Purpose::Packs | Purpose::Trial(_) => {}
         }
     }
 }
@@ -338,7 +352,7 @@ pub(super) fn unexpected() -> Fault {
 
 /// Truncates a fault's message and hint so that they fit into a record. Both can be long, because they can contain the
 /// output of a user's command.
-fn shortened(fault: Fault) -> Fault {
+pub(super) fn shortened(fault: Fault) -> Fault {
     let hint = fault.hint.map(|hint| format!("{hint:.1000}"));
     Fault { message: format!("{:.2000}", fault.message), hint, ..fault }
 }

@@ -28,6 +28,8 @@
 //! | `queue` | which jobs begin, and their orders |
 //! | `jobs` | follows the jobs, and stores their outcomes |
 //! | `evidence` | keeps what jobs have learned about damage and losses |
+//! | `twin` | which service may run on the restored data of a trial, and what it mounts |
+//! | `trials` | when backups are tried, and what the results mean |
 //! | `writers` | the pause, the holds of `stop`, and the confirmation |
 //! | `run` | a thread for each job |
 
@@ -45,6 +47,8 @@ mod schedule;
 pub mod standby;
 #[cfg(test)]
 mod tests;
+mod trials;
+mod twin;
 mod validate;
 mod writers;
 
@@ -92,6 +96,12 @@ pub fn with_access(state: &State, json: &Sensitive) -> Result<Sensitive, Status>
         settings.limits = limits;
     }
     Ok(Order { access: Some(access(&settings, &job)), job }.to_json())
+}
+
+/// Returns the refusal of a request that needs trials, in a swarm that is too old for them.
+pub fn lacks_trials() -> Status {
+    Status::new(Code::FailedPrecondition, "trials of backups need skep 0.6.0 on all managers")
+        .with_hint("`skep cluster upgrade` upgrades them")
 }
 
 /// Returns the refusal of a request that needs backups to be enabled.

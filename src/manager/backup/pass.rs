@@ -66,7 +66,7 @@ impl<'a> Pass<'a> {
         let mut requests = BTreeMap::new();
         for stored in records::of_kind(state, BackupRequest::KIND) {
             if let Some(request) = stored.decode::<BackupRequest>() {
-                requests.insert((request.part.clone(), request.work), (request, stored.version()));
+                requests.insert((request.part.clone(), request.wanted()), (request, stored.version()));
             }
         }
         Self {
@@ -114,6 +114,7 @@ impl<'a> Pass<'a> {
         let is_append_only = settings.as_ref().is_some_and(|settings| settings.is_append_only);
         for state in self.states.values_mut() {
             state.running = None;
+            state.trials.running = None;
             state.blocked = None;
             if is_append_only && let Some(save) = &mut state.last_save {
                 save.retention_fault = None;
@@ -246,7 +247,7 @@ impl<'a> Pass<'a> {
         // The pass has answered each request that is no longer in `self.requests`.
         let mut answered_requests = Vec::new();
         for request in old_requests {
-            if !self.requests.contains_key(&(request.part.clone(), request.work)) {
+            if !self.requests.contains_key(&(request.part.clone(), request.wanted())) {
                 answered_requests.push(request);
             }
         }
@@ -376,6 +377,7 @@ fn follow_claim(state: &mut BackupState, claim: &Claim, now: Timestamp) {
 fn note_data_is_gone(state: &mut BackupState, now: Timestamp) {
     if state.last_good.is_some() {
         state.former = state.last_good.take();
+        state.trials = Default::default();
         state.since = now;
         state.last_save = None;
         state.failures = 0;

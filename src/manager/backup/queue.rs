@@ -26,32 +26,34 @@ use skep_base::types::workload::volumes::transfer::Subject;
 use skep_base::types::{Kind, NodeId, Role};
 
 /// A job that is due. It starts only if no running job uses its node or one of its parts.
-struct Candidate<'a> {
-    rank: Rank,
+pub(super) struct Candidate<'a> {
+    pub rank: Rank,
     /// The time on the wall clock at which the job became due. Within a rank, the earliest job goes first.
-    due_ms: u64,
-    node: NodeId,
-    parts: Vec<Part>,
-    job: CandidateJob<'a>,
+    pub due_ms: u64,
+    pub node: NodeId,
+    pub parts: Vec<Part>,
+    pub job: CandidateJob<'a>,
 }
 
 /// The priority of a job. Earlier variants go first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+pub(super) enum Rank {
     Requested,
     Forget,
     Save,
     Check,
+    Trial,
 }
 
 /// What a candidate would do.
-enum CandidateJob<'a> {
+pub(super) enum CandidateJob<'a> {
     /// Backs up a group of volumes. If the method is a dump, the second field has the command and its task.
     Volumes(Vec<(&'a Covered, &'a Plan)>, Option<Dump>),
     Swarm,
     Forget,
     Check,
     Packs,
+    Trial,
 }
 
 impl<'a> Pass<'a> {
@@ -64,6 +66,7 @@ impl<'a> Pass<'a> {
         candidates.extend(swarm);
         candidates.extend(self.parts_to_forget());
         candidates.extend(self.parts_to_check(&calendar));
+        candidates.extend(self.parts_to_try(settings, &calendar));
         candidates.extend(self.packs_to_check());
         if self.wait_for_more_requests() {
             return;
@@ -71,6 +74,7 @@ impl<'a> Pass<'a> {
 
         candidates.order_by_key(|candidate| (candidate.rank, candidate.due_ms));
         for candidate in candidates {
+            self.yield_trials(&candidate);
             if !self.has_room_for(&candidate) {
                 continue;
             }
@@ -465,7 +469,7 @@ impl<'a> Pass<'a> {
 
     /// Chooses the node for a check or for the swarm's backup, which any node can run. If the job has already failed on
     /// every node, forgets those failures and starts over.
-    fn chosen_node(&mut self, part: &Part) -> Result<NodeId, Fault> {
+    pub fn chosen_node(&mut self, part: &Part) -> Result<NodeId, Fault> {
         if self.node_for(part).is_none() {
             self.memory.passed_over.remove(part);
         }
@@ -477,7 +481,8 @@ impl<'a> Pass<'a> {
         self.memory.jobs_begun += 1;
         let id = digest128(&[&seed.to_le_bytes(), &self.memory.jobs_begun.to_le_bytes()]) as u64;
         let (job, purpose) = self.build_job(settings, id, &candidate);
-        let Candidate { node, parts, .. } = candidate;
+        let node = candidate.node;
+        let parts = if let Purpose::Trial(trying) = &purpose { trying.parts.clone() } else { candidate.parts };
 
         // A backup or check answers the requests that exist now. Its parts must be written in this pass, so that the
         // store shows the job before it starts.
@@ -546,6 +551,10 @@ impl<'a> Pass<'a> {
                 (Job::Forget { part, lineage: run.lineage, keep, spared }, Purpose::Forget)
             }
             CandidateJob::Packs => (Job::Check { part, percent: 0 }, Purpose::Packs),
+            CandidateJob::Trial => {
+                let (order, trying) = self.build_trial(settings, candidate);
+                (Job::Trial(order), Purpose::Trial(trying))
+            }
             CandidateJob::Check => {
                 let percent = if candidate.rank == Rank::Requested { 100 } else { CHECKED_PERCENT };
                 (Job::Check { part, percent }, Purpose::Check)
@@ -605,12 +614,15 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Whether a backup or check of the part is under way. A removal of old copies does not count.
+    /// Whether a backup or check of the part is under way. A removal of old copies and a trial do not count.
     fn has_job(&self, part: &Part) -> bool {
-        self.memory.jobs.values().any(|job| job.parts.contains(part) && job.purpose.work().is_some())
+        self.memory
+            .jobs
+            .values()
+            .any(|job| job.parts.contains(part) && matches!(job.purpose.work(), Some(Work::Save | Work::Check)))
     }
 
-    fn is_requested(&self, part: &Part, work: Work) -> bool {
+    pub fn is_requested(&self, part: &Part, work: Work) -> bool {
         self.requests.contains_key(&(part.clone(), work))
     }
 
@@ -650,7 +662,7 @@ fn has_caused_last_failure(state: &BackupState) -> bool {
 }
 
 /// Whether the task is a regular task of the named service, runs, and is meant to keep running.
-fn is_running_replica(task: &Task, service: &str) -> bool {
+pub(super) fn is_running_replica(task: &Task, service: &str) -> bool {
     let is_running = task.is_wanted() && task.status.state == TaskState::Running;
     is_running && task.service_annotations.name == service && !task.is_one_off()
 }

@@ -30,6 +30,7 @@ impl Rules for BackupSettings {
             check_schedule: _,
             keep: _,
             limits: _,
+            trial_limit_bytes: _,
         } = &self;
         let location = Location {
             shown: location.shown.clone(),
@@ -40,7 +41,8 @@ impl Rules for BackupSettings {
         Self { location, key: RecoveryKey::default(), ..self }
     }
 
-    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        validate::check_trials(state, new.is_some_and(|settings| settings.trial_limit_bytes.is_some()))?;
         new.map_or(Ok(()), validate::check_settings)
     }
 }
@@ -70,11 +72,12 @@ impl Rules for BackupRequest {
 
     fn redacted(self) -> Self {
         // The pattern names every field, so that a new field cannot be added without deciding whether it is secret.
-        let Self { part: _, work: _, is_forced: _ } = &self;
+        let Self { part: _, work: _, is_forced: _, is_trial: _ } = &self;
         self
     }
 
     fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        validate::check_trials(state, new.is_some_and(|request| request.is_trial))?;
         new.map_or(Ok(()), |request| validate::check_request(state, request))
     }
 }

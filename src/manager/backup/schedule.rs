@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 use skep_base::sys::backoff::Backoff;
 use skep_base::types::labels::schedule::{Schedule, time_zone};
 use skep_base::types::workload::backup::coverage::{Covered, DEFAULT_CHECK_SCHEDULE};
+use skep_base::types::workload::backup::trial::TrialResult;
 use skep_base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause};
 
 pub(super) const SECOND_MS: u64 = 1000;
@@ -95,6 +96,29 @@ impl<'a> Calendar<'a> {
             Some(fault) if fault.cause != Cause::Damaged => last.ended.0 + HOUR_MS,
             _ => self.next_ms(self.checks, last.began.0),
         }
+    }
+
+    /// Returns when the next trial of a part is due: soon after its first copy, soon after the first copy by a new
+    /// recipe, and with each check. After a setback it is repeated sooner, but ever more rarely.
+    pub fn trial_due_ms(&self, state: &BackupState) -> u64 {
+        let Some(copy) = &state.last_good else { return u64::MAX };
+        let trials = &state.trials;
+        let last = trials.last.as_ref().filter(|last| last.ended.0 <= self.now_ms + MINUTE_MS);
+        let last = match last {
+            Some(last) if !trials.has_new_recipe => last,
+            // The delay lets the other backups of this round go first.
+            _ => return self.unless_in_future(&state.last_save).map_or(0, |save| save.ended.0 + 30 * SECOND_MS),
+        };
+        if last.result == TrialResult::NotTried && (last.ended.0 + 1..=self.now_ms).contains(&self.settings_changed_ms)
+        {
+            return last.ended.0;
+        }
+        let scheduled_ms = self.next_ms(self.checks, last.began.0);
+        let would_fail_again = last.result == TrialResult::Failed && last.snapshot == copy.snapshot;
+        if trials.setbacks == 0 || would_fail_again {
+            return scheduled_ms;
+        }
+        scheduled_ms.min(last.ended.0 + Backoff::new(5 * MINUTE_MS, 30 * 24 * HOUR_MS).doubled(trials.setbacks - 1))
     }
 
     /// Returns the attempt, or `None` if a wrong clock has dated it in the future. A schedule that counted from that

@@ -278,7 +278,9 @@ fn describe_end(alert: &Alert) -> String {
     if alert.is_moot {
         // The alert ended because its subject was removed or stopped, and not because it works again.
         return match alert.cause {
-            Cause::Backup | Cause::SlowBackup => format!("the backup of {name} was removed or stopped"),
+            Cause::Backup | Cause::SlowBackup | Cause::UntriedBackup => {
+                format!("the backup of {name} was removed or stopped")
+            }
             Cause::Certificate => format!("the certificate of {name} was removed, or its site stopped"),
             Cause::OutdatedImages | Cause::UncheckedImages => "the weekly check of the images is off".to_owned(),
             Cause::LegoUnfit => format!("{name} no longer needs lego"),
@@ -329,6 +331,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::DataLoss => format!("{name} no longer has a loss of data to confirm"),
         Cause::Backup => format!("the backups of {name} work again"),
         Cause::SlowBackup => format!("slow backups no longer limit {name} to daily backups"),
+        Cause::UntriedBackup => format!("no trial of the backup of {name} is overdue any more"),
         Cause::Certificate => format!("{name} has a good certificate"),
         Cause::LegoUnfit => format!("{name} has a lego for the DNS provider"),
         Cause::ReceiverFails => format!("{name} works again"),

@@ -6,8 +6,6 @@
 //!
 //! A process listens on its host, and needs its ports to start. It is only left out of backends and names.
 
-use std::collections::BTreeSet;
-
 use crate::controller::Changed;
 use crate::{records, volumes};
 use skep_base::types::labels::BACKUP_LOAD;
@@ -37,7 +35,7 @@ pub fn applied(mut task: Task) -> Task {
     if !is_isolated(&task) {
         return task;
     }
-    let names = own_names(&task);
+    let names = task.own_names();
     if let Runtime::Container(container) = &mut task.spec.runtime
         && !container.is_host()
     {
@@ -77,16 +75,6 @@ pub(super) fn may_change(change: Changed<'_>) -> bool {
         _ => None,
     });
     before != after
-}
-
-/// Returns the names that the task would have on its networks.
-fn own_names(task: &Task) -> BTreeSet<String> {
-    let aliases = task.spec.networks.iter().flat_map(|network| &network.aliases);
-    let mut names = BTreeSet::from([task.full_name()]);
-    for name in aliases.chain([&task.service_annotations.name]) {
-        names.extend([name.clone(), format!("{name}.{}", task.slot), format!("tasks.{name}")]);
-    }
-    names
 }
 
 /// An older manager would send the ports, and as the leader would never end the isolation.

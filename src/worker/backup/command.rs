@@ -24,7 +24,7 @@ pub fn dump(
     dump: &Dump,
     options: &SnapshotOptions,
 ) -> Result<Summary, Fault> {
-    let command = TaskCommand::start(job, dump.task, "dump", &dump.command)?;
+    let command = TaskCommand::start(job, dump.task, "dump", argv(&dump.command))?;
     // Apply restic's time limit to the dump command too. Without a limit, a command that hangs would block the job even
     // after restic has ended.
     let deadline = monotonic() + job.restic.time_limit();
@@ -43,7 +43,23 @@ pub fn dump(
 /// is killed instead, so that it does not commit a partial dump.
 pub fn load(job: &Context<'_>, part: &Part, copy: &GoodCopy, task: ObjectId, script: &str) -> Result<Outcome, Fault> {
     let repository = job.restic.repository(part)?;
-    let mut command = TaskCommand::start(job, task, "load", script)?;
+    feed(job, TaskCommand::start(job, task, "load", argv(script))?, |input| {
+        repository.dump(copy, &mut *input, &mut |done, total| job.progress(Phase::Loading, done, total))?;
+        if input.bytes != copy.size_bytes {
+            let why = format!("the dump has {} bytes instead of {}", input.bytes, copy.size_bytes);
+            return Err(Fault::new(Cause::Damaged, why));
+        }
+        Ok(())
+    })?;
+    Ok(Outcome::Done)
+}
+
+/// Lets `write` pass a dump to a load command, and waits for that command. If `write` fails, the command is killed.
+pub fn feed(
+    job: &Context<'_>,
+    mut command: TaskCommand,
+    write: impl FnOnce(&mut Input) -> Result<(), Fault>,
+) -> Result<(), Fault> {
     let mut input = Input { stream: command.stream.clone(), bytes: 0, unread_bytes: 0 };
     std::thread::scope(|scope| {
         // Another thread reads the command's output, so that the command never blocks on it.
@@ -55,12 +71,7 @@ pub fn load(job: &Context<'_>, part: &Part, copy: &GoodCopy, task: ObjectId, scr
         let waiter =
             builder.spawn_scoped(scope, wait_for_exit).map_err(|error| Fault::new(Cause::Other, describe(&error)))?;
 
-        let mut progress = |done, total| job.progress(Phase::Loading, done, total);
-        let mut dump_result = repository.dump(copy, &mut input, &mut progress);
-        if dump_result.is_ok() && input.bytes != copy.size_bytes {
-            let why = format!("the dump has {} bytes instead of {}", input.bytes, copy.size_bytes);
-            dump_result = Err(Fault::new(Cause::Damaged, why));
-        }
+        let dump_result = write(&mut input);
         if dump_result.is_ok() {
             // Sending fails if the command has already exited after the last byte, which is no error.
             let _ = input.stream.send(&Message::End);
@@ -78,15 +89,14 @@ pub fn load(job: &Context<'_>, part: &Part, copy: &GoodCopy, task: ObjectId, scr
             return Err(Fault::new(Cause::DumpFailed, "the load command has not read all of the dump"));
         }
         dump_result?;
-        command_result?;
-        Ok(Outcome::Done)
+        command_result
     })
 }
 
-/// A dump or load command that runs in a task. Dropping this value kills the command.
-struct TaskCommand {
-    stream: Stream,
-    /// The word for the command in messages: `dump` or `load`.
+/// A command that runs in a task, or in the twin of a trial. Dropping this value kills the command.
+pub struct TaskCommand {
+    pub stream: Stream,
+    /// The word for the command in messages, such as `dump` or `load`.
     role: &'static str,
     /// The last bytes of the command's standard error, for messages.
     stderr: Vec<u8>,
@@ -95,8 +105,8 @@ struct TaskCommand {
 impl TaskCommand {
     /// Asks the shim to start the command in the task. The shim runs it through a separate helper process, which kills
     /// the command if this process dies.
-    fn start(job: &Context<'_>, task: ObjectId, role: &'static str, script: &str) -> Result<Self, Fault> {
-        let spec = ExecSpec { argv: argv(script), ..ExecSpec::default() };
+    pub fn start(job: &Context<'_>, task: ObjectId, role: &'static str, argv: Vec<String>) -> Result<Self, Fault> {
+        let spec = ExecSpec { argv, ..ExecSpec::default() };
         let unreachable =
             |error: io::Error| Fault::new(Cause::Interrupted, format!("cannot reach the shim: {}", describe(&error)));
         let connection = UnixStream::connect(Layout::current().jobs_socket()).map_err(unreachable)?;
@@ -107,6 +117,14 @@ impl TaskCommand {
         let command_stream = stream.clone();
         job.stream.on_close(move || command_stream.close());
         Ok(Self { stream, role, stderr: Vec::new() })
+    }
+
+    /// Gives the command no input, and waits until it has exited with 0.
+    pub fn finish(mut self) -> Result<(), Fault> {
+        // If the command has already ended, `next` reports how.
+        let _ = self.stream.send(&Message::End);
+        while self.next()?.is_some() {}
+        Ok(())
     }
 
     /// Returns the next piece of the command's output, or `None` once the command has exited with 0.
@@ -186,7 +204,7 @@ impl Read for Output {
 }
 
 /// Writes to the standard input of a load command.
-struct Input {
+pub struct Input {
     stream: Stream,
     bytes: u64,
     /// The number of bytes that were written after the command had ended.
@@ -213,7 +231,7 @@ impl io::Write for Input {
 /// Returns the command line that runs `script` with the shell option `pipefail`, if the task's `sh` or `bash` supports
 /// it. Without `pipefail`, `pg_dump | gzip` succeeds when `pg_dump` fails. Debian's `sh` lacks the option before Debian
 /// 13.
-fn argv(script: &str) -> Vec<String> {
+pub fn argv(script: &str) -> Vec<String> {
     // This shell code chooses the shell. It receives `script` as `$1`.
     let choose = r#"(set -o pipefail) 2>/dev/null && exec sh -o pipefail -c "$1"
 command -v bash >/dev/null && exec bash --posix -o pipefail -c "$1"

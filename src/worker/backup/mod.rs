@@ -4,8 +4,8 @@
 //!
 //! Not here: when a job runs (`manager::backup`), and how restic is called (`restic`).
 //!
-//! Invariants: a node runs only one job at a time that saves, removes or checks copies. Other kinds of job, such as a
-//! restore, run in parallel with it.
+//! Invariants: a node runs only one job at a time that saves, removes, checks or tries copies. Other kinds of job, such
+//! as a restore, run in parallel with it.
 //!
 //! | part | charter |
 //! |---|---|
@@ -17,6 +17,7 @@
 //! | `save` | **saves volumes** |
 //! | `swarm` | saves the swarm's state and its pushed images |
 //! | `restore` | stages a copy beside its volume, and puts it in place |
+//! | `trial` | restores copies into a scratch directory, and starts a twin of their service on them |
 
 mod command;
 mod context;
@@ -27,6 +28,7 @@ mod save;
 mod swarm;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod upkeep;
 
 use std::fs::{DirBuilder, File};
@@ -38,8 +40,10 @@ use std::time::Duration;
 
 use self::context::{Context, is_lost};
 pub use self::pause::guard as guard_pause;
+pub use self::trial::sweep as sweep_trials;
 use crate::executor::stores::StoreSetup;
 use crate::restic::{self, Restic};
+use crate::shim::layout::Layout;
 use skep_base::sys::error::describe;
 use skep_base::sys::thread;
 use skep_base::types::workload::backup::order::{Event, Job, Order, Outcome};
@@ -85,7 +89,10 @@ fn answer(stream: &Stream, run: impl FnOnce() -> Result<Outcome, Fault>) {
 fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetup>) -> Result<Outcome, Fault> {
     let access = order.access.as_ref().ok_or_else(|| Fault::new(Cause::Other, "the order names no repository"))?;
     let is_in_daemon = setup.is_none();
-    let needs_tasks_or_volumes = matches!(order.job, Job::Save(_) | Job::Restore { .. } | Job::Load { .. });
+    let needs_tasks_or_volumes = match &order.job {
+        Job::Trial(trial) => !trial.is_of_swarm(),
+        job => matches!(job, Job::Save(_) | Job::Restore { .. } | Job::Load { .. }),
+    };
     if is_in_daemon && needs_tasks_or_volumes {
         return Err(Fault::new(Cause::Other, "the node's executors have no way to reach into tasks and volumes"));
     }
@@ -93,13 +100,19 @@ fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetu
     let work_dir = data_dir.join(WORK_DIR);
 
     // Jobs of these kinds run one at a time on a node. The lock also allows them to use restic's shared cache.
-    let is_exclusive =
-        matches!(order.job, Job::Save(_) | Job::SaveSwarm { .. } | Job::Forget { .. } | Job::Check { .. });
+    let is_exclusive = matches!(
+        order.job,
+        Job::Save(_) | Job::SaveSwarm { .. } | Job::Forget { .. } | Job::Check { .. } | Job::Trial(_)
+    );
     let _lock = if is_exclusive { Some(lock_work_dir(&work_dir)?) } else { None };
     let watched_stream = stream.clone();
     let is_cancelled = move || is_lost(&watched_stream);
     let mut restic = Restic::new(access, Some(&work_dir), is_cancelled)?;
-    if is_exclusive {
+    if matches!(order.job, Job::Trial(_)) {
+        // A trial gets no shared cache, which would hide files that the repository has lost.
+        let dir = Layout::of(data_dir).root;
+        restic.use_for_trial(move || if needs_tasks_or_volumes { trial::check_room(&dir, 0) } else { Ok(()) });
+    } else if is_exclusive {
         restic.share_cache();
     }
     if !is_in_daemon {
@@ -123,6 +136,7 @@ fn dispatch(job: &Context<'_>, ordered: &Job) -> Result<Outcome, Fault> {
     match ordered {
         Job::Save(save) => save::run(job, save),
         Job::Probe { creates } => upkeep::probe(job, *creates),
+        Job::Trial(order) => trial::run(job, order),
         Job::Find => upkeep::find(job),
         Job::Load { part, copy, task, command } => command::load(job, part, copy, *task, command),
         Job::List { part } => upkeep::list(job, part),

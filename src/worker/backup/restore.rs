@@ -106,7 +106,7 @@ fn stage_empty(
 
 /// Checks that the restored directory or file `top` lies inside `download`, and has at least `expected_bytes`. The path
 /// `top` comes from the repository, so it could point to other files of the node through `..` or a symbolic link.
-fn check(top: &Path, download: &Path, expected_bytes: u64) -> Result<(), Fault> {
+pub(super) fn check(top: &Path, download: &Path, expected_bytes: u64) -> Result<(), Fault> {
     let damaged = |why: String| Fault::new(Cause::Damaged, why).with_hint("--at chooses another backup");
     // Resolving `top` must change nothing in the part of its path that is below `download`.
     let is_inside = if let Ok(real_download) = download.canonicalize()

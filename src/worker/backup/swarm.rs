@@ -146,7 +146,7 @@ impl Read for Incoming<'_> {
 
 const STATE_FILE: &str = "swarm.skep";
 /// The directory with the blobs of pushed images, inside a manager's data directory.
-const BLOBS_DIR: &str = "blobs";
+pub const BLOBS_DIR: &str = "blobs";
 /// The largest number of unneeded blobs that a backup excludes by name. Unneeded blobs beyond that number are saved
 /// too.
 const MAX_PATTERNS: usize = 1000;

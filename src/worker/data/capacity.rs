@@ -8,14 +8,17 @@ use skep_base::types::workload::stream::{Capacity, MachineUsage, Message};
 
 /// Returns the answer to a request for the machine's usage.
 pub fn answer(data_dir: &Path) -> Message {
-    let memory = fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_memory(&text));
     // Errors are dropped, because the thread `disks` already warns of a directory that cannot be measured.
     let directories = disks::directories(data_dir, drop);
     let capacities = disks::measure(&directories)
         .into_iter()
         .map(|disk| Capacity { free_bytes: disk.space.free_bytes, total_bytes: disk.space.total_bytes });
-    let usage = MachineUsage { memory, disk: fullest(capacities) };
+    let usage = MachineUsage { memory: memory(), disk: fullest(capacities) };
     Message::Json(serde_json::json!(usage).to_string())
+}
+
+pub fn memory() -> Option<Capacity> {
+    parse_memory(&fs::read_to_string("/proc/meminfo").ok()?)
 }
 
 /// Parses the format of proc_meminfo(5), in which `kB` means KiB.

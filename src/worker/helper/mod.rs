@@ -74,6 +74,7 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
         [role, until_ms] if role == "thaw" => {
             until_ms.to_string_lossy().parse().map(backup::guard_pause).map_err(io::Error::other)
         }
+        [role] if role == "sweep-trials" => backup::sweep_trials(),
         [role] if role == "job" => answer(),
         _ => Err(io::Error::other("only the shim runs this command")),
     };
@@ -178,7 +179,9 @@ fn execute(task: ObjectId, spec: &ExecSpec, stream: &Stream) -> Result<Message, 
     started.map_or_else(|why| Ok(Message::NotStarted(why)), |program| exec::serve(program, &target, stream))
 }
 
-/// Makes a task's bundle the working directory.
+/// Makes the bundle of a task or a twin the working directory.
 fn enter(task: ObjectId) -> Result<(), String> {
-    std::env::set_current_dir(format!("tasks/{task}")).map_err(cannot("find the container"))
+    let layout = Layout::current();
+    let dir = if layout.trial(task).exists() { layout.trial(task) } else { layout.task(task) };
+    std::env::set_current_dir(dir).map_err(cannot("find the container"))
 }

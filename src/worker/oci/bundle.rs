@@ -53,7 +53,7 @@ pub struct Plan {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkPlan {
-    /// `None` on the host's network.
+    /// `None` on the host's network. An empty path asks for a new namespace, which has only a loopback.
     pub namespace: Option<PathBuf>,
     /// Its address on the link to the host.
     pub address: Option<std::net::Ipv4Addr>,

@@ -184,7 +184,8 @@ impl Linux {
     pub fn new(cgroup: &Path, network: Option<&Path>) -> Self {
         let has_cgroup_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
         let own = ["mount", "pid", "ipc", "uts"].into_iter().chain(has_cgroup_v2.then_some("cgroup"));
-        let joined = network.map(|path| Namespace { kind: "network", path: Some(path.to_owned()) });
+        let joined =
+            network.map(|path| Namespace { kind: "network", path: (path != Path::new("")).then(|| path.to_owned()) });
         let throttles = (0..).map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/thermal_throttle"));
         let mut sysctl = Vec::new();
         if network.is_some() {

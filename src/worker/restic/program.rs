@@ -27,9 +27,13 @@ pub struct Restic {
     /// When the job began. The job's time limit is measured from this moment.
     pub(super) began: Instant,
     pub(super) uses_cgroups: bool,
+    /// In a trial, this function fails once restic must stop filling the disk.
+    pub(super) trial_check: Option<Box<RoomCheck>>,
     /// The parts in which skep has stopped a restic that takes a lock. Such a restic may have left its lock behind.
     pub(super) interrupted_parts: Mutex<BTreeSet<Part>>,
 }
+
+type RoomCheck = dyn Fn() -> Result<(), Fault> + Send + Sync;
 
 /// A version of restic, as its major, minor and patch numbers.
 pub type Version = [u32; 3];
@@ -60,6 +64,7 @@ impl Restic {
             is_cancelled,
             began: monotonic(),
             uses_cgroups: false,
+            trial_check: None,
             interrupted_parts: Mutex::default(),
         })
     }
@@ -85,9 +90,19 @@ impl Restic {
         self.uses_cgroups = true;
     }
 
+    /// Makes restores verify their files, with the priority and the limits of a backup. They end once `check` fails.
+    pub fn use_for_trial(&mut self, check: impl Fn() -> Result<(), Fault> + Send + Sync + 'static) {
+        self.trial_check = Some(Box::new(check));
+    }
+
+    /// Returns when the job's time limit is reached.
+    pub fn deadline(&self) -> Instant {
+        self.began + self.time_limit()
+    }
+
     /// Returns restic's memory limit. The default is half of the node's memory. If that is less than
     /// [`USUAL_MEMORY_BYTES`], the default is raised to that size, but never above three quarters of the node's memory.
-    pub(super) fn memory_bytes(&self) -> u64 {
+    pub fn memory_bytes(&self) -> u64 {
         let machine = rustix::system::sysinfo();
         #[allow(clippy::useless_conversion)] // `totalram` has 32 bits on some architectures.
         let total_bytes = u64::from(machine.totalram) * u64::from(machine.mem_unit);

@@ -275,6 +275,9 @@ impl Repository<'_> {
     ) -> Result<(), Fault> {
         let mut arguments = words(&["restore", "--json", checked_id(id)?, "--target"]);
         arguments.push(std::path::absolute(target).map_err(cannot_run)?.into());
+        if self.restic.trial_check.is_some() {
+            arguments.push("--verify".into());
+        }
         // `--sparse` exists since restic 0.15 (restic's changelog of 0.15.0, issue 79).
         if self.restic.version >= [0, 15, 0] {
             arguments.push("--sparse".into());
@@ -409,6 +412,12 @@ impl Repository<'_> {
     /// meanwhile. If restic cannot get the lock and has written no output yet, the command is run again with
     /// `--no-lock`.
     fn read(&self, call: Call<'_>, progress: &mut dyn FnMut(&Activity)) -> Result<Ended, Fault> {
+        // The leader runs no prune during a trial. A lock would stay if the trial was killed.
+        if self.restic.trial_check.is_some() {
+            let mut call = Call { kind: Kind::Background, ..call };
+            call.arguments.push("--no-lock".into());
+            return self.succeed(&call, progress);
+        }
         let mut call = Call { kind: Kind::Restoring, locks: true, ..call };
         let ended = run::run(self.restic, &self.part, self.password, &call, progress)?;
         if ended.code == Some(0) {

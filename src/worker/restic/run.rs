@@ -465,6 +465,9 @@ fn check_may_go_on(restic: &Restic, call: &Call<'_>, now: Instant) -> Result<(),
     if call.pipe_thread.is_some_and(|pipe_thread| pipe_thread.has_failed.load(SeqCst)) {
         return Err(cancelled());
     }
+    if let Some(check) = &restic.trial_check {
+        check()?;
+    }
     if call.deadline.is_some_and(|deadline| now >= deadline) {
         return Err(Fault::new(Cause::TimedOut, "restic has not finished in time"));
     }

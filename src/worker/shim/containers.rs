@@ -7,7 +7,7 @@ use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -210,6 +210,11 @@ pub fn assigned_ports(data_dir: &Path) -> BTreeSet<u16> {
     let records = layout.task_ids().into_iter().flatten().filter_map(|id| Record::load(&layout.task(id)));
     let of_tasks = records.filter(|it| !it.status.state.is_terminal()).flat_map(|it| it.status.ports);
     reserved.chain(of_tasks).filter_map(|port| port.published_port.try_into().ok()).collect()
+}
+
+/// Returns the directory with the secrets and configs of a container, if it has any.
+pub fn files_of(layout: &Layout, task: ObjectId) -> Option<PathBuf> {
+    Saved::load(layout, task)?.reservation.files
 }
 
 fn is_in_container(process: &ContainerProcess) -> bool {

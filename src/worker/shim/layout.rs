@@ -66,6 +66,15 @@ impl Layout {
         self.root.join("trash")
     }
 
+    /// Has a directory for each trial of a backup. It lies as deep as [`Self::tasks`], because it holds bundles too.
+    pub fn trials(&self) -> PathBuf {
+        self.root.join("trials")
+    }
+
+    pub fn trial(&self, id: ObjectId) -> PathBuf {
+        self.trials().join(id.to_string())
+    }
+
     pub fn log(&self) -> PathBuf {
         self.root.join("log")
     }

@@ -23,6 +23,7 @@
 //!                   runtime/      the OCI runtime's state of the built-in containers
 //!                   filters/      the seccomp filters that crun has compiled (`oci::filters`)
 //!                   trash/        files of containers that are being deleted
+//!                   trials/ID/    the restored files and the twin of a trial (`backup::trial`)
 //!                   jobs.socket   privileged work for the daemon (`jobs`)
 //!                   https.socket  what an entry node serves (`https`); `entry` exists while the daemon may have sent any
 //!                   https/        the pids and admin sockets of HAProxy, and no configuration or key
@@ -106,7 +107,7 @@ mod volumes;
 
 pub use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 pub(crate) use client::{ContainerObserver, ShimHandle};
-pub use containers::assigned_ports;
+pub use containers::{assigned_ports, files_of};
 pub use daemon_ports::reclaim as reclaim_ports;
 pub(crate) use journal::JournalFields;
 pub use manager_access::ManagerAccess;

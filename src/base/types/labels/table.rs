@@ -222,6 +222,20 @@ table! {
         page: Some("reference/volumes.md#backups"),
     };
 
+    BACKUP_TEST: Option<String> = Label {
+        key: "skep.backup.test",
+        reader: Reader::new(backup::labels::command, || None),
+        level: backup::trial::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "COMMAND|off",
+        example: "psql -U postgres -d shop -c 'table orders limit 1'",
+        default: "only a dump starts a copy",
+        help: "The command that must succeed in a trial's copy of the service. It runs with `sh -c`, after a dump was loaded. With `off`, a trial starts no copy.",
+        set_by: None,
+        page: Some("reference/volumes.md#trials"),
+    };
+
     BACKUP_DUMP_VOLUME: Option<String> = Label {
         key: "skep.backup.dump.volume",
         reader: Reader::new(|text| mount(text, true).map(Some), || None),

@@ -2,7 +2,7 @@
 //!
 //! The stored objects are in [`super::object`]. The types here are computed when they are read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -187,6 +187,17 @@ impl Task {
     /// Docker's full name of a task: `SERVICE.SLOT.ID`.
     pub fn full_name(&self) -> String {
         format!("{}.{}.{}", self.service_annotations.name, self.slot_name(), self.id)
+    }
+
+    /// Returns the names that the task has on its networks.
+    #[doc(hidden)]
+    pub fn own_names(&self) -> BTreeSet<String> {
+        let aliases = self.spec.networks.iter().flat_map(|network| &network.aliases);
+        let mut names = BTreeSet::from([self.full_name()]);
+        for name in aliases.chain([&self.service_annotations.name]) {
+            names.extend([name.clone(), format!("{name}.{}", self.slot), format!("tasks.{name}")]);
+        }
+        names
     }
 
     /// The id under which the Docker API shows a process as a container: its own in hexadecimal, twice.

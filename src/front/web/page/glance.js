@@ -12,6 +12,7 @@ const PROBLEMS = {
   failed: "last backup failed",
   overdue: "overdue",
   check_failed: "check failed",
+  trial_failed: "trial failed",
   retention_failed: "old backups stay",
   unsaved: "no backup",
 };
@@ -116,10 +117,11 @@ export function createLink({ address, url }) {
 const drawBackups = card("backups", {
   key: byPosition,
   create: () => element("li", "heading", element("b", "name"), element("span", "state"), element("span", "muted")),
-  update({ children: [title, state, age] }, { name, age_ms, problem }) {
+  update({ children: [title, state, age] }, { name, age_ms, trial, trial_age_ms, problem }) {
     setText(title, name);
     setText(state, problem === null ? "" : (PROBLEMS[problem] ?? "has a problem"));
-    setText(age, age_ms !== null ? `${duration(age_ms)} old` : problem === "unsaved" ? "" : "no backup yet");
+    const tried = !trial || trial === "not_tried" ? "not tried" : `trial: ${trial} ${duration(trial_age_ms)} ago`;
+    setText(age, age_ms !== null ? `${duration(age_ms)} old · ${tried}` : problem === "unsaved" ? "" : "no backup yet");
   },
 });
 

@@ -4,6 +4,7 @@ use crate::backup::{judge, settings};
 use skep_base::sys::metrics_text::write_family;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, ProblemKind};
+use skep_base::types::workload::backup::trial::TrialResult;
 use skep_consensus::store::State;
 
 /// Returns the metrics in Prometheus's text format. The text is empty while backups are off.
@@ -45,7 +46,7 @@ fn text(status: &BackupStatus) -> String {
 /// Computes the value of one metric for a part. `None` leaves the part out of that metric.
 type Figure = fn(&PartStatus) -> Option<f64>;
 
-const FAMILIES: [(&str, Figure); 6] = [
+const FAMILIES: [(&str, Figure); 9] = [
     ("skep_backup_age_seconds", |part| Some((part.age_ms? / 1000) as f64)),
     ("skep_backup_check_failed", |part| {
         Some(u8::from(part.has(ProblemKind::CheckFailed) || part.has(ProblemKind::Damaged)).into())
@@ -54,6 +55,13 @@ const FAMILIES: [(&str, Figure); 6] = [
     ("skep_backup_overdue", |part| Some(u8::from(part.has(ProblemKind::Overdue)).into())),
     ("skep_backup_pause_seconds", |part| Some(part.last_good()?.pause_ms as f64 / 1e3)),
     ("skep_backup_size_bytes", |part| Some(part.last_good()?.size_bytes as f64)),
+    ("skep_backup_trial_failed", |part| Some(u8::from(part.has(ProblemKind::TrialFailed)).into())),
+    ("skep_backup_trial_stage", |part| match part.trial().map(|trial| trial.result) {
+        Some(TrialResult::Started) => Some(2.0),
+        Some(TrialResult::Restored) => Some(1.0),
+        Some(TrialResult::Failed | TrialResult::NotTried) | None => Some(0.0),
+    }),
+    ("skep_backup_trial_timestamp_seconds", |part| Some((part.trials()?.passed_at?.0 / 1000) as f64)),
 ];
 
 #[cfg(test)]

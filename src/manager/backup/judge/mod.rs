@@ -186,6 +186,12 @@ impl Judge {
                 damage,
             ));
         }
+        if let Some(trial) = &state.trials.failed
+            && let Some(fault) = &trial.reason
+        {
+            let headline = format!("the backup of {name} failed its trial {}", ago(trial.ended, self.now));
+            problems.push(fault_problem(ProblemKind::TrialFailed, &headline, fault));
+        }
         if let Some(save) = &state.last_save
             && let Some(fault) = &save.retention_fault
         {

@@ -169,7 +169,7 @@ fn a_client_asks_only_for_what_can_run_and_cannot_forge_a_good_copy() {
     let swarm = &mut Swarm::new();
     swarm.pin("data", 3);
     let ask = |swarm: &Swarm, name: &str, work| {
-        let request = BackupRequest { part: part(name), work, is_forced: false };
+        let request = BackupRequest::new(part(name), work, false);
         BackupRequest::check_write(&swarm.state(), None, Some(&request)).err().map(|status| status.code)
     };
     let refused = Some(Code::FailedPrecondition);

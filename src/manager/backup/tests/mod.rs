@@ -5,6 +5,7 @@ mod evidence;
 mod labels;
 mod losses;
 mod swarm;
+mod trials;
 
 use self::swarm::*;
 use crate::records;

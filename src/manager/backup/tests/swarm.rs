@@ -18,6 +18,7 @@ use skep_base::types::object::{
 };
 use skep_base::types::workload::backup::order::{Event, Job, Order, Outcome, Progress, Reply};
 use skep_base::types::workload::backup::repository::{GoodCopy, Location, Part, RecoveryKey};
+use skep_base::types::workload::backup::trial::{TrialResult, Verdict};
 use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Cause, Fault, Method, Work};
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::{
@@ -50,6 +51,8 @@ pub struct Nodes {
     /// How long the live pass and the pause take.
     pub copy_ms: u64,
     pub pause_ms: u64,
+    /// How much longer than a live pass a trial takes.
+    pub trial_ms: u64,
     /// A job whose description begins with the key fails.
     pub faults: BTreeMap<&'static str, Cause>,
     /// A backup with this volume fails because of it.
@@ -170,7 +173,7 @@ impl Swarm {
     }
 
     pub fn ask(&mut self, name: &str, work: Work, is_forced: bool) {
-        self.put(&BackupRequest { part: part(name), work, is_forced });
+        self.put(&BackupRequest::new(part(name), work, is_forced));
     }
 
     #[track_caller]
@@ -263,6 +266,10 @@ impl JobRunner for Arc<Mutex<Nodes>> {
             Job::SaveSwarm { .. } => ("save", saved(1, 0)),
             Job::Forget { .. } => ("forget", Event::Ended(Ok(Outcome::Done))),
             Job::Check { percent: 0, .. } => ("packs", Event::Ended(Ok(Outcome::Done))),
+            Job::Trial(order) => {
+                let result = if order.twin.is_some() { TrialResult::Started } else { TrialResult::Restored };
+                ("try", Event::Ended(Ok(Outcome::Tried(vec![Verdict::reached(result); parts.len()]))))
+            }
             _ => ("check", Event::Ended(Ok(Outcome::Done))),
         };
         let names = parts.iter().map(|it| it.as_str().trim_start_matches("volume-")).collect::<Vec<_>>().join("+");
@@ -279,7 +286,8 @@ impl JobRunner for Arc<Mutex<Nodes>> {
                 Event::Progress(Progress { done_bytes, ..Progress::default() }),
             ));
         }
-        nodes.events.push((nodes.now_ms + nodes.copy_ms, id, first));
+        let trial_ms = if verb == "try" { nodes.trial_ms } else { 0 };
+        nodes.events.push((nodes.now_ms + nodes.copy_ms + trial_ms, id, first));
         nodes.started.push(text);
         nodes.jobs.insert(id, (node, order.job.clone()));
         nodes.orders.push(order);

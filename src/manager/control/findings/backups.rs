@@ -67,10 +67,13 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {
         };
         round.verdicts.insert(key, verdict);
 
-        let schedule_key = FindingKey::BackupSchedule(part.part.to_string());
-        let notice = slow_backup(state, part);
-        if notice.is_some() || round.open.contains_key(&schedule_key) {
-            round.conclude_undated(schedule_key, notice);
+        for (key, notice) in [
+            (FindingKey::BackupSchedule(part.part.to_string()), slow_backup(state, part)),
+            (FindingKey::BackupTrials(part.part.to_string()), untried_backup(state, &status, part)),
+        ] {
+            if notice.is_some() || round.open.contains_key(&key) {
+                round.conclude_undated(key, notice);
+            }
         }
     }
 
@@ -124,11 +127,12 @@ fn repository_works(status: &BackupStatus) -> bool {
     has_working_part && !status.saved().flat_map(|part| &part.problems).any(is_repository_problem)
 }
 
-/// Returns when the last backup or check of `part` ended, or 0. If `part` is failing, it has failed since then.
+/// Returns when the last backup, check or failed trial of `part` ended, or 0. If `part` is failing, it has failed since then.
 fn last_attempt_ms(part: &PartStatus) -> u64 {
     let Some(state) = &part.state else { return 0 };
     let attempts = [&state.last_save, &state.last_check].into_iter().flatten();
-    attempts.map(|attempt| attempt.ended.0).max().unwrap_or(0)
+    let failed_trial_ms = state.trials.failed.as_ref().map(|trial| trial.ended.0);
+    attempts.map(|attempt| attempt.ended.0).chain(failed_trial_ms).max().unwrap_or(0)
 }
 
 /// Returns whether the leader soon retries a backup that fails for this cause.
@@ -159,6 +163,7 @@ fn failed_backup(state: &State, part: &PartStatus, problem: &Problem) -> Finding
         ProblemKind::Overdue => format!("the backup of {what} is overdue"),
         ProblemKind::CheckFailed => format!("the check of the backups of {what} has failed"),
         ProblemKind::Damaged => format!("backups of {what} are damaged or gone"),
+        ProblemKind::TrialFailed => format!("the backup of {what} has failed its trial"),
         ProblemKind::RetentionFailed => format!("old backups of {what} are not removed"),
         ProblemKind::Unsaved => format!("{what} is not backed up"),
         ProblemKind::Failed | ProblemKind::Other => format!("the backup of {what} has failed"),
@@ -188,6 +193,19 @@ fn slow_backup(state: &State, part: &PartStatus) -> Option<Finding> {
     Some(Finding::new(Cause::SlowBackup, subject_of(state, part), summary, hint.to_owned()))
 }
 
+/// Returns the notice that no trial of a part was possible for a month, although trials are on.
+fn untried_backup(state: &State, status: &BackupStatus, part: &PartStatus) -> Option<Finding> {
+    let trials = part.trials()?;
+    let are_on = status.settings.as_ref()?.trial_limit_bytes.is_some() && !status.is_on_standby;
+    if !are_on || status.now.0.saturating_sub(trials.untried_since?.0) < UNTRIED_MS {
+        return None;
+    }
+    let summary = format!("the backup of {} was not tried for a month", part.name);
+    let hint = format!("`skep backup ls` says why, and `skep backup test {}` tries it now", quoted(&part.name));
+    let detail = trials.last.as_ref()?.reason.as_ref()?.message.clone();
+    Some(Finding { detail, ..Finding::new(Cause::UntriedBackup, subject_of(state, part), summary, hint) })
+}
+
 fn subject_of(state: &State, part: &PartStatus) -> Subject {
     let mut subject = Subject::default();
     if !part.hostname.is_empty() {
@@ -207,6 +225,7 @@ fn backup_hint(problem: &Problem, name: Option<&str>) -> String {
         (ProblemKind::AwaitsLoad | ProblemKind::Unsaved, _) => return problem.hint.clone().unwrap_or_default(),
         (ProblemKind::CheckFailed | ProblemKind::Damaged, Some(name)) => format!("`skep backup check {name}`"),
         (ProblemKind::CheckFailed | ProblemKind::Damaged, None) => "`skep backup check`".to_owned(),
+        (ProblemKind::TrialFailed, Some(name)) => format!("`skep backup test {name}`"),
         (_, Some(name)) => format!("`skep backup now {name}`"),
         (_, None) => "`skep backup now`".to_owned(),
     };
@@ -238,10 +257,12 @@ const fn describe_cause(cause: backups::Cause) -> Option<&'static str> {
         Writer => "a task that writes to it cannot be paused",
         DumpFailed => "the dump command fails",
         Damaged => "the repository is damaged",
-        Busy | Interrupted | NodeDown | Held | AwaitsLoad | Other => return None,
+        TwinFailed => "a copy of its service fails on the restored data",
+        Busy | Interrupted | NodeDown | Held | AwaitsLoad | Untestable | Other => return None,
     })
 }
 
 /// While a backup job runs on a node, the overdue backups of that node are not reported, for at most this time.
 /// The limit keeps a hanging job from hiding them for ever.
 const EXCUSED_JOB_MS: u64 = 3_600_000;
+const UNTRIED_MS: u64 = 30 * 86_400_000;

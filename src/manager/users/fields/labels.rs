@@ -120,6 +120,7 @@ const FREE_IN_PREVIEWS: &[&Label] = &[
     &BACKUP_MAX_PAUSE,
     &BACKUP_PATHS,
     &BACKUP_SCHEDULE,
+    &BACKUP_TEST,
     &DISPOSABLE_VOLUMES,
     &REPLICATED_VOLUMES,
 ];
@@ -138,6 +139,7 @@ mod tests {
         &BACKUP_MAX_PAUSE,
         &BACKUP_PATHS,
         &BACKUP_SCHEDULE,
+        &BACKUP_TEST,
         // The label gives the tasks a private key.
         &CERTIFICATE,
         &DEVICES,

@@ -37,7 +37,7 @@ impl Choice {
     }
 }
 
-/// Parses the value of `skep.backup.dump` or `skep.backup.load`.
+/// Parses the value of `skep.backup.dump`, `skep.backup.load` or `skep.backup.test`.
 pub fn command(text: &str) -> Result<Option<String>, String> {
     let is_valid = (1..=MAX_COMMAND_BYTES).contains(&text.len()) && !text.contains('\0');
     if !is_valid {

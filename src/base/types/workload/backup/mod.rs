@@ -18,6 +18,7 @@ pub mod loss;
 pub mod order;
 pub mod repository;
 pub mod status;
+pub mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,6 +62,9 @@ pub struct BackupSettings {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_append_only: bool,
     pub limits: Limits,
+    /// The size up to which parts are tried without a request. With `None`, as in settings from before 0.6.0, none is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trial_limit_bytes: Option<u64>,
 }
 
 impl BackupSettings {
@@ -163,6 +167,8 @@ pub struct BackupState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub packs_checked_at: Option<Timestamp>,
     pub running: Option<Running>,
+    #[serde(skip_serializing_if = "trial::Trials::is_empty")]
+    pub trials: trial::Trials,
     /// The claim generation at which a restore emptied the volume in order to load a dump. Loading the dump clears this
     /// field. Until then, the volume is not backed up if its claim has this generation or a later one.
     pub awaits_load_from: Option<u64>,
@@ -266,16 +272,18 @@ pub struct Running {
     pub progress: order::Progress,
 }
 
-/// The two kinds of job that a user can request: a backup, or a check.
+/// The kinds of job that a user can request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Work {
     #[default]
     Save,
     Check,
+    /// No record has this value, because released clients could not read it.
+    Trial,
 }
 
-/// A request of `skep backup now` or `skep backup check` for one part.
+/// A request of `skep backup now`, `check` or `test` for one part.
 ///
 /// A request is answered only by a job that began after the request was written. The leader removes the request in the
 /// same change that stores the outcome of that job.
@@ -287,13 +295,32 @@ pub struct BackupRequest {
     /// Whether `--force` was given. A volume is then saved even if it has become empty, or still waits for its dump to
     /// be loaded.
     pub is_forced: bool,
+    /// Whether a trial is wanted. `work` is then [`Work::Check`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_trial: bool,
+}
+
+impl BackupRequest {
+    pub fn new(part: Part, wanted: Work, is_forced: bool) -> Self {
+        let is_trial = wanted == Work::Trial;
+        Self { part, work: if is_trial { Work::Check } else { wanted }, is_forced, is_trial }
+    }
+
+    pub const fn wanted(&self) -> Work {
+        if self.is_trial { Work::Trial } else { self.work }
+    }
 }
 
 impl Record for BackupRequest {
     const KIND: &'static str = " skep.backup-request";
 
     fn key(&self) -> String {
-        format!("{} {}", if self.work == Work::Save { "save" } else { "check" }, self.part)
+        let verb = match self.wanted() {
+            Work::Save => "save",
+            Work::Check => "check",
+            Work::Trial => "try",
+        };
+        format!("{verb} {}", self.part)
     }
 }
 
@@ -396,6 +423,10 @@ pub enum Cause {
     Held,
     /// The volume was emptied for a dump that has not been loaded.
     AwaitsLoad,
+    /// The twin of a trial has exited, or has failed its health check, its load command or its test.
+    TwinFailed,
+    /// A trial cannot go further with the present settings.
+    Untestable,
     #[default]
     #[serde(other)]
     Other,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::loss::Continuity;
 use super::repository::{GoodCopy, Location, Part};
+use super::trial::{TrialOrder, Verdict};
 use super::{Fault, Limits, Method, Retention};
 use crate::types::object::Sensitive;
 use crate::types::workload::volumes::transfer::{Staging, Subject};
@@ -69,6 +70,8 @@ pub enum Job {
     Restore { part: Part, copy: Box<GoodCopy>, subject: Subject, staging: Staging },
     /// Runs `command` in a task, with a dump as its input. Ends with [`Outcome::Done`].
     Load { part: Part, copy: Box<GoodCopy>, task: ObjectId, command: String },
+    /// Restores copies into scratch directories, and deletes those. Ends with [`Outcome::Tried`].
+    Trial(TrialOrder),
 }
 
 /// Identifies one backup job and the swarm that has ordered it. Each copy that the job makes stores these values.
@@ -179,6 +182,8 @@ pub enum Outcome {
     /// data was moved.
     Installed(Option<String>),
     Done,
+    /// The list has one verdict for each of the trial's copies, in the same order.
+    Tried(Vec<Verdict>),
 }
 
 /// How far a job is.
@@ -201,6 +206,8 @@ pub enum Phase {
     Checking,
     Restoring,
     Loading,
+    Starting,
+    Testing,
     #[default]
     #[serde(other)]
     Opening,
@@ -225,6 +232,7 @@ impl Job {
             Self::Find => vec![Part::swarm(), Part::probe()],
             Self::Save(save) => save.volumes.iter().map(|volume| Part::of_claim(&volume.subject.name)).collect(),
             Self::SaveSwarm { .. } => vec![Part::swarm()],
+            Self::Trial(order) => order.copies.iter().map(|(part, _)| part.clone()).collect(),
             Self::List { part }
             | Self::Forget { part, .. }
             | Self::Check { part, .. }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::coverage::{Cost, Gap};
 use super::repository::{GoodCopy, Part};
+use super::trial::{Trial, Trials};
 use super::{BackupSettings, BackupState, Cause, Method};
 use crate::types::{NodeId, Timestamp};
 
@@ -75,6 +76,7 @@ pub enum ProblemKind {
     /// By the schedule, a newer good copy should exist by now.
     Overdue,
     CheckFailed,
+    TrialFailed,
     /// Backups were found damaged or gone, and no check has read all data since.
     Damaged,
     /// Old copies were not removed.
@@ -104,6 +106,15 @@ impl BackupStatus {
 impl PartStatus {
     pub fn last_good(&self) -> Option<&GoodCopy> {
         self.state.as_ref()?.last_good.as_ref()
+    }
+
+    pub fn trials(&self) -> Option<&Trials> {
+        self.state.as_ref().map(|state| &state.trials)
+    }
+
+    /// Returns a failed trial that no later one has disproved, or else the last trial.
+    pub fn trial(&self) -> Option<&Trial> {
+        self.trials()?.shown()
     }
 
     pub fn has(&self, kind: ProblemKind) -> bool {

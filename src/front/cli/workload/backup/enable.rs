@@ -5,20 +5,19 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::key::KeyFile;
-use super::list;
 use super::source::SourceArgs;
 use super::trial::Trial;
+use super::{list, tried};
 use crate::command::context::CommandContext;
 use crate::command::escape::clean;
 use crate::command::exit::{DONE, Ended, Failure};
 use crate::command::output::{tell, warn};
 use crate::command::parse;
 use crate::command::steps::milliseconds;
-use skep_base::types::api::Filter;
 use skep_base::types::labels::schedule::{Schedule, time_zone};
 use skep_base::types::workload::backup::repository::Location;
-use skep_base::types::workload::backup::{APPEND_ONLY_LEVEL, BackupSettings, HOURLY_LEVEL, Retention};
-use skep_base::types::{Code, Expect, Kind, Object};
+use skep_base::types::workload::backup::{APPEND_ONLY_LEVEL, BackupSettings, HOURLY_LEVEL, Retention, trial};
+use skep_base::types::{Code, Expect};
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {
@@ -36,6 +35,9 @@ pub struct EnableArgs {
     /// When data is read back [default: 0 5 * * 0]
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     check_schedule: Option<String>,
+    /// Try backups of up to this size with each check; 0 turns that off [default: 10GiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse::size)]
+    test_up_to: Option<u64>,
     /// The backups that stay; a period that is not named keeps none [default: last=5,hourly=24,daily=7,weekly=4,monthly=6]
     #[arg(long, value_name = "PERIOD=N,...")]
     keep: Option<Retention>,
@@ -80,7 +82,18 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     let mut settings = args.apply(old_settings.clone());
     // The default schedule is chosen when backups are first enabled, and again when the schedule is unset.
     if stored.is_none() || args.unset.contains(&Setting::Schedule) {
-        settings.is_hourly = supports_hourly_default(context)?;
+        settings.is_hourly = context.swarm_has_level(HOURLY_LEVEL)?;
+    }
+    match args.test_up_to {
+        Some(0) => settings.trial_limit_bytes = None,
+        Some(bytes) => {
+            tried::check_level(context)?;
+            settings.trial_limit_bytes = Some(bytes);
+        }
+        None if stored.is_none() && context.swarm_has_level(trial::LEVEL)? => {
+            settings.trial_limit_bytes = Some(trial::DEFAULT_LIMIT_BYTES);
+        }
+        None => {}
     }
 
     // Test the repository from the nodes, unless the command only changes settings such as the schedule. Such a change
@@ -151,15 +164,6 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     DONE
 }
 
-/// Asks whether the swarm's feature level is high enough for an hourly default schedule.
-fn supports_hourly_default(context: &mut CommandContext) -> Result<bool, Failure> {
-    let has_level =
-        |object: Object| matches!(object, Object::Cluster(cluster) if cluster.feature_level >= HOURLY_LEVEL);
-    // The list has one answer, for the swarm's only cluster object.
-    let answers = context.client.list_as(Kind::Cluster, &Filter::default(), false, context.timeout, has_level)?;
-    Ok(answers.contains(&true))
-}
-
 impl EnableArgs {
     /// Reads the repository's location and the key from the flags and the files that they name. `is_on` says whether
     /// backups are already enabled.
@@ -187,7 +191,7 @@ impl EnableArgs {
     /// Whether a flag sets or unsets a schedule, the time zone, the retention or a limit.
     fn names_settings(&self) -> bool {
         let sets_times = self.schedule.is_some() || self.time_zone.is_some() || self.check_schedule.is_some();
-        let sets_limit = self.memory.is_some() || self.time_limit.is_some();
+        let sets_limit = self.memory.is_some() || self.time_limit.is_some() || self.test_up_to.is_some();
         sets_times || sets_limit || self.keep.is_some() || self.append_only || !self.unset.is_empty()
     }
 

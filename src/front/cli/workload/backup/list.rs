@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{claim_name, find, not_found, with_hint};
+use super::{claim_name, find, not_found, tried, with_hint};
 use crate::command::backup_jobs::{describe_progress, list_copies};
 use crate::command::context::CommandContext;
 use crate::command::escape::clean;
@@ -34,7 +34,7 @@ pub fn parts(context: &mut CommandContext, format: &FormatArg) -> Ended {
     for problem in status.parts.iter().flat_map(|part| &part.problems) {
         warnings += &with_hint(&format!("warning: {}", problem.text), problem.hint.as_ref());
     }
-    let sections = [summary(&status), table(&status), warnings, notes(&status), gaps(&status)];
+    let sections = [summary(&status), table(&status), warnings, notes(&status) + &tried::notes(&status), gaps(&status)];
     context.out.text(&join_sections(&sections))?;
     DONE
 }
@@ -145,6 +145,7 @@ pub fn document(status: &BackupStatus) -> Value {
         "append_only": settings.map(|settings| settings.is_append_only),
         "memory_bytes": settings.map(|settings| settings.limits.memory_bytes),
         "time_limit_ms": settings.map(|settings| settings.limits.timeout_ms),
+        "test_up_to_bytes": settings.map(|settings| settings.trial_limit_bytes),
         "parts": saved,
         "without_backup": unsaved,
     })
@@ -161,6 +162,8 @@ fn format_row(status: &BackupStatus, part: &PartStatus) -> Value {
         "method": part.method,
         "state": state,
         "reason": part.gap.as_ref().map(|gap| &gap.reason),
+        "trial": part.trial().map(|trial| trial.result),
+        "tried_at": part.trial().map(|trial| trial.ended),
         "last_good_at": copy.map(|copy| copy.time),
         "age_seconds": part.age_ms.map(|ms| ms / 1000),
         "size_bytes": copy.map(|copy| copy.size_bytes),
@@ -184,6 +187,8 @@ fn saved_part_json(status: &BackupStatus, part: &PartStatus) -> Value {
         "running": state.map(|state| &state.running),
         "last_save": state.map(|state| &state.last_save),
         "last_check": state.map(|state| &state.last_check),
+        "trial": part.trial(),
+        "trial_running": part.trials().is_some_and(|trials| trials.running.is_some()),
         "problems": part.problems,
     })
 }
@@ -242,6 +247,7 @@ pub fn summary(status: &BackupStatus) -> String {
         ("Repository:", settings.location.shown.clone()),
         ("Schedule:", schedule),
         ("Keep:", if settings.is_append_only { "all (append-only)".to_owned() } else { settings.keep.to_string() }),
+        ("Trials:", tried::setting(settings)),
         ("Limits:", limits.join(", ")),
         ("Standby:", standby.to_owned()),
     ];
@@ -330,6 +336,7 @@ fn table(status: &BackupStatus) -> String {
         ("SIZE", "size"),
         ("PAUSE", "pause"),
         ("CHECKED", "check"),
+        ("TRIED", "trial"),
         ("STATE", "state"),
     ];
     let shown_columns = if status.settings.is_some() { &columns[..] } else { &columns[..3] };
@@ -364,6 +371,7 @@ fn table_row(status: &BackupStatus, part: &PartStatus) -> Value {
         "size": copy.map(|copy| binary_size(copy.size_bytes)),
         "pause": copy.and_then(pause),
         "check": check_cell,
+        "trial": tried::cell(status, part),
         "state": state_cell,
     })
 }

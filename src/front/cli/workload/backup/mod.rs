@@ -7,6 +7,7 @@ mod list;
 mod request;
 pub mod source;
 mod trial;
+mod tried;
 
 use std::path::{Path, PathBuf};
 
@@ -55,6 +56,8 @@ pub enum Command {
     },
     /// Read the backups back from the repository; exits 5 if one is damaged
     Check(request::RequestArgs),
+    /// Restore the newest backups into scratch volumes, and try them; exits 5 if one fails, and 4 if one cannot be tried
+    Test(request::RequestArgs),
     /// Write out the recovery key, which opens all backups
     Key {
         /// A new file, which only you can read, or - for standard output
@@ -70,6 +73,7 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
         Command::Disable { yes } => disable(context, *yes).map_err(cannot("disable", "backups")),
         Command::Now { args, force } => request::run(context, args, Work::Save, *force),
         Command::Check(args) => request::run(context, args, Work::Check, false),
+        Command::Test(args) => request::run(context, args, Work::Trial, false),
         Command::Key { file } => key::write_out(context, file).map_err(cannot("write out", "the recovery key")),
         Command::Ls { name: None, format } => list::parts(context, format).map_err(cannot("list", "backups")),
         Command::Ls { name: Some(name), format } => {

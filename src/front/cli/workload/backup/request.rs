@@ -1,4 +1,4 @@
-//! `skep backup now` and `skep backup check`. Both commands write their requests as records into the store, so a
+//! `skep backup now`, `check` and `test`. These commands write their requests as records into the store, so a
 //! request survives the end of the command and a change of leader.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{find, list, names, not_found, with_hint};
+use super::{find, list, names, not_found, tried, with_hint};
 use crate::command::backup_jobs::describe_progress;
 use crate::command::context::CommandContext;
 use crate::command::error::cannot;
@@ -22,6 +22,7 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
+use skep_base::types::workload::backup::trial::{Trial, TrialResult};
 use skep_base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Work};
 use skep_manager::backup::not_enabled;
 use skep_transport::client::ClientError;
@@ -36,9 +37,13 @@ pub struct RequestArgs {
     detach: bool,
 }
 
-/// Requests a backup or a check of the parts, and waits for the outcomes unless `--detach` is given.
+/// Requests a backup, a check or a trial of the parts, and waits for the outcomes unless `--detach` is given.
 pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forced: bool) -> Ended {
-    let action = if work == Work::Save { "make" } else { "check" };
+    let (action, noun) = match work {
+        Work::Save => ("make", "backup"),
+        Work::Check => ("check", "check"),
+        Work::Trial => ("test", "trial"),
+    };
     let parts = request(context, args, work, is_forced).map_err(cannot(action, "a backup"))?;
     if args.detach {
         if context.out.json {
@@ -61,10 +66,10 @@ pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forc
     if failed.is_empty() {
         return DONE;
     }
-    let noun = if work == Work::Save { "backup" } else { "check" };
     let why = format!("the {noun} of {} failed", names(failed.iter().map(|outcome| &outcome.part)));
     let mut faults = failed.iter().filter_map(|outcome| outcome.attempt.fault.as_ref());
-    if faults.any(|fault| fault.cause == Cause::Damaged) {
+    let mut trials = failed.iter().filter_map(|outcome| outcome.trial.as_ref());
+    if trials.any(|trial| trial.result == TrialResult::Failed) || faults.any(|fault| fault.cause == Cause::Damaged) {
         Err(Failure::damaged(why))
     } else {
         Err(Failure::refused(Code::Unavailable, why))
@@ -80,6 +85,9 @@ fn request(
     is_forced: bool,
 ) -> Result<Vec<PartStatus>, Failure> {
     let status = context.client.backup_status(false, context.timeout)?;
+    if work == Work::Trial {
+        tried::check_level(context)?;
+    }
     let parts = choose(&status, &args.names, work)?;
     // A user who asks for a backup of everything is warned about the data that it will not include.
     let saves_everything = args.names.is_empty() && work == Work::Save;
@@ -88,7 +96,7 @@ fn request(
         warn(context.out.json, &format!("there is no backup of {unsaved:.300}; `skep backup ls` says why"));
     }
     for part in &parts {
-        let request = BackupRequest { part: part.part.clone(), work, is_forced };
+        let request = BackupRequest::new(part.part.clone(), work, is_forced);
         // If it is unknown whether the write has succeeded, write again. A duplicate request does no harm.
         match context.client.put_record(&request, None, context.timeout) {
             Err(ClientError::OutcomeUnknown { .. }) => context.client.put_record(&request, None, context.timeout)?,
@@ -133,7 +141,7 @@ fn choose(status: &BackupStatus, names: &[String], work: Work) -> Result<Vec<Par
 /// Fails if the part cannot be backed up or checked, as `work` says. `name` is what the user has called the part.
 fn check_can_be_requested(name: &str, part: &PartStatus, work: Work) -> Result<(), Failure> {
     // Any part that has a copy can be checked, even if it is no longer saved.
-    if work == Work::Check && part.last_good().is_some() {
+    if work != Work::Save && part.last_good().is_some() {
         return Ok(());
     }
     if let Some(gap) = &part.gap {
@@ -141,7 +149,7 @@ fn check_can_be_requested(name: &str, part: &PartStatus, work: Work) -> Result<(
     }
     match work {
         Work::Save => Ok(()),
-        Work::Check => Err(refusal(format!("{name} has no good backup yet"), MAKES_ONE)),
+        Work::Check | Work::Trial => Err(refusal(format!("{name} has no good backup yet"), MAKES_ONE)),
     }
 }
 
@@ -220,9 +228,9 @@ fn running_lines(status: &BackupStatus, pending: &[PartStatus]) -> Vec<String> {
     for part in &status.parts {
         if awaited.contains(&part.part)
             && let Some(state) = &part.state
-            && let Some(running) = &state.running
+            && let Some(progress) = state.running.as_ref().map(|job| &job.progress).or(state.trials.running.as_ref())
         {
-            lines.push(format!("{}: {}", part.name, describe_progress(&running.progress)));
+            lines.push(format!("{}: {}", part.name, describe_progress(progress)));
         }
     }
     lines
@@ -233,7 +241,7 @@ fn running_lines(status: &BackupStatus, pending: &[PartStatus]) -> Vec<String> {
 fn poll(context: &mut CommandContext, work: Work) -> Result<(BTreeSet<Part>, BackupStatus), ClientError> {
     let requests = context.client.records::<BackupRequest>("", false, context.timeout)?;
     let requests = requests.into_iter().map(|stored| stored.value);
-    let requested = requests.filter(|request| request.work == work).map(|request| request.part).collect();
+    let requested = requests.filter(|request| request.wanted() == work).map(|request| request.part).collect();
     Ok((requested, context.client.backup_status(false, context.timeout)?))
 }
 
@@ -241,6 +249,8 @@ fn poll(context: &mut CommandContext, work: Work) -> Result<(BTreeSet<Part>, Bac
 struct RequestOutcome {
     part: PartStatus,
     attempt: Attempt,
+    /// The trial that `attempt` stands for, if the request was for one.
+    trial: Option<Trial>,
 }
 
 impl RequestOutcome {
@@ -253,15 +263,17 @@ impl RequestOutcome {
         let Some(after) = status.parts.iter().find(|part| part.part == before.part) else {
             return Self::withdrawn(before);
         };
-        let Some(attempt) = last_attempt(after, work) else {
+        let Some(mut attempt) = last_attempt(after, work) else {
             return Self::withdrawn(before);
         };
-        if last_attempt(&before, work) == Some(attempt) {
+        if last_attempt(&before, work).as_ref() == Some(&attempt) {
             return Self::withdrawn(before);
+        }
+        if work == Work::Trial {
+            return Self { part: after.clone(), attempt, trial: tried::last(after).cloned() };
         }
 
         // A successful backup is reported as failed if the repository is known to be damaged.
-        let mut attempt = attempt.clone();
         let known_damage = after.state.as_ref().and_then(|state| state.damage());
         if work == Work::Save
             && attempt.fault.is_none()
@@ -270,19 +282,22 @@ impl RequestOutcome {
             let message = format!("it was saved, but may share the damage of earlier backups: {}", damage.message);
             attempt.fault = Some(Fault { message, ..damage.clone() });
         }
-        Self { part: after.clone(), attempt }
+        Self { part: after.clone(), attempt, trial: None }
     }
 
     /// Returns the outcome of a request that was removed without an attempt.
     fn withdrawn(part: PartStatus) -> Self {
         let fault = Some(Fault::new(Cause::Interrupted, "the request was withdrawn"));
-        Self { part, attempt: Attempt { fault, ..Attempt::default() } }
+        Self { part, attempt: Attempt { fault, ..Attempt::default() }, trial: None }
     }
 
     /// Returns the line that reports the outcome, with its hint.
     fn text(&self, work: Work) -> String {
         let Attempt { began, ended, fault, retention_fault } = &self.attempt;
         let name = &self.part.name;
+        if let Some(trial) = &self.trial {
+            return tried::line(name, trial);
+        }
         if let Some(fault) = fault {
             return with_hint(&format!("{name}: failed: {}", fault.message), fault.hint.as_ref());
         }
@@ -321,17 +336,19 @@ impl RequestOutcome {
             "ok": is_ok,
             "fault": self.attempt.fault,
             "retention_fault": self.attempt.retention_fault,
+            "trial": self.trial,
             "copy": copy.map(|copy| list::copy_row(status, copy)),
         })
     }
 }
 
-/// Returns the part's last backup or its last check, as `work` says.
-fn last_attempt(part: &PartStatus, work: Work) -> Option<&Attempt> {
+/// Returns the part's last backup, check or trial, as `work` says.
+fn last_attempt(part: &PartStatus, work: Work) -> Option<Attempt> {
     let state = part.state.as_ref()?;
     match work {
-        Work::Save => state.last_save.as_ref(),
-        Work::Check => state.last_check.as_ref(),
+        Work::Save => state.last_save.clone(),
+        Work::Check => state.last_check.clone(),
+        Work::Trial => tried::last(part).map(tried::as_attempt),
     }
 }
 
