@@ -12,6 +12,7 @@ mod losses;
 mod mistakes;
 mod recipes;
 mod speed;
+mod trials;
 
 use serde_json::Value;
 

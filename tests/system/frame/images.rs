@@ -82,6 +82,11 @@ impl Image {
         Some(image)
     }
 
+    /// Has `sqlite3`, and only sleeps.
+    pub fn sqlite() -> Option<Self> {
+        Self::of_programs(&["sqlite3"], json!({"Cmd": ["sleep", "86400"]}))
+    }
+
     /// Serves every client, and saves nothing. It also has `redis-cli`.
     pub fn redis() -> Option<Self> {
         let config = json!({"Cmd": ["redis-server", "--protected-mode", "no", "--save", ""]});
