@@ -188,9 +188,7 @@ impl<'a> Pass<'a> {
         };
         let mut saved = BTreeMap::new();
         for covered in self.covered.iter().filter(|it| it.plan.is_ok() && it.node == Some(candidate.node)) {
-            if let Some(copy) = self.newest_copy(&covered.part) {
-                saved.insert(covered.name.as_str(), (covered, copy));
-            }
+            saved.insert(covered.name.as_str(), (covered, self.newest_copy(&covered.part)));
         }
         let twin = twin::order(service, task, &saved)?;
         for part in twin.mounts.iter().filter_map(|mount| mount.part.as_ref()) {

@@ -37,10 +37,11 @@ pub(super) fn test_of(service: &Service) -> Option<String> {
 pub(super) fn order(
     service: &Service,
     task: &Task,
-    saved: &BTreeMap<&str, (&Covered, &GoodCopy)>,
+    saved: &BTreeMap<&str, (&Covered, Option<&GoodCopy>)>,
 ) -> Result<TwinOrder, Fault> {
     let service_name = &service.spec.annotations.name;
-    let refuse = |why: &str| Err(Fault::new(Cause::Untestable, format!("{service_name} {why}")));
+    let hint = "only the files are tried; the label skep.backup.test=off accepts that";
+    let refuse = |why: &str| Err(Fault::new(Cause::Untestable, format!("{service_name} {why}")).with_hint(hint));
     let Some(container) = task.spec.container().filter(|container| !container.is_host()) else {
         return refuse("is a process, which cannot be isolated");
     };
@@ -58,7 +59,7 @@ pub(super) fn order(
             copies_image = !volume.no_copy;
         }
         let part = match saved.get(name.as_str()) {
-            Some((covered, copy)) if copy.method == Method::Dump => {
+            Some((covered, Some(copy))) if copy.method == Method::Dump => {
                 let commands = covered.plan.as_ref().ok().and_then(|plan| plan.dump.as_ref());
                 match commands {
                     Some(commands) if commands.service == *service_name && !copy.is_file && twin.load.is_none() => {
@@ -68,6 +69,7 @@ pub(super) fn order(
                 }
                 Some(Part::of_claim(&name))
             }
+            Some((_, None)) => return Err(Fault::new(Cause::Interrupted, format!("{name} has no good backup yet"))),
             Some(_) => Some(Part::of_claim(&name)),
             None if may_start_empty(mount) => None,
             None if TIME_ZONE_FILES.contains(&mount.target.as_str()) => continue,

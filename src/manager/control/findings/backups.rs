@@ -193,14 +193,14 @@ fn slow_backup(state: &State, part: &PartStatus) -> Option<Finding> {
     Some(Finding::new(Cause::SlowBackup, subject_of(state, part), summary, hint.to_owned()))
 }
 
-/// Returns the notice that no trial of a part was possible for a month, although trials are on.
+/// Returns the notice that no complete trial of a part was possible for a month, although trials are on.
 fn untried_backup(state: &State, status: &BackupStatus, part: &PartStatus) -> Option<Finding> {
     let trials = part.trials()?;
     let are_on = status.settings.as_ref()?.trial_limit_bytes.is_some() && !status.is_on_standby;
     if !are_on || status.now.0.saturating_sub(trials.untried_since?.0) < UNTRIED_MS {
         return None;
     }
-    let summary = format!("the backup of {} was not tried for a month", part.name);
+    let summary = format!("the backup of {} has had no complete trial for a month", part.name);
     let hint = format!("`skep backup ls` says why, and `skep backup test {}` tries it now", quoted(&part.name));
     let detail = trials.last.as_ref()?.reason.as_ref()?.message.clone();
     Some(Finding { detail, ..Finding::new(Cause::UntriedBackup, subject_of(state, part), summary, hint) })

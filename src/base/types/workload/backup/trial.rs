@@ -27,7 +27,7 @@ pub struct Trials {
     pub failed: Option<Trial>,
     /// When the last trial ended that has restored the part without failing.
     pub passed_at: Option<Timestamp>,
-    /// Since when each trial has ended as [`TrialResult::NotTried`].
+    /// Since when each trial has stopped short of what the labels ask for, without failing.
     pub untried_since: Option<Timestamp>,
     /// The number of trials in a row that are worth repeating before the next scheduled one.
     pub setbacks: u32,
@@ -134,7 +134,7 @@ impl Trials {
                 }
             }
         }
-        let is_untried = trial.result == TrialResult::NotTried;
+        let is_untried = trial.result != TrialResult::Failed && trial.reason.is_some();
         self.untried_since = if is_untried { self.untried_since.or(Some(trial.ended)) } else { None };
         let is_setback = trial.cause().is_some_and(|cause| cause != Cause::Untestable);
         self.setbacks = if is_setback { self.setbacks.saturating_add(1) } else { 0 };

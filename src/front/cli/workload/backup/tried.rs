@@ -8,7 +8,7 @@ use skep_base::types::duration::{ago, short_duration};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
 use skep_base::types::workload::backup::trial::{LEVEL, Trial, TrialResult};
-use skep_base::types::workload::backup::{Attempt, BackupSettings};
+use skep_base::types::workload::backup::{Attempt, BackupSettings, Cause};
 
 /// Fails if the swarm is too old for trials.
 pub fn check_level(context: &mut CommandContext) -> Result<(), Failure> {
@@ -56,10 +56,10 @@ pub fn last(part: &PartStatus) -> Option<&Trial> {
     part.trials()?.last.as_ref()
 }
 
-/// Returns a trial as an attempt, which has a fault unless the backup was restored.
+/// Returns a trial as an attempt, which has a fault unless it has got as far as the service allows.
 pub fn as_attempt(trial: &Trial) -> Attempt {
-    let has_passed = matches!(trial.result, TrialResult::Restored | TrialResult::Started);
-    let fault = if has_passed { None } else { trial.reason.clone() };
+    let is_at_limit = trial.result == TrialResult::Restored && trial.cause() == Some(Cause::Untestable);
+    let fault = if is_at_limit { None } else { trial.reason.clone() };
     Attempt { began: trial.began, ended: trial.ended, fault, ..Attempt::default() }
 }
 
@@ -70,7 +70,7 @@ pub fn line(name: &str, trial: &Trial) -> String {
     let text = match (trial.result, &trial.reason) {
         (TrialResult::Started, _) => format!("{restored}, and started a copy of its service on it, in {took}"),
         (TrialResult::Restored, Some(reason)) => {
-            format!("{restored} in {took}; no service was run: {}", reason.message)
+            format!("{restored} in {took}, but started no copy of its service: {}", reason.message)
         }
         (result, Some(reason)) => format!("{}: {}", result.text(), reason.message),
         (_, None) => format!("{restored} in {took}"),
