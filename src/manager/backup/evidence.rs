@@ -40,6 +40,7 @@ impl Pass<'_> {
     pub fn note_evidence_of_copy(&mut self, job: &Active, part: &Part, copy: &GoodCopy) {
         let Some(state) = self.states.get_mut(part) else { return };
         if let Some(last) = &state.last_good
+            && !last.is_ahead(copy.time)
             && copy.follows.is_some_and(|newest| newest < last.time)
         {
             let why = format!("the backup of {:.19}Z is gone from the repository {part}", last.time.to_string());

@@ -47,7 +47,7 @@ pub fn save(job: &Context<'_>, run: &Run, digests: &BTreeSet<String>) -> Result<
         method: Method::Dump,
         root: state.root,
         is_file: true,
-        follows: contents.newest_time(),
+        follows: contents.newest_time(time),
         ..GoodCopy::default()
     };
     repository.mark(&copy)?;

@@ -153,6 +153,7 @@ impl Copies {
             Err(Errno::INVAL | Errno::XDEV | Errno::BUSY) => return Ok(false),
             Err(errno) => return Err(errno.into()),
         }
+        emptied::note(contents);
         record.at_ms = wall_ms();
         record.save()?;
         record.settle()?;
@@ -256,6 +257,7 @@ impl Staged<'_> {
             Err(errno) => return Err(errno.into()),
         }
         sync_parent(contents)?;
+        emptied::note(contents);
         self.record.settle()
     }
 }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use super::volumes::DATA;
 use skep_base::types::workload::legacy::sentences::vanished;
 
-/// Notes whether the directory `contents` has files, after a task that mounted it has ended.
+/// Notes whether the directory `contents` has files, after a task that mounted it has ended, or skep has filled it.
 pub fn note(contents: &Path) {
     let Some(marker) = marker_of(contents) else { return };
     let noted = match (has_files(contents), marker.exists()) {

@@ -125,8 +125,9 @@ impl Contents {
     }
 
     /// Returns the value of [`GoodCopy::follows`] for the next copy.
-    pub fn newest_time(&self) -> Option<Timestamp> {
-        let newest = self.good().next_back().map_or(Timestamp(0), |marker| marker.copy.time);
+    pub fn newest_time(&self, now: Timestamp) -> Option<Timestamp> {
+        let newest =
+            self.good().rfind(|marker| !marker.copy.is_ahead(now)).map_or(Timestamp(0), |marker| marker.copy.time);
         self.read_fault.is_none().then_some(newest)
     }
 

@@ -192,8 +192,8 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
         Cause::Damaged => (
             format!("{place} is damaged: {said}"),
             Some(
-                "if the node's data is sound, move that repository's directory away, and run `skep backup now` and `skep backup \
-                 check`; else try an earlier backup, or repair it with restic",
+                "if `skep backup check` confirms it and the node's data is sound, move that repository's directory away, and \
+                 run `skep backup now` and `skep backup check`; else try an earlier backup, or repair it with restic",
             ),
         ),
         _ if said.contains("already contains keys") => (
@@ -333,8 +333,17 @@ const REFUSED: &[&str] = &[
     "operation not permitted",
     "read-only file system",
 ];
-const DAMAGED: &[&str] =
-    &["repository contains errors", "is damaged", "ciphertext verification failed", "not found in repository"];
+const DAMAGED: &[&str] = &[
+    "repository contains errors",
+    "is damaged",
+    "ciphertext verification failed",
+    "not found in repository",
+    "unknown blob",
+    "wrong data returned",
+    "invalid data returned",
+    "returned invalid hash",
+    "file is too short",
+];
 /// Phrases of lines that say nothing about the cause of a failure.
 const NOISE: &[&str] = &["signal interrupt received", "context canceled", "the `unlock` command", "storage ID"];
 /// The number of restic's retries after which skep gives up opening a repository. This many retries take a few seconds.

@@ -214,7 +214,7 @@ impl<'a> Item<'a> {
             repository,
             parent_snapshot,
             loss_baseline,
-            follows: contents.newest_time(),
+            follows: contents.newest_time(Timestamp(wall_ms())),
             garbled_link: OnceLock::new(),
         })
     }
