@@ -10,7 +10,7 @@ use serde::Deserialize;
 use skep_base::outbound::printable_up_to;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::finding::Impact;
-use skep_base::types::workload::checkup::{Checkup, FailedCheck};
+use skep_base::types::workload::checkup::{Checkup, FailedCheck, REBOOT_CHECK};
 use skep_base::types::workload::disk::Disk;
 use skep_base::types::workload::instance::Instance;
 use skep_base::types::{NodeId, Status};
@@ -136,7 +136,7 @@ fn select(rows: &[Row], is_installed: bool) -> Vec<FailedCheck> {
         if row.scope != "node" || row.level == "ok" || FOUND_BY_LEADER.contains(&name) {
             continue;
         }
-        if name == "reboot" {
+        if name == REBOOT_CHECK {
             // The updates of a laptop on which somebody tries skep are not the swarm's concern.
             failed.extend(is_installed.then(|| reboot(&row.what)));
         } else if let Some((_, predicate)) = WARNINGS.iter().find(|(check, _)| *check == name) {
@@ -161,7 +161,7 @@ fn failed_check(name: &str, predicate: &str, detail: &str) -> FailedCheck {
 
 fn reboot(detail: &str) -> FailedCheck {
     let hint = "`skep cluster reboot USER@HOST...` reboots machines one at a time".to_owned();
-    FailedCheck { impact: Impact::Notice, hint, ..failed_check("reboot", "needs a reboot", detail) }
+    FailedCheck { impact: Impact::Notice, hint, ..failed_check(REBOOT_CHECK, "needs a reboot", detail) }
 }
 
 fn read_only(disk: &Disk) -> FailedCheck {

@@ -9,6 +9,8 @@ use crate::types::record::Record;
 
 /// The feature level from which a swarm announces what falls due.
 pub const LEVEL: u32 = 7;
+/// The name of the check that asks for a reboot.
+pub const REBOOT_CHECK: &str = "reboot";
 
 /// The checks that a node fails. The record exists only while there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

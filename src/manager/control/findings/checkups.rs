@@ -4,7 +4,7 @@ use super::round::{Round, Verdict};
 use crate::records;
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey};
-use skep_base::types::workload::checkup::{Checkup, FailedCheck};
+use skep_base::types::workload::checkup::{Checkup, FailedCheck, REBOOT_CHECK};
 
 /// Adds a verdict on the checks of each node.
 pub(super) fn judge(round: &mut Round<'_>) {
@@ -14,10 +14,11 @@ pub(super) fn judge(round: &mut Round<'_>) {
             round.verdicts.insert(key, Verdict::Unclear);
             continue;
         }
-        // A reboot mends most of what a checkup finds, and the next one comes only minutes later.
-        let checkup = records::get::<Checkup>(round.state, &node.id.to_string())
-            .filter(|checkup| checkup.instance == node.description.instance());
-        let failed = checkup.map(|checkup| checkup.failed).unwrap_or_default();
+        let Checkup { instance, mut failed, .. } = records::get(round.state, &node.id.to_string()).unwrap_or_default();
+        if instance != node.description.instance() {
+            // The node has rebooted, and its next checkup comes only minutes later.
+            failed.retain(|check| check.name != REBOOT_CHECK);
+        }
         let finding = failed.into_iter().map(|check| describe(&node.description.hostname, check)).reduce(Finding::and);
         round.conclude_undated(key, finding);
     }

@@ -17,6 +17,10 @@ pub(super) fn judge(round: &mut Round<'_>) {
     let wall_ms = round.clock.wall_ms();
     let mut due = Vec::new();
     for user in records::list::<User>(round.state) {
+        // A key for a single day is meant to expire.
+        if user.ttl_ms.is_some_and(|ttl_ms| ttl_ms <= DAY_MS) {
+            continue;
+        }
         round.wake_for_aging();
         // A key that was meant to live for a week is not announced on its first day.
         let notice_ms = user.ttl_ms.map_or(NOTICE_MS, |ttl_ms| NOTICE_MS.min(ttl_ms / 4));
@@ -40,5 +44,6 @@ fn describe(user: &User, wall_ms: u64) -> Finding {
     finding.named(&format!("{verb}/{}", user.id))
 }
 
-const NOTICE_MS: u64 = 30 * 86_400_000;
+const DAY_MS: u64 = 86_400_000;
+const NOTICE_MS: u64 = 30 * DAY_MS;
 const MAX_NAMED: usize = 10;

@@ -65,6 +65,7 @@ fn a_key_is_announced_a_month_before_it_expires_and_again_when_it_has() {
         let expires = Timestamp(world.wall_ms() + ttl_ms);
         put(world, &User { expires, ttl_ms: Some(ttl_ms), ..User::for_test(name, UserRole::Viewer, &[]) });
     };
+    issue(&mut world, "guest", HOUR);
     issue(&mut world, "ann", 365 * DAY);
     world.step_clock((335 * DAY - 20 * MINUTE).cast_signed());
     check(&mut world, 10 * MINUTE, &[]);
@@ -77,7 +78,7 @@ fn a_key_is_announced_a_month_before_it_expires_and_again_when_it_has() {
 }
 
 #[test]
-fn the_failed_checks_of_a_node_are_one_alert_until_it_has_rebooted() {
+fn the_failed_checks_of_a_node_are_one_alert_and_a_reboot_ends_only_the_need_for_it() {
     let mut world = swarm(1, &[]);
     let instance = world.state().node(NodeId(1)).unwrap().description.instance();
     let mut checkup = Checkup { node: NodeId(1), instance, failed: Vec::new() };
@@ -90,5 +91,7 @@ fn the_failed_checks_of_a_node_are_one_alert_until_it_has_rebooted() {
         assert!(alert.summary.ends_with(&format!("node n1 fails {name}")), "{alert:?}");
     }
     put(&mut world, &Checkup { instance: Some(Instance::new(u128::MAX)), ..checkup });
+    assert_eq!(check(&mut world, 7 * MINUTE, &[(Maintenance, OPEN)])[0].summary, "node n1 fails clock");
+    remove::<Checkup>(&mut world, &NodeId(1).to_string());
     check(&mut world, MINUTE, &[(Maintenance, ENDED)]);
 }
