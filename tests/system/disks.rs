@@ -1,8 +1,9 @@
-//! Full disks: skep names what fills them, and takes the command that it suggests.
+//! Full and failed disks: skep names what is wrong, and takes the command that it suggests.
 
 use std::time::Duration;
 
 use crate::frame::{IMAGE, Lan};
+use crate::needs;
 
 #[test]
 #[ignore = "slow"]
@@ -52,4 +53,28 @@ fn the_only_manager_names_the_container_that_fills_its_disk_and_its_hint_makes_r
     host.skep("service scale hog=0").ok();
     host.until("skep service scale web=2");
     host.until_eq(false, || host.skep("alert ls").ok().contains("is full"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_worker_whose_disk_has_failed_is_reported_and_gets_no_task() {
+    let Some(lan) = Lan::start_with(&["mkfs.ext4"]) else { return };
+    if !needs::unpackaged(std::path::Path::new("/dev/loop-control").exists(), "a loop device") {
+        return;
+    }
+    let m = lan.host("m");
+    let w = lan.host("w");
+    w.sh("truncate -s 2G disk; mkfs.ext4 -q disk; mkdir -p data; mount -o loop,errors=remount-ro disk data").ok();
+    w.sh("rmdir data/lost+found; chmod 700 data").ok();
+    m.start_node("--executor process");
+    w.join(&m, "worker", "--executor process");
+    m.skep("service create -q --name old --constraint node.role==worker host sleep 1000").ok();
+
+    w.sh("echo test >/sys/fs/ext4/$(basename $(findmnt -no SOURCE data))/trigger_fs_error").ok();
+    m.until_says("status", "node w cannot write to the disk of the data directory");
+    m.until_says("node inspect w", "its disk is read-only");
+    w.until_says("doctor", "the disk is mounted read-only");
+    m.skep("service create -d --name new --constraint node.role==worker host sleep 1000").ok();
+    m.until_says("service why new", "its disk is read-only");
+    assert_eq!(w.processes("sleep 1000"), 1);
 }
