@@ -162,10 +162,9 @@ impl User {
         Rights { role: self.role, stacks, hosts: self.hosts.iter().map(with_options).collect() }
     }
 
-    /// Returns the options that the user's previews have on this host. Of the grants with options, the narrowest decides.
+    /// Returns the options that the user's previews have on this host. Grants with different options never overlap.
     pub fn options_for(&self, host: &str) -> Option<Inherited> {
-        let matching = self.host_options.iter().filter(|(pattern, _)| preview::matches_host(pattern, host));
-        let (_, text) = matching.max_by_key(|(pattern, _)| (!pattern.contains('*'), pattern.len()))?;
+        let (_, text) = self.host_options.iter().find(|(pattern, _)| preview::matches_host(pattern, host))?;
         Inherited::parse(text).ok()
     }
 

@@ -111,6 +111,14 @@ fn check_host_options(state: &State, user: &User) -> Result<(), Status> {
         if !user.hosts.contains(host) {
             return Err(Status::new(Code::InvalidArgument, format!("{host:.80?} has options, but is not granted")));
         }
+        // If two patterns overlap, one of them covers every host of the other.
+        let example = host.replace('*', "1");
+        for (other, other_options) in &user.host_options {
+            if other_options != options && preview::matches_host(other, &example) {
+                let why = format!("{host} and {other:.260} overlap, and have different options");
+                return Err(Status::new(Code::InvalidArgument, why).with_hint("give all options to one pattern"));
+            }
+        }
         Inherited::parse(options).map_err(|why| Status::new(Code::InvalidArgument, why))?;
     }
     Ok(())

@@ -96,6 +96,13 @@ pub fn private_answer_lines() -> Vec<String> {
     lines
 }
 
+/// Whether the route's own `header=` options have a `Cache-Control` that leaves its answers to shared caches.
+pub fn allows_sharing(headers: &[(String, String)]) -> bool {
+    let own = headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("cache-control"));
+    let Some((_, value)) = own else { return false };
+    !value.to_ascii_lowercase().split(',').any(|word| matches!(word.trim(), "private" | "no-store" | "no-cache"))
+}
+
 /// Makes a regular expression ignore case. `(?i)` would need a build of HAProxy with PCRE.
 fn in_any_case(expression: &str) -> String {
     let mut result = String::new();

@@ -217,8 +217,7 @@ fn shape(site: &Site) -> Option<Shape> {
     let login_lines = login::rules(route)?;
     lines.extend_from_slice(&login_lines);
 
-    let chooses_caching = route.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("cache-control"));
-    if route.is_protected() && !chooses_caching {
+    if route.is_protected() && !front::allows_sharing(&route.headers) {
         lines.extend(front::private_answer_lines());
     }
 

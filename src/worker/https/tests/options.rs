@@ -265,21 +265,23 @@ fn no_shared_cache_may_keep_the_answer_of_a_protected_route() {
         (answer + "\r\n").into_bytes()
     });
     let chosen = "host=chosen.test,port=80,allow=127.0.0.1,header=Cache-Control: public";
-    let labels = ["host=a.test,port=80,allow=127.0.0.1", chosen, "open.test:80"];
+    let careful = "host=careful.test,port=80,allow=127.0.0.1,header=Cache-Control: no-store";
+    let labels = ["host=a.test,port=80,allow=127.0.0.1", chosen, careful, "open.test:80"];
     let Some(haproxy) = Haproxy::start(&service("web", &labels, &[task.port()]), false) else { return };
     for (host, said, expected) in [
         ("a.test", "Cloudflare-CDN-Cache-Control: max-age=9", "private"),
         ("a.test", "Surrogate-Control: max-age=9", "private"),
-        ("a.test", "Cache-Control: Public, max-age=9", "private, max-age=9"),
-        ("a.test", "Cache-Control: no-cache, s-maxage=9", "no-cache, private"),
-        ("a.test", "Cache-Control: no-store", "private, no-store"),
+        ("a.test", "Cache-Control: Public, max-age=9", "private,max-age=9"),
+        ("a.test", "Cache-Control: no-cache, s-maxage=9", "no-cache,private"),
+        ("a.test", "Cache-Control: no-store", "private,no-store"),
         ("a.test", "Cache-Control: private=\"a, b\"", "private"),
         ("chosen.test", "Cache-Control: no-store", "public"),
+        ("careful.test", "CDN-Cache-Control: max-age=9", "no-store"),
         ("open.test", "Cache-Control: public", "public"),
     ] {
         let response = haproxy.get(host, "/", &[&format!("say-{said}")]);
-        let controls: Vec<&str> = response.lines().filter(|line| line.contains("-control:")).collect();
-        assert_eq!(controls, [format!("cache-control: {expected}")], "{host} {said}");
+        let controls: String = response.lines().filter(|line| line.contains("-control:")).collect();
+        assert_eq!(controls.replace(", ", ","), format!("cache-control: {expected}"), "{host} {said}");
     }
 }
 
