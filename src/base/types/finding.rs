@@ -91,6 +91,8 @@ pub enum FindingKey {
     PartialSite(ObjectId),
     /// The proxy in front of the sites of a service.
     Proxy(ObjectId),
+    /// The paused sites of a service.
+    Pause(ObjectId),
     /// The guards that a service has for another proxy.
     Guard(ObjectId),
     /// All sites together, if a fault of the entry nodes takes them down.
@@ -187,6 +189,8 @@ pub enum Cause {
     TunnelFault,
     /// A proxy in front of a site seems to get only redirects or refusals.
     ProxyStuck,
+    /// `skep route pause` has paused a site.
+    SitePaused,
     /// A site is open to all, although its service has a login or a list of addresses for another proxy.
     GuardIgnored,
     /// The login service of a site admits a visitor who has no credentials, or a published port bypasses it.
@@ -260,7 +264,7 @@ pub enum SiteState {
     Degraded,
     /// The site is not served yet, or its requests are held during a deploy.
     Starting,
-    /// The site's service is stopped, or HTTPS is off.
+    /// The site's service is stopped, its host is paused, or HTTPS is off.
     Off,
     Up,
     /// The state is not known, because the manager's copy of the store may be out of date.
@@ -387,6 +391,7 @@ impl FindingKey {
             "site" => Self::Site(rest.parse().ok()?),
             "partial-site" => Self::PartialSite(rest.parse().ok()?),
             "proxy" => Self::Proxy(rest.parse().ok()?),
+            "pause" => Self::Pause(rest.parse().ok()?),
             "guard" => Self::Guard(rest.parse().ok()?),
             "entry-node" => Self::EntryNode(rest.parse().ok()?),
             "certificate" => Self::Certificate(rest.to_owned()),
@@ -421,6 +426,7 @@ impl fmt::Display for FindingKey {
             Self::Site(service) => write!(f, "site/{service}"),
             Self::PartialSite(service) => write!(f, "partial-site/{service}"),
             Self::Proxy(service) => write!(f, "proxy/{service}"),
+            Self::Pause(service) => write!(f, "pause/{service}"),
             Self::Guard(service) => write!(f, "guard/{service}"),
             Self::AllSites => f.write_str("sites"),
             Self::EntryNode(node) => write!(f, "entry-node/{node}"),
@@ -474,7 +480,7 @@ impl Cause {
             Self::MajorityLost => AlertKind::MajorityLost,
             Self::NodeDown | Self::ManagerRolledBack => AlertKind::NodeDown,
             Self::EntryFault | Self::PortUnavailable | Self::NoAddress | Self::TunnelFault => AlertKind::Network,
-            Self::ProxyStuck | Self::GuardIgnored | Self::LoginOpen => AlertKind::Network,
+            Self::ProxyStuck | Self::GuardIgnored | Self::LoginOpen | Self::SitePaused => AlertKind::Network,
             Self::ReplicasMissing => AlertKind::ReplicasMissing,
             Self::CrashLoop => AlertKind::CrashLoop,
             Self::SiteFlaps | Self::LinkFlaps | Self::HealthFlaps | Self::MemoryKills => AlertKind::Flapping,
@@ -513,7 +519,7 @@ impl Cause {
             | Self::GuardIgnored
             | Self::LoginOpen => Impact::Notice,
             Self::SlowBackup | Self::UntriedBackup => Impact::Notice,
-            Self::KeyExpires => Impact::Notice,
+            Self::KeyExpires | Self::SitePaused => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
             Self::ProxyStuck => Impact::Notice,
             _ => Impact::Degraded,
@@ -572,6 +578,7 @@ mod tests {
             (FindingKey::Site(id), "site/ID"),
             (FindingKey::PartialSite(id), "partial-site/ID"),
             (FindingKey::Proxy(id), "proxy/ID"),
+            (FindingKey::Pause(id), "pause/ID"),
             (FindingKey::Guard(id), "guard/ID"),
             (FindingKey::AllSites, "sites"),
             (FindingKey::EntryNode(node), "entry-node/ID"),

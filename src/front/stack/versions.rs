@@ -105,12 +105,12 @@ pub fn next_names<'a>(first_name: &'a str, last: &StoredData) -> impl Iterator<I
 ///
 /// The callback `version` returns the name and id of the replacement, or `None` to leave a reference unchanged.
 pub fn replace(spec: &mut ServiceSpec, mut version: impl FnMut(Kind, &str) -> Option<(String, ObjectId)>) {
-    // A route names its secret inside the text of a label.
+    // A route names its secret and its config inside the text of a label.
     for (_, text) in spec.annotations.labels.iter_mut().filter(|(key, _)| route::name_in(key).is_some()) {
-        if let Some(secret) = route::syntax::auth_secret(text)
-            && let Some((name, _)) = version(Kind::Secret, &secret)
-        {
-            *text = route::syntax::with_auth_secret(text, &name);
+        for (kind, old_name) in route::syntax::data(text) {
+            if let Some((name, _)) = version(kind, &old_name) {
+                *text = route::syntax::with_data(text, kind, &name);
+            }
         }
     }
 
@@ -129,7 +129,7 @@ pub fn replace(spec: &mut ServiceSpec, mut version: impl FnMut(Kind, &str) -> Op
     }
 }
 
-/// Returns the secrets and configs that a spec names, including the secrets of its routes.
+/// Returns the secrets and configs that a spec names, including those of its routes.
 pub fn named(spec: &ServiceSpec) -> Vec<(Kind, String)> {
     let mut named = Vec::new();
     // `replace` is used only to visit each reference. The callback replaces nothing.
@@ -146,13 +146,9 @@ pub fn needed(all: &[StoredData], services: &[Service]) -> BTreeSet<ObjectId> {
     let previous_specs = services.iter().filter_map(|service| service.previous_spec.as_deref());
     let mut needed = BTreeSet::new();
     for spec in current_specs.chain(previous_specs) {
-        // A route refers to its secret by name, and not by id.
-        for route in route::of(&spec.annotations.labels) {
-            if let Some(name) = &route.auth_secret
-                && let Some(secret) = find(all, Kind::Secret, name)
-            {
-                needed.insert(secret.id);
-            }
+        // A route refers to its secret and its config by name, and not by id.
+        for (kind, name) in route::data(&spec.annotations.labels) {
+            needed.extend(find(all, kind, &name).map(|stored| stored.id));
         }
         if let Some(container) = spec.task.container() {
             needed.extend(container.secrets.iter().map(|reference| reference.secret_id));

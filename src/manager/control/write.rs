@@ -382,7 +382,10 @@ fn users(object: &Object) -> Option<(Kind, Vec<Selector>)> {
             let of_routes = crate::https::claims::users_of_secret(&secret.spec.annotations.name);
             Some((Kind::Service, vec![Selector::ReferencedSecret(secret.id), of_routes]))
         }
-        Object::Config(config) => Some((Kind::Service, vec![Selector::ReferencedConfig(config.id)])),
+        Object::Config(config) => {
+            let of_routes = crate::https::claims::users_of_config(&config.spec.annotations.name);
+            Some((Kind::Service, vec![Selector::ReferencedConfig(config.id), of_routes]))
+        }
         Object::Extension(extension) => {
             Some((Kind::Resource, vec![Selector::Kind(extension.annotations.name.clone())]))
         }

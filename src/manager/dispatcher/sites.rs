@@ -7,7 +7,7 @@ use super::address::changes_backends;
 use crate::backup::is_on_standby;
 use crate::constraint::host;
 use crate::controller::Changed;
-use crate::https::{self, backends, users};
+use crate::https::{self, backends, maintenance, users};
 use crate::orchestrator::{isolation, outlook};
 use crate::records;
 use skep_base::codec::digest128;
@@ -17,6 +17,7 @@ use skep_base::types::record::StoredRecord;
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Order, is_private};
 use skep_base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::route::{self, BasicUser, HttpRoute, Outlook, ServiceRoutes};
 use skep_base::types::workload::https::{HttpsSettings, LEVEL};
 use skep_base::types::workload::revision::StackLease;
@@ -43,7 +44,7 @@ pub(super) struct Sites {
 /// What the events since the last [`Sites::refresh`] may have changed.
 #[derive(Debug, Default)]
 struct Stale {
-    /// The HTTPS settings may have changed.
+    /// The HTTPS settings or a pause may have changed.
     everything: bool,
     /// The entry nodes or their configuration may have changed.
     entries: bool,
@@ -103,7 +104,7 @@ impl Sites {
         match (change, &self.settings) {
             (Changed::Record { old, new }, _) => {
                 let Some(record) = new.or(old) else { return };
-                self.stale.everything |= record.is::<HttpsSettings>() || record.is::<Standby>();
+                self.stale.everything |= record.is::<HttpsSettings>() || record.is::<Standby>() || record.is::<Pause>();
                 self.stale.entries |= record.is::<AcmeAccount>();
                 self.stale.entries |= record.is::<Order>() && old.is_some() != new.is_some();
                 if record.is::<StackLease>() {
@@ -205,7 +206,20 @@ impl Sites {
         let outlook = outlook::of(state, service);
         let probe = PROBE.of(&service.spec.annotations.labels);
         let visit_round = https::visit_round(state, service);
-        let now = ServiceRoutes { service: id, service_name, routes, users, outlook, backends, probe, visit_round };
+        let pages = maintenance::pages(state, &routes);
+        let pauses = maintenance::pauses(state, &routes);
+        let now = ServiceRoutes {
+            service: id,
+            service_name,
+            routes,
+            users,
+            outlook,
+            backends,
+            probe,
+            visit_round,
+            pages,
+            pauses,
+        };
         let has_changed = before.is_none_or(|(_, before)| before != now);
         self.services.insert(id, (service.meta.version, now));
         has_changed

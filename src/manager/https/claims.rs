@@ -33,6 +33,7 @@ pub fn claim(state: &State, old: Option<&Service>, service: &mut Service) -> Res
         return Ok(Vec::new());
     }
     let mut preconditions = require_secrets(state, &routes)?;
+    preconditions.extend(super::maintenance::require_pages(state, &routes)?);
 
     // Check the new routes against other services. If the service changes its stack, all its routes count as new.
     let old_spec = old.map(|old| &old.spec);
@@ -101,6 +102,11 @@ fn rival_indices(old: Option<&ServiceSpec>, routes: &[HttpRoute]) -> BTreeSet<St
 /// Selects the services whose routes take their users from this secret.
 pub fn users_of_secret(name: &str) -> Selector {
     selector(secret_index(name))
+}
+
+/// Selects the services whose routes have this config as their error page.
+pub fn users_of_config(name: &str) -> Selector {
+    selector(config_index(name))
 }
 
 /// Returns the services that publish port 80 or 443 on an entry node, each with that port.
@@ -352,6 +358,7 @@ fn indices(route: &HttpRoute) -> Vec<String> {
     if let Some(secret) = &route.auth_secret {
         indices.push(secret_index(secret));
     }
+    indices.extend(route.error_page.as_deref().map(config_index));
     indices
 }
 
@@ -372,6 +379,10 @@ fn domain_index(domain: &str) -> String {
 /// names without case.
 fn secret_index(name: &str) -> String {
     format!("auth:{}", name.to_ascii_lowercase())
+}
+
+fn config_index(name: &str) -> String {
+    format!("page:{}", name.to_ascii_lowercase())
 }
 
 fn selector(index: String) -> Selector {

@@ -6,6 +6,7 @@ pub mod backends;
 pub mod certificates;
 pub mod claims;
 pub mod dns;
+pub mod maintenance;
 pub mod mounted;
 pub mod reports;
 pub mod users;

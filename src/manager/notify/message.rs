@@ -307,6 +307,7 @@ fn describe_end(alert: &Alert) -> String {
         }
         Cause::NoTrustedProxy => format!("{name} no longer refuses all requests"),
         Cause::ProxyStuck => format!("no proxy is seen to be stuck at {name} any more"),
+        Cause::SitePaused => format!("{name} is no longer paused"),
         Cause::LoginOpen => format!("{name} asks for a login again"),
         Cause::GuardIgnored => format!("{name} no longer has a guard that skep ignores"),
         Cause::ManagerRolledBack => format!("{name} has been given its role"),

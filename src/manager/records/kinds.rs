@@ -16,6 +16,7 @@ use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, Order, PrivateRoot};
 use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
 use skep_base::types::workload::network::PoolStart;
 use skep_base::types::workload::outdated::ImageReport;
@@ -58,6 +59,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<FailoverSettings>(),
     Entry::of::<Flaps>(),
     Entry::of::<ImageReport>(),
+    Entry::of::<Pause>(),
     Entry::of::<PoolStart>(),
     Entry::of::<ProtectedStack>(),
     Entry::of::<PushedImage>(),

@@ -19,7 +19,7 @@ use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::Problem;
 use skep_base::types::workload::revision::{
     DeployOutcome, KeptSpec, MAX_REVISIONS, Purpose, RevisionSpec, ServiceAction, ServiceChange, StackHistory,
-    StackLease, StackRevision, comparable, route_secrets,
+    StackLease, StackRevision, comparable,
 };
 use skep_base::types::{Kind, Operation};
 use skep_consensus::store::State;
@@ -228,10 +228,8 @@ fn fields_changed_since(state: &State, stack: &str, kept: &KeptSpec, new_spec: &
 fn kept_spec(state: &State, spec: &ServiceSpec, number: u64, digest: String) -> KeptSpec {
     // `data` gets the ids of all secrets and configs that the spec needs, so that they are kept for a rollback.
     let mut data = BTreeSet::new();
-    for secret_name in route_secrets(spec) {
-        if let Some(secret) = state.by_name(Kind::Secret, &secret_name) {
-            data.insert(secret.object.id());
-        }
+    for (kind, name) in route::data(&spec.annotations.labels) {
+        data.extend(state.by_name(kind, &name).map(|stored| stored.object.id()));
     }
     let mut image = String::new();
     if let Some(container) = spec.task.container() {

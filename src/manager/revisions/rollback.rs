@@ -11,7 +11,7 @@ use skep_base::types::object::{
     Annotations, Network, RestartCondition, Secret, Service, ServiceSpec, Task, TaskState, UpdateState,
 };
 use skep_base::types::workload::https::route;
-use skep_base::types::workload::revision::{RevisionSpec, StackHistory, comparable, route_secrets};
+use skep_base::types::workload::revision::{RevisionSpec, StackHistory, comparable};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::{Convergence, ServiceSummary};
 use skep_base::types::{Code, Kind, ObjectId, Status};
@@ -206,7 +206,7 @@ impl RollbackPlanner<'_> {
         has_completed || (deployed.is_done() && !was_stopped)
     }
 
-    /// Checks that all secrets and configs of `spec` still exist, including the secrets of its routes.
+    /// Checks that all secrets and configs of `spec` still exist, including those of its routes.
     fn check_secrets_and_configs(&self, spec: &ServiceSpec) -> Result<(), Status> {
         if let Some(container) = spec.task.container() {
             for reference in &container.secrets {
@@ -220,9 +220,13 @@ impl RollbackPlanner<'_> {
                 }
             }
         }
-        for secret_name in route_secrets(spec) {
-            if self.secret_named(&secret_name).is_none() {
-                return Err(self.removed_error(name(spec), Kind::Secret, &secret_name));
+        for (kind, data_name) in route::data(&spec.annotations.labels) {
+            let exists = match kind {
+                Kind::Secret => self.secret_named(&data_name).is_some(),
+                _ => self.present.configs.values().any(|config| config.name.eq_ignore_ascii_case(&data_name)),
+            };
+            if !exists {
+                return Err(self.removed_error(name(spec), kind, &data_name));
             }
         }
         Ok(())

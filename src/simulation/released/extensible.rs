@@ -80,6 +80,7 @@ fn formats() -> Vec<Format> {
         record::<failover::FailoverSettings>(),
         record::<flaps::Flaps>(),
         record::<https::HttpsSettings>(),
+        record::<https::maintenance::Pause>(),
         record::<network::PoolStart>(),
         record::<outdated::ImageReport>(),
         record::<preview::Preview>(),

@@ -4,8 +4,8 @@
 
 use std::os::fd::RawFd;
 
-use super::front;
 use super::sites::{MAPS, Map, RouteConfigs};
+use super::{front, pages};
 use crate::linux::spawn::FIRST_PASSED;
 use skep_base::types::workload::https::entry::EntryConfig;
 use skep_base::types::workload::https::{HEALTH_PATH, HTTPS_PORT};
@@ -88,6 +88,7 @@ pub fn head(
         ("folded", map_path(Map::Folded)),
         ("routes", map_path(Map::Routes)),
         ("hosts", map_path(Map::Hosts)),
+        ("errors", indented(&pages::error_lines(None))),
     ];
     let mut text = include_str!("head.cfg").to_owned();
     for (name, value) in values {

@@ -364,6 +364,7 @@ fn error(termination: &str, status: u16, has_server: bool) -> Option<&'static st
         ([b'L' | b'P', _], 401) => "no valid user and password",
         ([b'L' | b'P', _], 403) => "the route does not admit the address",
         ([b'L' | b'P', _], 404) => "no route",
+        (b"LR", 503) => "the host is paused",
         (b"LR", 400) => "the path is ambiguous, or the host malformed",
         ([b'P', _], _) => "the proxy has refused the request",
         ([b'R' | b'I', _], _) => "the proxy lacks memory or descriptors",

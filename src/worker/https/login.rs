@@ -48,7 +48,7 @@ pub fn rules(route: &HttpRoute) -> Option<Vec<String>> {
         }
     }
     if let Some(login) = &route.login {
-        rules.extend(asking_rules(login)?);
+        rules.extend(asking_rules(login, route.error_page.is_some())?);
     }
     // The script replaces the headers of the route's own login.
     if route.reserved_headers.contains(AUTHORIZATION) && !own_headers.contains(AUTHORIZATION) {
@@ -67,7 +67,7 @@ pub fn is_valid(login: &Login) -> bool {
         && login.sign_in.as_deref().is_none_or(is_text)
 }
 
-fn asking_rules(login: &Login) -> Option<Vec<String>> {
+fn asking_rules(login: &Login, has_error_page: bool) -> Option<Vec<String>> {
     if !is_valid(login) {
         return None;
     }
@@ -77,12 +77,13 @@ fn asking_rules(login: &Login) -> Option<Vec<String>> {
     let sign_in = login.sign_in.clone().unwrap_or_else(|| "-".to_owned());
     let arguments = [endpoint_of(login), login.path.clone(), names, sign_in].map(|text| word(text.as_bytes()));
 
+    let failure = if has_error_page { "default-errorfiles" } else { UNAVAILABLE };
     let mut rules = vec![
         // The login service and the task could disagree on whether the path ends there.
         "http-request deny deny_status 400 if { pathq -m sub '#' }".to_owned(),
         format!("http-request lua.login {}", arguments.join(" ")),
         format!("http-request set-var(txn.route) {MARK_FAILED} unless {{ var(txn.login) -m str admitted abandoned }}"),
-        format!("http-request return status 503 {UNAVAILABLE} unless {{ var(txn.login) -m str admitted }}"),
+        format!("http-request return status 503 {failure} unless {{ var(txn.login) -m str admitted }}"),
     ];
     // A login service may refresh its cookies while it admits a request.
     for number in 1..=MAX_COOKIES {

@@ -27,6 +27,7 @@
 //! | `front` | the rules that concern a proxy or a cache in front |
 //! | `text` | encodes users' text for the configuration |
 //! | `options` | the rules for request headers, compression and sticky sessions |
+//! | `pages` | the pages for errors and for a paused host |
 //! | `login` | the rules and the script that ask a login service |
 //! | `sites` | turns routes into HAProxy's rules and maps |
 //! | `config` | renders `head.cfg`, and numbers the descriptors |
@@ -76,6 +77,7 @@ mod logins;
 mod loops;
 mod options;
 mod outages;
+mod pages;
 mod pool;
 mod ports;
 mod probe;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use skep_base::types::workload::https::certificate::Certificate;
 use skep_base::types::workload::https::entry::{AccessPage, EntryConfig, EntryReport, Traffic};
+use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::route::{BasicUser, HttpRoute, Outlook, ProbePath};
 use skep_base::types::{NodeId, ObjectId, Revision};
 
@@ -72,6 +73,11 @@ pub struct Site {
     /// The round of visits that the lease of the service's stack asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visit_round: Option<u64>,
+    /// The text of the route's `error_page`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Pause>,
 }
 
 /// A task that takes a route's requests, and the address at which HAProxy dials it.

@@ -85,6 +85,7 @@ fn rules(route: &HttpRoute) -> HttpRoute {
         is_shared: false,
         compresses: false,
         sticky_cookie: None,
+        error_page: None,
         ..route.unsealed()
     };
     if let Target::Port { port, .. } = &mut rules.target {

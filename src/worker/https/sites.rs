@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::front;
 use super::login;
 use super::options::{self, Abilities, COMPRESS_SCRIPT, Compression};
+use super::pages;
 use super::protocol::{Server, Site};
 pub use super::text::consists_of;
 use super::text::{constant, hex, section_lines, word};
@@ -53,7 +54,7 @@ pub struct Shape {
     pub is_sticky: bool,
     /// The key under which the route finds the servers of its login service.
     pub login_endpoint: Option<String>,
-    /// The part of `rules` that comes from `forward-auth=`. A process that lacks it must not serve the route's host.
+    /// The part of `rules` that comes from `forward-auth=` or a pause. A process that lacks it must not serve the host.
     pub login_rules: String,
 }
 
@@ -193,6 +194,12 @@ fn shape(site: &Site) -> Option<Shape> {
         ));
     }
 
+    let pause_lines = pages::pause_lines(site);
+    lines.extend_from_slice(&pause_lines);
+    if let Some(page) = pages::of(site) {
+        lines.extend(pages::error_lines(Some(page)));
+    }
+
     // Only a challenge gets here without TLS. The authority has no credentials, and nobody else may be asked for them.
     if route.auth_secret.is_some() || route.login.is_some() {
         lines.push(REDIRECT_PLAIN_CHALLENGE.to_owned());
@@ -217,7 +224,8 @@ fn shape(site: &Site) -> Option<Shape> {
     let login_lines = login::rules(route)?;
     lines.extend_from_slice(&login_lines);
 
-    if route.is_protected() && !front::allows_sharing(&route.headers) {
+    // A pause is a guard too, because its allowed clients may see what the others must not see yet.
+    if (route.is_protected() || site.pause.is_some()) && !front::allows_sharing(&route.headers) {
         lines.extend(front::private_answer_lines());
     }
 
@@ -247,7 +255,7 @@ fn shape(site: &Site) -> Option<Shape> {
         compresses: route.compresses,
         is_sticky: route.sticky_cookie.is_some(),
         login_endpoint: route.login.as_ref().map(login::endpoint_of),
-        login_rules: section_lines(&login_lines),
+        login_rules: section_lines(&[pause_lines, login_lines].concat()),
     })
 }
 

@@ -345,6 +345,8 @@ fn site(service: &ServiceRoutes, route: &HttpRoute, address: &impl Fn(&Backend) 
         outlook: service.outlook,
         probe: service.probe.clone(),
         visit_round: service.visit_round,
+        page: route.error_page.as_ref().and_then(|name| service.pages.get(name)).cloned(),
+        pause: service.pauses.iter().find(|pause| pause.host == route.host).cloned(),
         service_name: service.service_name.clone(),
         users: route.unsealed().auth_secret.and_then(|name| service.users.get(&name)).cloned().unwrap_or_default(),
         servers: backends

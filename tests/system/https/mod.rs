@@ -9,6 +9,7 @@ mod guests;
 mod guides;
 mod libraries;
 mod login;
+mod maintenance;
 mod mounted;
 mod requests;
 mod speed;

@@ -6,7 +6,7 @@ use super::{Converter, refused_at, undeclared};
 use crate::stack::node::Node;
 use skep_base::types::labels::{CONCURRENT_VOLUMES, PROBE};
 use skep_base::types::object::{Runtime, ServiceSpec};
-use skep_base::types::workload::https::{mounted, route};
+use skep_base::types::workload::https::{maintenance, mounted, route};
 use skep_base::types::{Kind, Status};
 use skep_manager::https::users;
 
@@ -32,29 +32,32 @@ impl Converter<'_> {
 
     /// Checks the route label `key`, whose value is `text`. Errors point to `at`.
     ///
-    /// If `text` has `auth=SECRET`, then `SECRET` is changed from the secret's key to the secret's name in the swarm.
+    /// The keys of a secret and a config in `text` are changed to their names in the swarm.
     fn resolve_route(&mut self, at: &Node, key: &str, text: &mut String) -> Result<(), Status> {
         let single_label = BTreeMap::from([(key.to_owned(), text.clone())]);
         skep_base::types::labels::check(&single_label).map_err(refused_at(&at.location))?;
         self.resolve_login(text);
 
-        let Some(secret_key) = route::syntax::auth_secret(text) else { return Ok(()) };
-        let declaration = (Kind::Secret, secret_key.clone());
-        let Some(secret) = self.data.get(&declaration) else {
-            return Err(undeclared(at, "secret", &secret_key));
-        };
+        for declaration in route::syntax::data(text) {
+            let (kind, data_key) = &declaration;
+            let noun = if *kind == Kind::Secret { "secret" } else { "config" };
+            let Some(data) = self.data.get(&declaration) else { return Err(undeclared(at, noun, data_key)) };
 
-        // The secret must hold a valid list of users. This can be checked only if the secret's data was read.
-        if self.files.is_some()
-            && let Some(spec) = &secret.spec
-            && let Err(status) = users::parse(&spec.data.0)
-        {
-            let why = format!("the secret {secret_key}, which a route uses, {}", status.message);
-            return Err(secret.location.error(why).with_hint(status.hint));
+            // The content can be checked only if it was read.
+            if self.files.is_some()
+                && let Some(spec) = &data.spec
+            {
+                let content = &spec.data.0;
+                let fault =
+                    if *kind == Kind::Secret { users::parse(content).err() } else { maintenance::page(content).err() };
+                if let Some(status) = fault {
+                    let why = format!("the {noun} {data_key}, which a route uses, {}", status.message);
+                    return Err(data.location.error(why).with_hint(status.hint));
+                }
+            }
+            *text = route::syntax::with_data(text, *kind, &data.name);
+            self.used.insert(declaration);
         }
-
-        *text = route::syntax::with_auth_secret(text, &secret.name);
-        self.used.insert(declaration);
         Ok(())
     }
 

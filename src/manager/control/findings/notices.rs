@@ -12,6 +12,7 @@ use skep_base::types::workload::legacy::reports::OPEN_LOGIN_WORDS;
 /// Adds the verdicts on the service's routes that can only be notices.
 pub(super) fn judge(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus]) {
     round.conclude_undated(FindingKey::Proxy(service.id), stuck_proxy(service, routes));
+    round.conclude_undated(FindingKey::Pause(service.id), pause(service, routes));
     let missing_guard = open_login(service, routes)
         .or_else(|| bypassed_login(service, routes))
         .or_else(|| open_route(service, routes))
@@ -25,6 +26,11 @@ fn stuck_proxy(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
     let what = if problem.cause == status::Cause::RedirectLoop { "redirect in a loop behind" } else { "refuse" };
     let summary = format!("{} seems to {what} a proxy, and is then down for that proxy's visitors", route.address);
     Some(describe(Cause::ProxyStuck, service, route, problem, summary))
+}
+
+fn pause(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
+    let (route, problem) = first_problem(routes, &[status::Cause::Paused])?;
+    Some(describe(Cause::SitePaused, service, route, problem, format!("{} is paused for maintenance", route.address)))
 }
 
 fn open_login(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {

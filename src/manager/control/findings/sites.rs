@@ -54,9 +54,22 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) -> Ve
     // Judge each service, and give each of its sites the state of that site's worst problem.
     let suspects = Suspects::find(state, troubles);
     for (service, routes) in &served {
-        let is_excused = judge_service(round, service, site_fault(&suspects, service, routes), outage.is_some());
+        let unpaused: Vec<RouteStatus> = routes.iter().filter(|route| !route.is_paused()).cloned().collect();
+        let fault = site_fault(&suspects, service, &unpaused);
+        let is_excused = if fault.is_none() && !route_faults(routes).is_empty() {
+            // Only paused routes fail. That opens no alert, and ends none.
+            round.verdicts.insert(FindingKey::Site(service.id), Verdict::Unclear);
+            round.verdicts.insert(FindingKey::PartialSite(service.id), Verdict::Unclear);
+            false
+        } else {
+            judge_service(round, service, fault, outage.is_some())
+        };
         notices::judge(round, service, routes);
         for route in routes {
+            if route.is_paused() {
+                sites.push(site(service, route, SiteState::Off, Some(Cause::SitePaused)));
+                continue;
+            }
             let worst = route.problems.iter().map(|problem| site_state(problem, is_excused)).min();
             let (state, cause) = worst.unwrap_or((SiteState::Up, None));
             sites.push(site(service, route, state, cause));
@@ -115,7 +128,7 @@ const fn rule(cause: status::Cause) -> Rule {
         | NameRefused | AuthorityUnreachable | AccountRefused | OrderFailed | NotRenewed | ExpiresSoon
         | CertificateInvalid | CertificateRefused | NoDefaultCertificate => Rule::Certificate,
 
-        RedirectLoop | UntrustedProxy | TraefikGuardIgnored | LoginAdmitsAll | OpenRoute => Rule::Notice,
+        RedirectLoop | UntrustedProxy | TraefikGuardIgnored | LoginAdmitsAll | OpenRoute | Paused => Rule::Notice,
 
         LegoUnfit | DnsProviderFailed | DnsRecordUnseen => Rule::Certificate,
 

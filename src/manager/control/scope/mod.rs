@@ -170,8 +170,9 @@ impl Scope {
             if !self.owns(service.labels()) {
                 continue;
             }
-            let route_secrets = route::of(service.labels()).into_iter().filter_map(|route| route.auth_secret);
-            used.extend(route_secrets.filter_map(|name| state.by_name(Kind::Secret, &name)));
+            used.extend(
+                route::data(service.labels()).into_iter().filter_map(|(kind, name)| state.by_name(kind, &name)),
+            );
             used.extend(service.referenced_secrets().filter_map(|id| state.get(Kind::Secret, id)));
             used.extend(service.referenced_configs().filter_map(|id| state.get(Kind::Config, id)));
         }

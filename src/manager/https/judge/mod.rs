@@ -33,6 +33,7 @@ use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{Certificate, Order, Source};
 use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::entry::{BackendFault, EntryReport, FloatingState, ProbeResult, RouteFault};
+use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
 use skep_base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
 use skep_base::types::workload::https::status::{
@@ -169,6 +170,9 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
             };
             let route_facts = judge.route_facts(state, service, route, ready_backends);
             let mut status = judge.route(service, route, route_facts);
+            if let Some(pause) = records::get::<Pause>(state, &route.host) {
+                status.problems.insert(0, pause_problem(&pause));
+            }
             status.problems.extend(login::problem(judge, state, route));
             status.problems.extend(exposure::open_route(route, &routes));
             status.problems.order_by_key(|problem| Reverse(problem.severity));
@@ -534,6 +538,18 @@ fn auth_problem(route: &HttpRoute, route_facts: RouteFacts) -> Option<Problem> {
     };
     let hint = "give the route a secret with hashes of `openssl passwd -6`".to_owned();
     Some(Problem { cause, scope: Scope::Backend, severity, text, hint })
+}
+
+/// A pause is only a warning. Visits go to the tasks directly, so a deploy is judged as at any other time.
+fn pause_problem(Pause { host, allowed }: &Pause) -> Problem {
+    let mut text = format!("{host} is paused, so visitors get 503");
+    if !allowed.is_empty() {
+        let networks: Vec<String> = allowed.iter().map(ToString::to_string).collect();
+        text += &format!(", except those from {}", networks.join(", "));
+    }
+    let quote = if host.starts_with('*') { "'" } else { "" };
+    let hint = format!("`skep route resume {quote}{host}{quote}` ends that");
+    Problem { cause: Cause::Paused, scope: Scope::Backend, severity: Severity::Warning, text, hint }
 }
 
 const fn scheme_name(scheme: Scheme) -> &'static str {

@@ -23,7 +23,7 @@ pub(super) fn problem(judge: &Judge<'_>, route: &HttpRoute) -> Option<Problem> {
     }
 
     let (text, hint) = if let Some((node, _)) = failing_node(judge, route, |report| level(report) < route.level()) {
-        (format!("entry node {node} is too old for compress= and sticky=, and serves without them"), upgrade(node))
+        (format!("entry node {node} is too old for compress=, sticky= or error-page=, and ignores that"), upgrade(node))
     } else {
         let (node, _) = failing_node(judge, route, |report| route.compresses && report.lacks_compression)?;
         (format!("HAProxy on {node} was built without what compress= needs"), install_package(node))

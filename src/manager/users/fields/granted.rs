@@ -190,6 +190,7 @@ fn admins_option(deployer: &Deployer<'_>, route: &HttpRoute) -> Option<&'static 
         request_headers: route.request_headers.clone(),
         compresses: route.compresses,
         sticky_cookie: route.sticky_cookie.clone(),
+        error_page: route.error_page.clone(),
         login: route.login.clone(),
         is_behind_front: route.is_behind_front,
         ..HttpRoute::default()
@@ -197,11 +198,15 @@ fn admins_option(deployer: &Deployer<'_>, route: &HttpRoute) -> Option<&'static 
     if *route != with_free_options {
         return Some("it has an admin's option, such as shared=true");
     }
-    if let Some(name) = &route.auth_secret {
-        let secret = deployer.swarm.object(Kind::Secret, ObjectId(0), name);
-        if secret.and_then(|(_, labels)| stack_of(labels)) != Some(deployer.stack) {
-            return Some("its auth= secret is not one of the stack's own");
-        }
+    let is_foreign = |kind: Kind, name: &str| {
+        let object = deployer.swarm.object(kind, ObjectId(0), name);
+        object.and_then(|(_, labels)| stack_of(labels)) != Some(deployer.stack)
+    };
+    if route.auth_secret.as_deref().is_some_and(|name| is_foreign(Kind::Secret, name)) {
+        return Some("its auth= secret is not one of the stack's own");
+    }
+    if route.error_page.as_deref().is_some_and(|name| is_foreign(Kind::Config, name)) {
+        return Some("its error-page= config is not one of the stack's own");
     }
     None
 }

@@ -165,15 +165,19 @@ impl<'a> Classifier<'a> {
             if labels::is_free_on_service(key) {
                 continue;
             }
-            let is_route = route::name_in(key).is_some();
-            let mut setting = if is_route && let Some(secret) = route::syntax::auth_secret(text) {
-                // Compare a route by the identity of its `auth=` secret, and not by the secret's name. A deployer can
-                // then switch the route to another version of the same secret.
-                let secret_identity = self.identity(Kind::Secret, ObjectId(0), &secret);
-                let route_without_secret_name = route::syntax::with_auth_secret(text, "_");
-                labels::restricted(key, "").with((route_without_secret_name, secret_identity))
-            } else {
+            let data = if route::name_in(key).is_some() { route::syntax::data(text) } else { Vec::new() };
+            let mut setting = if data.is_empty() {
                 labels::restricted(key, text.trim())
+            } else {
+                // Compare a route by the identities of its secret and its config, and not by their names. A deployer can
+                // then switch the route to another version of them.
+                let mut without_names = text.clone();
+                let mut identities = Vec::new();
+                for (kind, name) in data {
+                    identities.push(self.identity(kind, ObjectId(0), &name));
+                    without_names = route::syntax::with_data(&without_names, kind, "_");
+                }
+                labels::restricted(key, "").with((without_names, identities))
             };
             setting.label.clone_from(key);
             setting.reaches_node = labels::reaches_node(key, service_labels);

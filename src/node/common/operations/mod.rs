@@ -27,6 +27,7 @@ use skep_base::types::workload::backup::{BackupRequest, BackupSettings, Standby}
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, Order, PrivateRoot};
 use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::one_off;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::revision::{DeniedDeploy, DeployStep, LeaseAction};
@@ -318,6 +319,9 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == ProtectedStack::KIND => {
             let verb = if edit == Edit::Remove { "ends the protection of" } else { "protects" };
             named(write_permission(&kind), verb, "stack", key)
+        }
+        WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Pause::KIND => {
+            named(write_permission(&kind), if edit == Edit::Remove { "resumes" } else { "pauses" }, "host", key)
         }
         WorkloadWrite::Record(RecordWrite { kind, key, edit, .. }) if kind == Silence::KIND => {
             named(write_permission(&kind), if edit == Edit::Remove { "ends" } else { "begins" }, "alert silence", key)

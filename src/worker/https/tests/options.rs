@@ -16,6 +16,7 @@ use crate::https::table::Table;
 use crate::https::visit::Visit;
 use crate::https::{config, log};
 use skep_base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::maintenance::{MAX_PAGE_BYTES, Pause};
 use skep_base::types::workload::https::route;
 
 const LOGIN: &str = "forward-auth=http://sso/verify,forward-auth-header=Remote-User,forward-auth-header=X-Auth-*";
@@ -312,4 +313,30 @@ fn a_proxy_vouches_only_for_the_listed_headers_and_no_header_names_a_protected_p
 
     let upgraded = Haproxy::start(&sites, false).unwrap();
     check(&upgraded.get("a.test", "/", &["x-forwarded-host: b.test"]), 200, &["x-forwarded-host: b.test"]);
+}
+
+#[test]
+fn the_largest_page_is_sent_unchanged_for_each_error_and_for_a_pause() {
+    let mut page = "<p>zurück: 100% %[src] $x @flags@ # '\"\\\r\n".to_owned();
+    page += &"x".repeat(MAX_PAGE_BYTES - page.len());
+    let task = serve(echo).port();
+    let mut sites = [
+        service("a", &["host=paused.test,port=80,error-page=p"], &[task]),
+        service("b", &["host=empty.test,port=80,error-page=p"], &[]),
+        service("c", &["host=closing.test,port=80,error-page=p"], &[serve(|_| Vec::new()).port()]),
+        service("d", &["host=login.test,port=80,error-page=p,forward-auth=http://gone/"], &[task]),
+    ]
+    .concat();
+    for site in &mut sites {
+        site.page = Some(page.clone());
+    }
+    sites[0].pause = Some(Pause { allowed: vec!["192.0.2.0/24".parse().unwrap()], ..Pause::default() });
+    sites.extend(service("e", &["plain.test:80"], &[]));
+    let Some(haproxy) = Haproxy::start(&sites, true) else { return };
+    for (host, status) in [("paused.test", 503), ("empty.test", 503), ("closing.test", 502), ("login.test", 503)] {
+        check(&haproxy.get(host, "/", &[]), status, &[&page, "text/html", "no-store"]);
+    }
+    check(&haproxy.get("paused.test", "/", &[]), 503, &["retry-after: 300"]);
+    check(&haproxy.get("paused.test", "/", &["x-forwarded-for: 192.0.2.1"]), 200, &["cache-control: private"]);
+    check(&haproxy.get("plain.test", "/", &[]), 503, &["<title>this site is not available", "no task"]);
 }

@@ -135,6 +135,12 @@ pub struct RouteStatus {
     pub visit: Option<SiteVisit>,
 }
 
+impl RouteStatus {
+    pub fn is_paused(&self) -> bool {
+        self.problems.iter().any(|problem| problem.cause == Cause::Paused)
+    }
+}
+
 /// The result of the newest visits to one route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -295,6 +301,8 @@ pub enum Cause {
     UntrustedProxy,
     /// The host of `--default-certificate` has no valid certificate.
     NoDefaultCertificate,
+    /// `skep route pause` has paused the host.
+    Paused,
 
     /// A cause that only a later version of skep knows.
     #[serde(other)]

@@ -5,6 +5,7 @@ mod authority;
 mod dns;
 mod enable;
 mod logs;
+mod pause;
 mod routes;
 mod status;
 #[cfg(node)]
@@ -20,8 +21,8 @@ use crate::command::output::tell;
 use crate::command::question;
 use skep_base::sys::order::Order as _;
 use skep_base::types::api::Filter;
-use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::status::{Problem, Severity};
+use skep_base::types::workload::https::{Cidr, HttpsSettings};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum HttpsCommand {
@@ -44,6 +45,21 @@ pub enum RouteCommand {
     Ls(routes::LsArgs),
     /// Print the last requests that the entry nodes have served
     Logs(logs::LogsArgs),
+    /// Answer a host's visitors with a maintenance page and 503, while its tasks go on running
+    Pause {
+        /// The host, as its routes name it
+        #[arg(value_parser = pause::host)]
+        host: String,
+        /// An address or a network that still gets the site; may be repeated, and replaces the list
+        #[arg(long, value_name = "CIDR")]
+        allow: Vec<Cidr>,
+    },
+    /// Serve a paused host again
+    Resume {
+        /// The host, as its routes name it
+        #[arg(value_parser = pause::host)]
+        host: String,
+    },
 }
 
 pub fn https(context: &mut CommandContext, command: &HttpsCommand) -> Ended {
@@ -57,6 +73,8 @@ pub fn https(context: &mut CommandContext, command: &HttpsCommand) -> Ended {
 pub fn route(context: &mut CommandContext, command: &RouteCommand) -> Ended {
     match command {
         RouteCommand::Ls(args) => routes::list(context, args).map_err(cannot("list", "routes")),
+        RouteCommand::Pause { host, allow } => pause::pause(context, host, allow).map_err(cannot("pause", host)),
+        RouteCommand::Resume { host } => pause::resume(context, host).map_err(cannot("resume", host)),
         RouteCommand::Logs(args) => logs::run(context, args).map_err(cannot("read", "the access log")),
     }
 }

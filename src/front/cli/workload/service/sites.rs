@@ -106,6 +106,9 @@ fn list(routes: &[RouteStatus], is_json: bool) {
 fn outlook(route: &RouteStatus) -> String {
     match route.problems.iter().max_by_key(|problem| problem.severity) {
         None | Some(Problem { severity: Severity::Warning, .. }) => {
+            if route.is_paused() {
+                return "is paused".to_owned();
+            }
             if route.problems.iter().any(|problem| problem.cause == Cause::LoginAdmitsAll) {
                 return "is served, and its login admits everybody".to_owned();
             }

@@ -106,6 +106,7 @@ fn a_preview_has_routes_only_on_free_hosts_of_the_grant() {
         ("a.b.example:80", "not among the user's hosts"),
         ("host=a.example,host=b.test,port=80", "not among the user's hosts"),
         ("host=a.example,port=80,shared=true", "shared=true"),
+        ("host=a.example,port=80,error-page=shop_page", "error-page= config"),
         ("host=a.example,port=80,auth=shop_key", "auth= secret"),
     ] {
         assert_refused(world.write(ci(), WorkloadWrite::CreateService(routed("web", route))), words);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::HttpRoute;
 use crate::types::api::FEATURE_LEVEL;
-use crate::types::workload::https::LEVEL;
+use crate::types::workload::https::{LEVEL, maintenance};
 
 /// The real values of the fields that [`HttpRoute::seal`] has overwritten.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +24,9 @@ pub struct Seal {
 impl HttpRoute {
     /// Returns the feature level of the managers and entry nodes that know all options of this route.
     pub fn level(&self) -> u32 {
+        if self.error_page.is_some() {
+            return maintenance::LEVEL;
+        }
         let options_of_level_6 = [
             self.compresses,
             self.sticky_cookie.is_some(),
@@ -35,10 +38,10 @@ impl HttpRoute {
         if options_of_level_6.contains(&true) { 6 } else { LEVEL }
     }
 
-    /// Returns the feature level below which an entry node must not serve this route. Compression and sticky sessions
-    /// do not count, because they protect nothing.
+    /// Returns the feature level below which an entry node must not serve this route. Compression, sticky sessions and
+    /// the error page do not count, because they protect nothing.
     pub fn level_to_serve(&self) -> u32 {
-        Self { compresses: false, sticky_cookie: None, ..self.clone() }.level()
+        Self { compresses: false, sticky_cookie: None, error_page: None, ..self.clone() }.level()
     }
 
     /// Closes the route to the entry nodes below [`Self::level_to_serve`].
@@ -82,7 +85,7 @@ mod tests {
 
     #[test]
     fn an_older_entry_node_serves_a_route_whose_new_options_protect_nothing() {
-        for (options, level) in [("auth=staff", 5), ("compress=true", 6), ("sticky=true", 6)] {
+        for (options, level) in [("auth=staff", 5), ("compress=true", 6), ("sticky=true", 6), ("error-page=sorry", 7)] {
             assert_eq!((route(options).level(), route(options).level_to_serve()), (level, 5));
             assert_eq!(sealed(options), route(options));
         }

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use self::level::Seal;
 use super::Cidr;
-use crate::types::ObjectId;
+use super::maintenance::Pause;
 use crate::types::object::{PortConfig, Protocol, Sensitive, Service};
 use crate::types::workload::Backend;
+use crate::types::{Kind, ObjectId};
 
 /// The key of the label that holds a service's route. Further routes have the key `skep.route.NAME`.
 pub const LABEL: &str = "skep.route";
@@ -87,6 +88,11 @@ pub fn front_hosts<'a>(services: impl IntoIterator<Item = &'a Service>) -> BTree
     routes.filter(|route| route.is_behind_front).map(|route| route.host).collect()
 }
 
+/// Returns the secrets and configs that the routes in these labels name.
+pub fn data(labels: &BTreeMap<String, String>) -> Vec<(Kind, String)> {
+    texts(labels).flat_map(|(_, text)| syntax::data(text)).collect()
+}
+
 /// Returns the name and the unparsed text of each label that holds a route.
 pub fn texts(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
     // The map is sorted, so all keys that begin with `LABEL` follow each other, starting at `LABEL` itself.
@@ -152,6 +158,9 @@ pub struct HttpRoute {
     /// The login service that decides about each request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login: Option<Login>,
+    /// The name of a config that holds the page for the entry nodes' own 502, 503 and 504.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error_page: Option<String>,
     /// The [`Login::headers`] of all routes of the service. They are removed from each request. Only [`of`] sets this.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub reserved_headers: BTreeSet<String>,
@@ -263,6 +272,12 @@ pub struct ServiceRoutes {
     /// The round of visits that the lease of the service's stack asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visit_round: Option<u64>,
+    /// The text of each config that `error-page=` names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pages: BTreeMap<String, String>,
+    /// The pauses of the routes' hosts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pauses: Vec<Pause>,
 }
 
 /// The path that entry nodes request regularly, to test whether a route works. The label `skep.probe` sets it.

@@ -14,6 +14,7 @@ use std::ops::RangeInclusive;
 pub use self::inherited::Inherited;
 pub use self::login::with_login_service;
 use super::{CHALLENGE_PATH, HttpRoute, Scheme, Target};
+use crate::types::Kind;
 use crate::types::duration::any_duration;
 use crate::types::workload::https::HEALTH_PATH;
 
@@ -39,7 +40,7 @@ pub fn parse(text: &str) -> Result<Vec<HttpRoute>, String> {
         None => port_target(&options, &path)?,
     };
     let auth_secret = match options.one("auth") {
-        Some(value) => Some(secret_name(value)?),
+        Some(value) => Some(object_name(value, AUTH_ADVICE)?),
         None => None,
     };
     let headers = headers::of_responses(options.all("header"))?;
@@ -63,6 +64,7 @@ pub fn parse(text: &str) -> Result<Vec<HttpRoute>, String> {
         login: login::parse(&options)?,
         compresses: options.flag("compress")?,
         sticky_cookie: headers::sticky_cookie(options.one("sticky"))?,
+        error_page: options.one("error-page").map(|name| object_name(name, PAGE_ADVICE)).transpose()?,
         ..HttpRoute::default()
     };
     Ok(hosts.into_iter().map(|host| HttpRoute { host, ..route.clone() }).collect())
@@ -86,20 +88,29 @@ pub fn spelling_of_level_6(text: &str) -> Option<&'static str> {
     None
 }
 
-/// Returns the value of `auth=` in the text of a valid label.
-pub fn auth_secret(text: &str) -> Option<String> {
-    fields(text).ok()?.into_iter().find(|(key, _)| *key == "auth").map(|(_, secret)| secret)
+/// Returns the secret of `auth=` and the config of `error-page=` in the text of a valid label.
+pub fn data(text: &str) -> Vec<(Kind, String)> {
+    let label_fields = fields(text).unwrap_or_default();
+    label_fields.into_iter().filter_map(|(key, name)| Some((kind_named_by(key)?, name))).collect()
 }
 
-/// Rewrites the text of a valid label so that `auth=` names another secret.
-pub fn with_auth_secret(text: &str, secret: &str) -> String {
+/// Rewrites the text of a valid label so that it names another secret or config.
+pub fn with_data(text: &str, kind: Kind, name: &str) -> String {
     let mut label_fields = fields(text).unwrap_or_default();
     for (key, value) in &mut label_fields {
-        if *key == "auth" {
-            secret.clone_into(value);
+        if kind_named_by(key) == Some(kind) {
+            name.clone_into(value);
         }
     }
     joined(label_fields)
+}
+
+fn kind_named_by(key: &str) -> Option<Kind> {
+    match key {
+        "auth" => Some(Kind::Secret),
+        "error-page" => Some(Kind::Config),
+        _ => None,
+    }
 }
 
 /// Rewrites the text of a valid label without the host `name`. Returns `None` if that leaves no host.
@@ -440,9 +451,9 @@ fn status(text: Option<&str>) -> Result<u16, String> {
     }
 }
 
-fn secret_name(text: &str) -> Result<String, String> {
+fn object_name(text: &str, advice: &str) -> Result<String, String> {
     let is_name = (1..=64).contains(&text.len()) && consists_of(text, "-_.");
-    if is_name { Ok(text.to_owned()) } else { Err(AUTH_ADVICE.into()) }
+    if is_name { Ok(text.to_owned()) } else { Err(advice.into()) }
 }
 
 fn timeout_ms(text: &str) -> Result<u64, String> {
@@ -481,8 +492,10 @@ const KEYS: &[(&str, usize)] = &[
     ("timeout", 1),
     ("shared", 1),
     ("tls", 1),
+    ("error-page", 1),
 ];
 const AUTH_ADVICE: &str = "auth= takes the name of a secret that holds the lines of an htpasswd file";
+const PAGE_ADVICE: &str = "error-page= takes the name of a config that holds an HTML file, and not a path or a URL";
 const MAX_PATH_BYTES: usize = 200;
 const MAX_URL_BYTES: usize = 500;
 const TIMEOUTS_MS: RangeInclusive<u64> = 1000..=86_400_000;

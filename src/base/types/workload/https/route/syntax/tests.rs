@@ -57,7 +57,10 @@ fn every_option_is_read() {
         ..HttpRoute::default()
     };
     assert_eq!(one(text), expected);
-    assert_eq!(one(&with_auth_secret(text, "s.v2")), HttpRoute { auth_secret: Some("s.v2".to_owned()), ..expected });
+    assert_eq!(
+        one(&with_data(text, Kind::Secret, "s.v2")),
+        HttpRoute { auth_secret: Some("s.v2".to_owned()), ..expected }
+    );
     let redirect = |url: &str, status| Target::Redirect { url: url.to_owned(), status };
     assert_eq!(one("host=www.a.test,redirect=https://A.test/").target, redirect("https://a.test", 302));
     assert_eq!(one("host=a.test,redirect=http://b:81/X,status=308").target, redirect("http://b:81/X", 308));
@@ -129,6 +132,7 @@ fn a_mistake_is_named() {
         ("request-header=Host:", "cannot be removed"),
         ("request-header=Accept: a, b", "\"request-header=Vary"),
         ("compress=gzip", "true or false"),
+        ("error-page=./sorry.html", "the name of a config"),
         ("sticky=yes", "true, false, or a cookie's name"),
         ("sticky=a;b", "true, false, or a cookie's name"),
         ("allow=10.0.0.0/33", "not an address"),
