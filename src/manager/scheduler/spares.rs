@@ -14,7 +14,7 @@ use crate::records::{self, Limit, NodeFilter, Rules};
 use crate::{backup, previews, volumes};
 use skep_base::sys::order::Order as _;
 use skep_base::types::access::Permission;
-use skep_base::types::labels::{COMPOSE_NAME, SCHEDULE, UP};
+use skep_base::types::labels::{COMPOSE_NAME, KEEPS_UNHEALTHY, SCHEDULE, UP};
 use skep_base::types::object::{Annotations, Node, Sensitive, Service, ServiceMode, Task};
 use skep_base::types::record::Record;
 use skep_base::types::workload::disk::DiskReport;
@@ -112,7 +112,7 @@ pub fn why_missing(state: &State, node: NodeId, image: &str) -> Option<String> {
 }
 
 fn is_of_project(service: &Annotations) -> bool {
-    UP.of(&service.labels) || COMPOSE_NAME.of(&service.labels)
+    UP.of(&service.labels) || COMPOSE_NAME.of(&service.labels) || service.labels.contains_key(KEEPS_UNHEALTHY.key)
 }
 
 /// Returns the record that the service should have, if any.

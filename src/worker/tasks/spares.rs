@@ -2,6 +2,7 @@
 //!
 //! Each image is pulled again every hour. That asks no registry while the node has the image, and keeps it from being
 //! collected for its age. A spare image has no lease, so the node still deletes it when its disk is low.
+//! An engine keeps every image that it has pulled, spare or not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

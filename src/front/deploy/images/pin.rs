@@ -75,9 +75,7 @@ fn ask_registries(
     for (name, digest) in digests {
         if let Err(why) = digest {
             if required.contains(&name) {
-                let hint = "nothing was changed; to deploy with the image that runs now, use `skep up --pull missing` or \
-                            `skep stack deploy --resolve-image changed`";
-                return Err(refusal(format!("cannot look up the newest image of {name}: {why}"), hint));
+                return Err(refusal(format!("cannot look up the newest image of {name}: {why}"), DEPLOY_HINT));
             }
             let effect = "a service that has a digest for it keeps that, and else each node pulls the tag by itself";
             warnings.push(format!("cannot look up the digest of {name}, so {effect}: {why}"));
@@ -101,7 +99,13 @@ pub fn pin_or_keep(
     if is_pinned(&deployed_image) && comparable(&with_old_image) == comparable(deployed) {
         required.extend(spec.task.container().map(|container| container.image.clone()));
     }
-    let warnings = pin(context, [&mut *spec], asks_registries, &required)?;
+    let warnings = pin(context, [&mut *spec], asks_registries, &required).map_err(|failure| {
+        if failure.hint == DEPLOY_HINT {
+            failure.with_hint("leave --image out to keep the image that runs now")
+        } else {
+            failure
+        }
+    })?;
     // A user who has disabled the look-ups gets the tag without a digest.
     if !are_lookups_disabled() {
         keep_deployed_digest(spec, deployed_image);
@@ -126,5 +130,7 @@ fn unpinned(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
     }
 }
 
+const DEPLOY_HINT: &str = "nothing was changed; to deploy with the image that runs now, use `skep up --pull missing` or \
+                           `skep stack deploy --resolve-image changed`";
 /// The timeout of one look-up in a registry.
 const TIMEOUT: Duration = Duration::from_secs(3);
