@@ -33,7 +33,7 @@ use super::workload::reach::forward::ForwardArgs;
 use super::workload::reach::top::TopArgs;
 use super::workload::service::events::EventsArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
-use super::workload::stack::{EnvCommand, ProjectCommand, ProjectRollbackArgs, StackCommand, UpArgs};
+use super::workload::stack::{EnvCommand, ProjectCommand, RollbackArgs, StackCommand, UpArgs};
 use super::workload::volume::VolumeCommand;
 use super::{help, label_help};
 use crate::command::args::Common;
@@ -128,7 +128,7 @@ pub enum Command {
     #[command(flatten)]
     Project(ProjectCommand),
     /// Return a Compose project to an earlier revision; no job runs, and only --with-data restores data
-    Rollback(ProjectRollbackArgs),
+    Rollback(RollbackArgs),
     /// Keep the variables of a Compose project in the swarm, so that no checkout needs its .env
     #[command(subcommand)]
     Env(EnvCommand),

@@ -9,6 +9,7 @@ use super::grammar::{Cli, Command};
 use super::swarm::alerts::AlertCommand;
 use super::swarm::nodes::NodeCommand;
 use super::workload::https::RouteCommand;
+use super::workload::project_args::ProjectArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::StackCommand;
 use crate::command::args::Common;
@@ -25,6 +26,9 @@ use skep_base::types::object::Annotations;
 
 /// Replaces the keys among the arguments. A command with a key also goes to the swarm that the project's files name.
 pub fn resolve(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
+    if let Some(flags) = project_flags(command).filter(|flags| flags.is_given()).cloned() {
+        return resolve_in(&flags, common, command);
+    }
     // Standard input belongs to the command.
     let reads_input = std::env::var("COMPOSE_FILE").is_ok_and(|list| list.split(':').any(|path| path == "-"));
     if reads_input || takes_only_names(command) {
@@ -60,6 +64,30 @@ pub fn resolve(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Replaces the keys of a command whose flags name the project. No word then leads to a service of another stack.
+fn resolve_in(flags: &ProjectArgs, common: &mut Common, command: &mut Command) -> Result<(), Failure> {
+    let mut stack = flags.stack.clone().unwrap_or_default();
+    if let Some(located) = flags.locate()? {
+        *common = remote::with_context_of_file(common, located.destination.context.as_deref())?;
+        stack = located.name;
+    }
+    let mut services = list(&mut connect(common, common.stale)?)?;
+    services.retain(|service| service.labels.get(NAMESPACE_LABEL) == Some(&stack));
+    for word in service_words(command).into_iter().filter(|word| !is_name(&services, word)) {
+        *word = format!("{stack}_{word}");
+    }
+    Ok(())
+}
+
+fn project_flags(command: &Command) -> Option<&ProjectArgs> {
+    match command {
+        Command::Exec(args) => Some(&args.session.project),
+        Command::Service(ServiceCommand::Run(args)) => Some(&args.session.project),
+        Command::PortForward(args) => Some(&args.project),
+        _ => None,
+    }
+}
+
 /// Returns the keys of the project's services that `words` name. If the files cannot be read without the swarm's
 /// variables, the deployed services decide.
 fn keys_among(words: &[&mut String], located: &LocatedProject, common: &Common) -> BTreeSet<String> {
@@ -70,7 +98,8 @@ fn keys_among(words: &[&mut String], located: &LocatedProject, common: &Common) 
     let of_project = remote::with_context_of_file(common, located.destination.context.as_deref());
     let mut services = of_project.and_then(|common| list(&mut connect(&common, true)?)).unwrap_or_default();
     services.retain(|service| service.labels.get(NAMESPACE_LABEL) == Some(&located.name));
-    candidates.filter(|key| is_name(&services, &format!("{}_{key}", located.name))).collect()
+    let is_deployed = |key: &String| is_name(&services, &format!("{}_{key}", located.name));
+    candidates.filter(|key| is_deployed(key) || located.destination.service_keys.contains(key)).collect()
 }
 
 /// Adds the full name to "not found", if an argument is the key of a service of some stack.
@@ -129,7 +158,7 @@ fn service_words(command: &mut Command) -> Vec<&mut String> {
         }
         Command::Task(TaskCommand::Inspect { tasks }) => tasks.iter_mut().filter(|it| it.contains('.')).collect(),
         Command::Task(TaskCommand::Ls(list)) | Command::Node(NodeCommand::Ps { list, .. }) => list.services_mut(),
-        Command::Stack(StackCommand::Ps { stack, list }) if stack.stack.is_none() => list.services_mut(),
+        Command::Stack(StackCommand::Ps { stack, list }) if !stack.as_flags().is_given() => list.services_mut(),
         _ => Vec::new(),
     }
 }

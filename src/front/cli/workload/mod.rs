@@ -4,6 +4,7 @@
 //!
 //! | part | charter |
 //! |---|---|
+//! | `project_args` | the flags that find the stack of a project |
 //! | `service` | `skep service`, `skep task` and `skep events` |
 //! | `network` | `skep network` |
 //! | `image` | `skep image` |
@@ -21,6 +22,7 @@ mod credentials;
 pub mod https;
 pub mod image;
 pub mod network;
+pub mod project_args;
 pub mod reach;
 pub mod service;
 pub mod stack;

@@ -38,7 +38,7 @@ pub const FAILED: u8 = 125;
 #[derive(Clone, Debug, Args)]
 pub struct ExecArgs {
     #[command(flatten)]
-    session: SessionArgs,
+    pub session: SessionArgs,
     /// SERVICE, SERVICE.SLOT or a task's id; then the command with its arguments
     #[arg(value_names = ["TARGET", "COMMAND"], required = true, num_args = 2.., trailing_var_arg = true)]
     pub words: Vec<String>,
@@ -46,7 +46,7 @@ pub struct ExecArgs {
 
 impl SessionArgs {
     /// Also returns whether the command gets standard input.
-    pub(super) fn spec(&self, argv: Vec<String>, refuses_terminal: bool) -> (ExecSpec, bool) {
+    pub(super) fn spec(&self, argv: Vec<String>) -> (ExecSpec, bool) {
         let (has_input, has_terminal) =
             guess(self, terminal::is_interactive() && stderr().is_terminal(), stdin().is_terminal());
         let inherited = |entry: &String| match entry.contains('=') {
@@ -58,7 +58,7 @@ impl SessionArgs {
             env: self.env.iter().filter_map(inherited).collect(),
             user: self.user.clone().unwrap_or_default(),
             dir: self.workdir.clone().unwrap_or_default(),
-            terminal: (has_terminal && !refuses_terminal).then(terminal::size),
+            terminal: (has_terminal && !self.no_tty).then(terminal::size),
         };
         (spec, has_input)
     }
@@ -74,7 +74,7 @@ pub fn run(common: &Common, args: &ExecArgs, out: Output) -> Result<u8, (Failure
             Failure::usage("there is no command").with_hint("flags of `skep exec` stand before the target"),
         ));
     }
-    let (spec, has_input) = args.session.spec(argv, false);
+    let (spec, has_input) = args.session.spec(argv);
     let mut context = CommandContext::open(common, out).map_err(failed)?;
     let target = Target::find(&mut context, word).map_err(failed)?;
     let timeout = context.timeout;

@@ -11,6 +11,7 @@ use serde_json::json;
 use socket2::SockRef;
 
 use super::target::Target;
+use crate::cli::workload::project_args::ProjectArgs;
 use crate::command::context::CommandContext;
 use crate::command::error::cannot;
 use crate::command::exit::{Ended, Exit, Failure};
@@ -31,6 +32,8 @@ pub struct ForwardArgs {
     /// A TCP port of the task, and the local one if it differs; 0 or nothing before the colon takes a free one
     #[arg(value_name = "[LOCAL:]PORT", required = true, value_parser = ports)]
     ports: Vec<(u16, u16)>,
+    #[command(flatten)]
+    pub project: ProjectArgs,
 }
 
 /// Runs until it is interrupted, until its target cannot have a task any more, or until the user may no longer reach it.

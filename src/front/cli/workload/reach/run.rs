@@ -32,7 +32,7 @@ pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failu
     if argv.is_empty() && entrypoint.is_none() {
         return Err(failed(Failure::usage("there is no command").with_hint("name it after the service")));
     }
-    let (command, has_input) = args.session.spec(argv, args.no_tty);
+    let (command, has_input) = args.session.spec(argv);
     let overrides = Overrides { command, entrypoint, node: args.node.clone() };
     let CommandContext { client, timeout, .. } = CommandContext::open(common, out).map_err(failed)?;
     let mut lease = Lease::take(client, service, &overrides, timeout).map_err(failed)?;

@@ -3,6 +3,7 @@
 
 use clap::Args;
 
+use crate::cli::workload::project_args::ProjectArgs;
 use crate::command::args::boolean;
 use crate::syntax::values::{Words, words};
 
@@ -10,9 +11,6 @@ use crate::syntax::values::{Words, words};
 pub struct OneOffArgs {
     #[command(flatten)]
     pub session: SessionArgs,
-    /// Give the command no terminal
-    #[arg(short = 'T', long, conflicts_with = "tty")]
-    pub no_tty: bool,
     /// Replace the entrypoint of the service and its image; an empty one removes it
     #[arg(long, value_name = "COMMAND", value_parser = words)]
     pub entrypoint: Option<Words>,
@@ -22,6 +20,9 @@ pub struct OneOffArgs {
     /// Accepted for users of Compose: the task is always removed
     #[arg(long = "rm", hide = true)]
     _rm: bool,
+    /// Accepted for users of Compose: no other service is ever started
+    #[arg(long = "no-deps", hide = true)]
+    _no_deps: bool,
     /// The service; then the command with its arguments
     #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
     pub words: Vec<String>,
@@ -37,6 +38,9 @@ pub struct SessionArgs {
     /// Give the command a terminal [default without -i and -t: if skep runs on one]
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean(), hide_possible_values = true)]
     pub tty: Option<bool>,
+    /// Give the command no terminal
+    #[arg(short = 'T', long, conflicts_with = "tty")]
+    pub no_tty: bool,
     /// Run as USER or USER:GROUP [default: the task's]
     #[arg(short, long)]
     pub user: Option<String>,
@@ -46,6 +50,8 @@ pub struct SessionArgs {
     /// Set a variable; a name alone takes its value from here; may be repeated
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = variable)]
     pub env: Vec<String>,
+    #[command(flatten)]
+    pub project: ProjectArgs,
 }
 
 fn variable(text: &str) -> Result<String, String> {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::cli::workload::project_args::ProjectArgs;
 use crate::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
 use crate::command::args::LsArgs;
 use crate::command::format::FormatArg;
@@ -102,7 +103,17 @@ pub enum StackCommand {
 #[derive(Clone, Debug, Args)]
 pub struct NameArg {
     /// The name of the stack [default: that of the Compose project in this directory]
+    #[arg(conflicts_with = "project")]
     pub stack: Option<String>,
+    #[command(flatten)]
+    pub project: ProjectArgs,
+}
+
+impl NameArg {
+    /// Returns the flags, with the argument in place of `--stack`.
+    pub fn as_flags(&self) -> ProjectArgs {
+        ProjectArgs { stack: self.stack.clone().or_else(|| self.project.stack.clone()), ..self.project.clone() }
+    }
 }
 
 #[derive(Clone, Debug, Args)]

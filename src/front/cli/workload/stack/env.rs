@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use serde_json::json;
 
-use super::project::{ProjectArgs, open_stack};
+use super::project::open_stack;
+use crate::cli::workload::project_args::ProjectArgs;
 use crate::command::args::Common;
 use crate::command::context::CommandContext;
 use crate::command::error::cannot;

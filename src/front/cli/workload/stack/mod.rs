@@ -38,9 +38,9 @@ use skep_base::types::api::Filter;
 use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::https::route;
 
-pub use args::StackCommand;
+pub use args::{RollbackArgs, StackCommand};
 pub use env::{EnvCommand, env};
-pub use project::{ProjectCommand, ProjectRollbackArgs, project};
+pub use project::{ProjectCommand, project};
 pub use up::{UpArgs, up};
 
 /// Runs a subcommand of `skep stack`.
@@ -140,16 +140,14 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
 }
 
 /// Runs `skep rollback`, which finds its stack and its swarm as `skep up` does.
-pub fn roll_back_project(common: &Common, args: &ProjectRollbackArgs, out: Output) -> Result<Exit, CommandError> {
-    let mut project = args.project.clone();
-    project.stack = project.stack.or_else(|| args.rollback.name.stack.clone());
-    let (context, stack) = &mut project::open_stack(common, out, &project)?;
-    roll_back(context, stack, &args.rollback)?;
+pub fn roll_back_project(common: &Common, args: &RollbackArgs, out: Output) -> Result<Exit, CommandError> {
+    let (context, stack) = &mut project::open_stack(common, out, &args.name.as_flags())?;
+    roll_back(context, stack, args)?;
     Ok(Exit::Done)
 }
 
 /// Runs `skep stack rollback`, and then prints the URLs of the stack's sites.
-fn roll_back(context: &mut CommandContext, stack: &str, args: &args::RollbackArgs) -> Result<(), CommandError> {
+fn roll_back(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Result<(), CommandError> {
     let options = args.options();
     let _heartbeat = Heartbeat::start(args.quiet || context.out.json, &format!("rolling back {stack}"));
     let report = &mut StepReport::new(options.is_dry_run);
@@ -176,6 +174,9 @@ fn switch(mut opened: (CommandContext, String), switch: Switch, args: &args::Swi
 /// Connects to the swarm of a stack, and returns the connection and the stack's name. If `arg` gives no name, the name
 /// comes from the Compose project in the working directory.
 fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandContext, String), Failure> {
+    if arg.project.is_given() {
+        return project::open_stack(common, out, &arg.as_flags());
+    }
     if let Some(name) = &arg.stack {
         return Ok((open_named(common, out, std::slice::from_ref(name))?, name.clone()));
     }

@@ -1,12 +1,9 @@
-//! The grammar of `skep down`, `ps`, `logs`, `restart`, `stop`, `start` and `rollback`.
+//! The grammar of `skep down`, `ps`, `logs`, `restart`, `stop` and `start`.
 
-use std::path::PathBuf;
+use clap::{Args, Subcommand};
 
-use clap::{ArgGroup, Args, Subcommand};
-
+use crate::cli::workload::project_args::ProjectArgs;
 use crate::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
-use crate::cli::workload::stack::args::RollbackArgs;
-use crate::deploy::project::files::FileOptions;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ProjectCommand {
@@ -94,36 +91,4 @@ pub struct ServicesArgs {
     pub quiet: bool,
     #[command(flatten)]
     pub project: ProjectArgs,
-}
-
-#[derive(Clone, Debug, Args)]
-#[command(group = ArgGroup::new("one_name").args(["stack", "project"]))]
-pub struct ProjectRollbackArgs {
-    #[command(flatten)]
-    pub rollback: RollbackArgs,
-    #[command(flatten)]
-    pub project: ProjectArgs,
-}
-
-#[derive(Clone, Debug, Args)]
-pub struct ProjectArgs {
-    /// The name of the stack, if you gave one to `skep up` [default: that of the Compose project]
-    #[arg(id = "project", long = "stack", short_alias = 'p', alias = "project-name", value_name = "NAME")]
-    pub stack: Option<String>,
-    /// A Compose file; a later one overrides an earlier one [default: compose.yaml]
-    #[arg(short, long, value_name = "FILE", value_delimiter = ',')]
-    pub compose_file: Vec<PathBuf>,
-    /// A .env file with variables for the Compose files; may be repeated
-    #[arg(long, value_name = "FILE")]
-    pub env_file: Vec<PathBuf>,
-}
-
-impl ProjectArgs {
-    pub fn files(&self) -> FileOptions {
-        FileOptions {
-            compose_files: self.compose_file.clone(),
-            env_files: self.env_file.clone(),
-            ..FileOptions::of_directory()
-        }
-    }
 }

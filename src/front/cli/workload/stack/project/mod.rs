@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use self::args::{DownArgs, PsArgs, RestartArgs, ServicesArgs};
 use super::protect;
 use super::report::StepReport;
+use crate::cli::workload::project_args::ProjectArgs;
 use crate::cli::workload::service::{ChangeArgs, logs, past, read, restart};
 use crate::command::args::{Common, WriteArgs};
 use crate::command::context::CommandContext;
@@ -36,7 +37,7 @@ use skep_base::types::Code;
 use skep_base::types::labels::{DEPENDS_ON, STOPPED};
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
 
-pub use self::args::{ProjectArgs, ProjectCommand, ProjectRollbackArgs};
+pub use self::args::ProjectCommand;
 
 /// Runs `skep down`, `ps`, `logs`, `restart`, `stop` or `start`.
 pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result<Exit, CommandError> {
@@ -82,6 +83,10 @@ fn open_project(
     stack_command: &str,
     changes_stack: bool,
 ) -> Result<(CommandContext, DeployedNames), Failure> {
+    if args.stack.is_some() && !changes_stack {
+        let (context, stack) = open_stack(common, out, args)?;
+        return Ok((context, DeployedNames { stack, external_volumes: BTreeSet::new() }));
+    }
     let located = LocatedProject::new(args.files(), args.stack.as_deref()).map_err(|failure| {
         let alternative = format!("{stack_command} needs no file, and `skep stack ls` lists the stacks");
         let hint = if failure.hint.is_empty() { alternative } else { format!("{}; {alternative}", failure.hint) };
@@ -103,14 +108,8 @@ pub(super) fn open_stack(
     out: Output,
     args: &ProjectArgs,
 ) -> Result<(CommandContext, String), Failure> {
-    let located = match LocatedProject::new(args.files(), args.stack.as_deref()) {
-        Ok(located) => located,
-        // No project was found. A project that cannot be read is an error, because it may name another swarm.
-        Err(failure) if failure.exit == Exit::Usage => {
-            let Some(stack) = &args.stack else { return Err(failure.with_hint("name the stack with --stack")) };
-            return Ok((CommandContext::open(common, out)?, stack.clone()));
-        }
-        Err(failure) => return Err(failure),
+    let Some(located) = args.locate()? else {
+        return Ok((CommandContext::open(common, out)?, args.stack.clone().unwrap_or_default()));
     };
     let mut context = located.connect(common, out)?;
     let stack = located.name.clone();

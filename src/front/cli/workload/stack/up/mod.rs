@@ -25,6 +25,9 @@ use crate::deploy::wait::WaitOptions;
 pub struct UpArgs {
     /// The name of the stack [default: that of the Compose project]
     stack: Option<String>,
+    /// The same as the argument, as the other commands of a project spell it
+    #[arg(long = "stack", short_alias = 'p', alias = "project-name", value_name = "NAME", conflicts_with = "stack")]
+    project: Option<String>,
     /// A Compose file, or - for standard input; a later one overrides an earlier one [default: compose.yaml]
     #[arg(short, long, short_alias = 'f', value_name = "FILE", value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
@@ -88,6 +91,9 @@ pub struct UpArgs {
     /// Accepted for users of Compose: the tasks always outlast the command
     #[arg(short = 'd', long = "detach", hide = true)]
     _detach: bool,
+    /// Accepted for users of Compose: the command always waits
+    #[arg(long = "wait", hide = true)]
+    _wait: bool,
 }
 
 /// Runs `skep up`.
@@ -121,7 +127,7 @@ impl UpArgs {
             when => when,
         };
         UpOptions {
-            stack: self.stack.clone(),
+            stack: self.stack.clone().or_else(|| self.project.clone()),
             only: self.only.clone(),
             takes_over: self.take_over,
             pins_pushed_images: self.resolve_image.as_deref() != Some("never"),
