@@ -28,6 +28,7 @@ use super::workload::cert::CertCommand;
 use super::workload::https::{HttpsCommand, RouteCommand};
 use super::workload::image::ImageCommand;
 use super::workload::network::NetworkCommand;
+use super::workload::reach::copy::CopyArgs;
 use super::workload::reach::exec::ExecArgs;
 use super::workload::reach::forward::ForwardArgs;
 use super::workload::reach::top::TopArgs;
@@ -137,6 +138,8 @@ pub enum Command {
     Stack(StackCommand),
     /// Run a command in a task on any node; exits with the command's code, and 125 if skep fails
     Exec(ExecArgs),
+    /// Copy files between this machine and a task's container
+    Cp(CopyArgs),
     /// Forward local ports to TCP ports of a task
     PortForward(ForwardArgs),
     /// Show what the tasks use of processor and memory

@@ -83,6 +83,7 @@ fn project_flags(command: &Command) -> Option<&ProjectArgs> {
     match command {
         Command::Exec(args) => Some(&args.session.project),
         Command::Service(ServiceCommand::Run(args)) => Some(&args.session.project),
+        Command::Cp(args) => Some(&args.project),
         Command::PortForward(args) => Some(&args.project),
         _ => None,
     }
@@ -144,6 +145,7 @@ fn service_words(command: &mut Command) -> Vec<&mut String> {
     match command {
         Command::Service(command) => words_of_service_command(command),
         Command::Exec(args) => args.words.iter_mut().take(1).collect(),
+        Command::Cp(args) => args.targets_mut(),
         Command::PortForward(args) => vec![&mut args.target],
         Command::Top(args) => args.services.iter_mut().collect(),
         Command::Events(args) => args.service.iter_mut().collect(),
@@ -220,6 +222,7 @@ mod tests {
     fn only_the_arguments_that_name_services_can_be_keys() {
         for (line, expected) in [
             ("exec web.2 ping db", "web.2"),
+            ("cp ./db:1 web.2:/db", "web.2"),
             ("service run web db", "web"),
             ("service scale web=2 db=1", "web db"),
             ("service create --name web db", ""),

@@ -167,6 +167,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
     }
     let ended = match command {
         Command::Exec(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
+        Command::Cp(args) => workload::reach::copy::run(common, args, output()),
         Command::PortForward(args) => connected(&|context| workload::reach::forward::run(context, args)),
         Command::Top(args) => connected(&|context| workload::reach::top::run(context, args)),
         Command::Image(command) => workload::image::image(common, command, output()),

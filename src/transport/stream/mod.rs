@@ -11,6 +11,7 @@
 //! Not here: how a stream is opened (`client`), accepted (`net`) and served (`node`, `worker`).
 
 pub mod backup;
+pub mod files;
 mod keeper;
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `connect` | connects to a port of a task |
+//! | `copy` | copies files out of a container, or into it |
 //! | `commands` | runs `skep doctor`, and has the host's firewall admit the swarm's nodes |
 //! | `exec` | runs a program whose input and output are a stream |
 //! | `process` | starts that program beside a process task |
@@ -20,6 +21,7 @@
 mod attach;
 pub mod commands;
 mod connect;
+mod copy;
 mod engine;
 mod exec;
 mod process;
@@ -111,6 +113,11 @@ fn answer() -> io::Result<()> {
         }
         Job::Attach(task, terminal) => {
             converse(connection, early, |stream| attach::serve(task, terminal, stream));
+            Ok(())
+        }
+        Job::Copy(task, action) => {
+            let stream = Stream::new(connection, None, early);
+            stream.finish(copy::serve(task, &action, &stream));
             Ok(())
         }
         Job::Devices(paths) => {

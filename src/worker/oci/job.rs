@@ -15,7 +15,7 @@ use crate::executor::stores::StoreSetup;
 use crate::image::LayerJob;
 use skep_base::types::workload::backup::order::Order;
 use skep_base::types::workload::path_test::PathTest;
-use skep_base::types::workload::stream::{ExecSpec, WindowSize};
+use skep_base::types::workload::stream::{CopyAction, ExecSpec, WindowSize};
 use skep_base::types::workload::survey::{Adoption, Query};
 use skep_base::types::workload::volumes::transfer::Action;
 use skep_base::types::{NodeId, ObjectId};
@@ -40,6 +40,8 @@ pub enum Job {
     Exec(ObjectId, ExecSpec),
     /// As [`Self::Exec`], for the first process of a one-off task's container.
     Attach(ObjectId, Option<WindowSize>),
+    /// Not answered in JSON: the connection goes on as a stream.
+    Copy(ObjectId, CopyAction),
     DeleteDiscardedVolumes,
     /// Notes whether these directories of volumes have files, after their task has ended.
     NoteFiles(Vec<PathBuf>),

@@ -20,7 +20,7 @@ use skep_base::sys::error::describe;
 use skep_base::types::workload::backup::order::Order;
 use skep_base::types::workload::disk::Disk;
 use skep_base::types::workload::path_test::{PathReport, PathTest};
-use skep_base::types::workload::stream::{ExecSpec, Usage, WindowSize};
+use skep_base::types::workload::stream::{CopyAction, ExecSpec, Usage, WindowSize};
 use skep_base::types::workload::survey::{Adoption, Query, Survey};
 use skep_base::types::workload::volumes::transfer::Action;
 use skep_base::types::{NodeId, ObjectId};
@@ -34,6 +34,11 @@ pub fn exec(helpers: &Helpers, task: ObjectId, spec: ExecSpec) -> Result<Stream,
 /// The stream goes on as that of an exec.
 pub fn attach(helpers: &Helpers, task: ObjectId, terminal: Option<WindowSize>) -> Result<Stream, String> {
     Ok(Stream::new(open(helpers, &Job::Attach(task, terminal), None)?, None, Vec::new()))
+}
+
+/// The stream goes on as the action says.
+pub fn copy(helpers: &Helpers, task: ObjectId, action: CopyAction) -> Result<Stream, String> {
+    Ok(Stream::new(open(helpers, &Job::Copy(task, action), None)?, None, Vec::new()))
 }
 
 /// Leaves out the tasks that do not run.

@@ -205,7 +205,7 @@ fn serve(
         _ => return Err(unexpected()),
     };
     let json = match action {
-        TaskAction::Exec(_) | TaskAction::Attach(_) if options.refuses_exec => {
+        TaskAction::Exec(_) | TaskAction::Attach(_) | TaskAction::Copy(_) if options.refuses_exec => {
             return Err(Status::new(Code::PermissionDenied, "the task's node runs with --no-exec"));
         }
         TaskAction::Exec(spec) => {
@@ -216,6 +216,11 @@ fn serve(
         TaskAction::Attach(terminal) => {
             info!("start of the one-off task {task} for {who}");
             relay(stream, &reach::attach(helpers, task, terminal).map_err(refused)?, "the node's shim");
+            return Ok(());
+        }
+        TaskAction::Copy(action) => {
+            info!("copy of files with task {task} for {who}");
+            relay(stream, &reach::copy(helpers, task, action).map_err(refused)?, "the node's shim");
             return Ok(());
         }
         TaskAction::Connect(port) => {

@@ -17,6 +17,7 @@ use crate::types::{NodeId, ObjectId, Status};
 pub const LEVEL: u32 = 4;
 pub const DOCTOR_LEVEL: u32 = 5;
 pub const MACHINE_LEVEL: u32 = 6;
+pub const COPY_LEVEL: u32 = 7;
 /// The most data in one message.
 pub const CHUNK_BYTES: usize = 128 << 10;
 pub const MAX_ACCESS_LINES: u32 = 10_000;
@@ -212,6 +213,21 @@ pub enum TaskAction {
     /// Starts the container of a one-off task, with a terminal of this size. Answered as [`Self::Exec`] is. Sent only at feature
     /// level 5.
     Attach(Option<WindowSize>),
+    /// Answered with `Accepted`. Then the files flow as `transport::stream::files` says. Sent only at [`COPY_LEVEL`].
+    Copy(CopyAction),
+}
+
+/// A copy out of a container, or into it. `path` is in the container.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum CopyAction {
+    Read {
+        path: String,
+    },
+    /// `source` is the path as the user has written it. Its last part names the copy if `path` is a directory.
+    Write {
+        path: String,
+        source: String,
+    },
 }
 
 /// An empty `user` or `dir` means the task's own.

@@ -27,6 +27,7 @@ const READING_VERBS: &[&str] = &["ls", "ps", "services", "inspect", "show", "log
 /// The other commands that only read the swarm's state, at least with some of their flags.
 const READERS: &[&str] = &[
     "exec",
+    "cp",
     "port-forward",
     "top",
     "watch",

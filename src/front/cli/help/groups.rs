@@ -22,6 +22,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "service",
             "task",
             "exec",
+            "cp",
             "port-forward",
             "top",
             "ui",

@@ -61,7 +61,7 @@ impl Scope {
         match action {
             TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => Ok(()),
             // Check the task's own spec, because the task may be older than its service's spec.
-            TaskAction::Exec(_) | TaskAction::Attach(_) | TaskAction::Connect(_) => {
+            TaskAction::Exec(_) | TaskAction::Attach(_) | TaskAction::Connect(_) | TaskAction::Copy(_) => {
                 let annotations = task.service_annotations.clone();
                 let task = task.spec.clone();
                 self.check_exec(&ServiceSpec { annotations, task, ..ServiceSpec::default() })

@@ -31,7 +31,7 @@ use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::one_off;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::revision::{DeniedDeploy, DeployStep, LeaseAction};
-use skep_base::types::workload::stream::{EntryAction, Request, TaskAction, VolumeAction};
+use skep_base::types::workload::stream::{CopyAction, EntryAction, Request, TaskAction, VolumeAction};
 use skep_base::types::workload::survey::Adoption;
 use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::transfer::{self, Step};
@@ -473,6 +473,10 @@ fn task_action(action: &TaskAction) -> Rule {
     match action {
         TaskAction::Exec(spec) => (Exec, Some(Action::exec(spec))),
         TaskAction::Attach(_) => does(Exec, "starts", "the one-off"),
+        TaskAction::Copy(CopyAction::Read { path }) => (Exec, Some(Action::new("copies", "").named(path).with("from"))),
+        TaskAction::Copy(CopyAction::Write { path, .. }) => {
+            (Exec, Some(Action::new("copies files to", "").named(path).with("in")))
+        }
         TaskAction::Connect(port) => (Exec, Some(Action::new("connects to", "port").with(format_args!("{port} of")))),
         TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => (Read, None),
     }

@@ -10,7 +10,9 @@ use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
 use skep_base::types::access::Principal;
 use skep_base::types::object::NodeState;
-use skep_base::types::workload::stream::{DOCTOR_LEVEL, LEVEL, MACHINE_LEVEL, Message, Request, TaskUsage};
+use skep_base::types::workload::stream::{
+    COPY_LEVEL, DOCTOR_LEVEL, LEVEL, MACHINE_LEVEL, Message, Request, TaskAction, TaskUsage,
+};
 use skep_base::types::workload::trend;
 use skep_base::types::workload::wire::Assignment;
 use skep_base::types::workload::{backup, https, node_list};
@@ -155,6 +157,7 @@ impl Server {
             Request::Volumes { action, .. } => action.level(),
             Request::Entry { .. } => https::LEVEL,
             Request::Backup { .. } => backup::LEVEL,
+            Request::Task { action: TaskAction::Copy(_), .. } => COPY_LEVEL,
             Request::Doctor { .. } => DOCTOR_LEVEL,
             Request::TestPaths { .. } => node_list::LEVEL,
             Request::MachineUsage { .. } => MACHINE_LEVEL,

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `target` | finds the task that a word names |
 //! | `exec` | `skep exec` |
+//! | `copy` | `skep cp` |
 //! | `run` | `skep service run` |
 //! | `forward` | `skep port-forward` |
 //! | `top` | `skep top` |
 
+pub mod copy;
 pub mod exec;
 pub mod forward;
 pub mod run;

@@ -59,6 +59,11 @@ impl Target {
         }
     }
 
+    /// Whether the word names further tasks.
+    pub const fn has_others(&self) -> bool {
+        !self.others.is_empty()
+    }
+
     /// The next best task on another node, if the choice is skep's.
     pub fn on_another_node(self) -> Option<Self> {
         let mut others = self.others.into_iter().filter(|other| other.task.node_id != self.task.task.node_id);

@@ -25,7 +25,7 @@ use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::pushed::{Blob, PushedImage, Version};
 use skep_base::types::workload::revision::{DeployStep, LeaseAction, Purpose, RevisionSpec, StackHistory};
 use skep_base::types::workload::stream::{
-    AccessQuery, EntryAction, ExecSpec, Request, TaskAction, TaskUsage, VolumeAction,
+    AccessQuery, CopyAction, EntryAction, ExecSpec, Request, TaskAction, TaskUsage, VolumeAction,
 };
 use skep_base::types::workload::survey::{self, Adoption, AnonymousVolume};
 use skep_base::types::workload::trend;
@@ -618,6 +618,9 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (task(AGENT_TASK, exec()), reaches_node),
             (task(AGENT_TASK, TaskAction::Connect(80)), reaches_node),
             (task(OTHER_TASK, exec()), FOREIGN),
+            (task(OWN_TASK, TaskAction::Copy(CopyAction::Read { path: "/".into() })), OWN),
+            (task(AGENT_TASK, TaskAction::Copy(CopyAction::Read { path: "/".into() })), reaches_node),
+            (task(OTHER_TASK, TaskAction::Copy(CopyAction::Read { path: "/".into() })), FOREIGN),
             (task(OTHER_TASK, TaskAction::Attach(None)), FOREIGN),
             (task(OTHER_TASK, TaskAction::Connect(80)), FOREIGN),
             (task(OTHER_TASK, TaskAction::Inspect), FOREIGN),

@@ -1,0 +1,61 @@
+//! Copies files out of a container, or into it, without any program of its image.
+//!
+//! The helper changes its root to the container's, so the kernel resolves every path and link as it does for the task.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use rustix::thread::{CapabilitySet, CapabilitySets};
+
+use crate::linux::procfs::ProcessId;
+use crate::oci::bundle::{Bundle, PID};
+use crate::oci::paths::cannot;
+use crate::shim::layout::Layout;
+use crate::target::{Kind, Target};
+use skep_base::types::workload::stream::{CopyAction, Message};
+use skep_base::types::{Code, ObjectId, Status};
+use skep_transport::stream::{Stream, files};
+
+/// This process must have only one thread, and can do nothing else afterwards.
+pub fn serve(task: ObjectId, action: &CopyAction, stream: &Stream) -> Result<(), Status> {
+    Layout::current().freezer().wait_for(task);
+    let owner = first_process(task).and_then(|main| enter(main).map_err(cannot("enter the container")));
+    let owner = owner.map_err(|why| Status::new(Code::FailedPrecondition, why))?;
+    stream.send(&Message::Accepted)?;
+    match action {
+        CopyAction::Read { path } => files::send(stream, Path::new(path))?,
+        CopyAction::Write { path, source } => files::receive(stream, source, Path::new(path), Some(owner))?,
+    };
+    Ok(())
+}
+
+fn first_process(task: ObjectId) -> Result<ProcessId, String> {
+    let target = Target::find(task)?;
+    let pid = match target.kind {
+        Kind::Process(_) => return Err("it is a process, and no container; use `skep exec` with tar".to_owned()),
+        // Until the runtime has written this file, the task's process is a launcher with the node's root.
+        Kind::Builtin => Bundle(&Layout::current().task(task)).pid(PID),
+        Kind::Engine { .. } => Some(target.pid()?),
+    };
+    target.main.filter(|main| Some(main.pid) == pid).ok_or_else(|| "the container has not started yet".to_owned())
+}
+
+/// Confines this process to the files of `main`, and returns the user and the group of `main`.
+fn enter(main: ProcessId) -> io::Result<(u32, u32)> {
+    // The directory of a process belongs to its effective user.
+    let process = fs::metadata(format!("/proc/{}", main.pid))?;
+    let root = File::open(format!("/proc/{}/root", main.pid))?;
+    let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+    if !main.is_alive() || identity(root.metadata()?) == identity(fs::metadata("/")?) {
+        return Err(io::Error::other("it is not running"));
+    }
+    rustix::process::fchdir(&root)?;
+    std::os::unix::fs::chroot(".")?;
+    // Without CAP_SYS_PTRACE, the links in the container's /proc lead into no process of the runtime.
+    let kept = CapabilitySet::CHOWN | CapabilitySet::DAC_OVERRIDE | CapabilitySet::FOWNER;
+    let sets = CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() };
+    rustix::thread::set_capabilities(None, sets)?;
+    Ok((process.uid(), process.gid()))
+}
