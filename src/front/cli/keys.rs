@@ -25,7 +25,16 @@ use skep_base::types::api::Filter;
 use skep_base::types::object::Annotations;
 
 /// Replaces the keys among the arguments. A command with a key also goes to the swarm that the project's files name.
-pub fn resolve(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
+pub fn resolve(cli: &mut Cli) -> Result<(), Failure> {
+    let typed = service_words(&mut cli.command).pop().cloned();
+    replace_keys(cli)?;
+    if let Command::Service(ServiceCommand::Run(args)) = &mut cli.command {
+        args.key = typed.filter(|word| *word != args.words[0]);
+    }
+    Ok(())
+}
+
+fn replace_keys(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
     if let Some(flags) = project_flags(command).filter(|flags| flags.is_given()).cloned() {
         return resolve_in(&flags, common, command);
     }

@@ -58,6 +58,7 @@
 //! | `rollback` | returns a stack to an earlier revision |
 //! | `rollout` | **one deploy**, from the lease to the outcome |
 //! | `prepare` | the steps of `skep up` before the lease |
+//! | `tools` | creates a service of an inactive profile, for `service run` |
 //! | `removal` | removes stacks |
 //! | `start_stop` | stops and starts the services of a stack |
 //! | `data_rollback` | returns a stack to an earlier revision with its data |
@@ -82,6 +83,7 @@ pub mod rollout;
 mod saving;
 pub mod sites;
 pub mod start_stop;
+pub mod tools;
 mod untouched;
 pub mod variables;
 pub mod wait;

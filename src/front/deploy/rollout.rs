@@ -21,6 +21,7 @@ use crate::command::output::warn;
 use crate::stack::{DeployPlan, Stack, Swarm, Warnings};
 use skep_base::types::object::{Runtime, Service};
 use skep_base::types::workload::handover::Handover;
+use skep_base::types::workload::one_off::is_run_only;
 use skep_base::types::workload::revision::{GitCommit, Purpose};
 use skep_transport::client::ClientError;
 
@@ -77,6 +78,20 @@ pub fn deploy(
         former_backup_gaps.warn_of_new(context, has_remarks);
     }
     Ok(if swarm_keeps_revisions { newest_revision(context, &stack.name) } else { None })
+}
+
+/// Writes services that have no tasks. That says nothing about the rest of the stack, so its history stays as it is.
+pub(super) fn define(
+    context: &mut CommandContext,
+    stack: &mut Stack,
+    options: &RolloutOptions,
+    observer: &mut dyn Observer,
+) -> Result<(), CommandError> {
+    resolve::images(context, stack, options.pull_policy)?;
+    let waiter = Waiter::new(context, options.wait);
+    let origin = Origin { commit: None, inputs: None };
+    let lease = Lease::take_for_deploy(context, &stack.name, Purpose::Switch, origin, &waiter)?;
+    deploy_under_lease(context, lease, &waiter, stack, options, observer).map(drop)
 }
 
 /// Takes the stack's lease for a deploy. Returns the lease, and the waiter that holds the deadline of the deploy.
@@ -144,8 +159,10 @@ fn plan_and_carry_out(
 ) -> Result<Option<KnownGaps>, RunError> {
     let plan = make_plan(context, stack, options, run.observer)
         .map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
-    let has_waited = saving::save_if_needed(context, run.lease, &stack.name, &plan, options)
-        .map_err(|failure| cannot_deploy(&stack.name, failure))?;
+    let starts_nothing = stack.specs_mut().all(|spec| is_run_only(spec)) && !options.backs_up;
+    let has_waited = !starts_nothing
+        && saving::save_if_needed(context, run.lease, &stack.name, &plan, options)
+            .map_err(|failure| cannot_deploy(&stack.name, failure))?;
     // The default time limit leaves out the backup, which may take hours.
     if has_waited && !context.is_limited && !options.is_detached {
         run.waiter = Some(Waiter::new(context, options.wait));

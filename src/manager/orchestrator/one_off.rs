@@ -17,7 +17,7 @@ use skep_base::types::object::{
 };
 use skep_base::types::workload::change::TaskEdit;
 use skep_base::types::workload::https::{mounted, route};
-use skep_base::types::workload::one_off::{LABEL, LEASE_MS, Overrides};
+use skep_base::types::workload::one_off::{DETACHED_LABEL, LABEL, LEASE_MS, Overrides};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, NodeId, ObjectId, Operation, Selector, Status, Timestamp};
 use skep_consensus::store::State;
@@ -69,6 +69,25 @@ pub fn create(
     Ok(task)
 }
 
+/// Makes a new task run its command without a client. Its output goes where that of the service goes.
+pub fn detached(state: &State, mut task: Task, service: &Service, overrides: &Overrides) -> Task {
+    task.annotations.labels.insert(DETACHED_LABEL.to_owned(), true.to_string());
+    task.spec.log_driver.clone_from(&service.spec.task.log_driver);
+    task.log_driver = task.spec.log_driver.clone().or_else(|| state.cluster()?.spec.default_log_driver.clone());
+    if let Runtime::Container(container) = &mut task.spec.runtime {
+        if container.is_host() {
+            set_command(container, overrides);
+            // A process has no image whose entrypoint an empty word would remove.
+            if let Some(words) = &overrides.entrypoint {
+                container.command.clone_from(words);
+            }
+        }
+        container.tty = false;
+        container.open_stdin = false;
+    }
+    task
+}
+
 pub fn renew(task: &Task) -> Operation {
     let mut renewed = task.clone();
     renewed.annotations.labels.insert(RENEWALS.to_owned(), (renewals(task) + 1).to_string());
@@ -80,6 +99,8 @@ pub fn renew(task: &Task) -> Operation {
 pub(super) struct OneOffReaper {
     /// The leases by the id of their task. A renewal raises the number in the label `RENEWALS`.
     leases: LeaseTable<ObjectId, u64>,
+    /// The detached tasks that have started. Each counts as renewed until it ends.
+    detached: LeaseTable<ObjectId, u64>,
 }
 
 impl Controller for OneOffReaper {
@@ -90,6 +111,7 @@ impl Controller for OneOffReaper {
     fn found(&mut self, _: &State, tasks: &[&Task]) {
         for task in tasks.iter().filter(|task| task.is_one_off()) {
             self.leases.mark(task.id);
+            self.detached.mark(task.id);
         }
     }
 
@@ -100,29 +122,42 @@ impl Controller for OneOffReaper {
                     && task.is_one_off()
                 {
                     self.leases.mark(task.id);
+                    self.detached.mark(task.id);
                 }
             }
-            Changed::Service { new: None, .. } | Changed::Node { .. } => self.leases.mark_all(),
+            Changed::Service { new: None, .. } | Changed::Node { .. } => {
+                self.leases.mark_all();
+                self.detached.mark_all();
+            }
             _ => {}
         }
     }
 
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
-        let find = |id: ObjectId| {
-            let task = state.task(id).filter(|task| task.desired_state < TaskState::Remove)?;
+        let now_ms = clock.now_ms();
+        let find = |id: ObjectId| state.task(id).filter(|task| task.desired_state < TaskState::Remove);
+        let needs_client = |task: &Task| task.awaits_client() || task.status.state < TaskState::Starting;
+        let of_client = |id| {
+            let task = find(id).filter(|task| needs_client(task))?;
             Some(StoredLease { renewal: renewals(task), is_revoked: is_orphaned(state, task), objects: task })
         };
-        self.leases.expire(clock.now_ms(), LEASE_MS, batch, find, |task, batch| {
-            batch.edit(task, TaskEdit::SetDesiredState(TaskState::Remove));
-        });
+        let of_detached = |id| {
+            let task = find(id).filter(|task| !needs_client(task))?;
+            let renewal = if task.status.state.is_terminal() { 0 } else { now_ms };
+            Some(StoredLease { renewal, is_revoked: is_orphaned(state, task), objects: task })
+        };
+        let remove = |task: &Task, batch: &mut Batch| batch.edit(task, TaskEdit::SetDesiredState(TaskState::Remove));
+        self.leases.expire(now_ms, LEASE_MS, batch, of_client, remove);
+        self.detached.expire(now_ms, KEEP_ENDED_MS, batch, of_detached, remove);
     }
 
     fn retry(&mut self) {
         self.leases.retry();
+        self.detached.retry();
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.leases.next_deadline()
+        self.leases.next_deadline().into_iter().chain(self.detached.next_deadline()).min()
     }
 }
 
@@ -178,14 +213,17 @@ fn spec(own: &TaskSpec, overrides: &Overrides) -> Result<TaskSpec, Status> {
     Ok(spec)
 }
 
-fn set_command(container: &mut ContainerSpec, Overrides { command, entrypoint, node: _ }: &Overrides) {
+fn set_command(container: &mut ContainerSpec, overrides: &Overrides) {
+    let Overrides { command, entrypoint, node: _ } = overrides;
     // The node expands templates in these fields, and does not for an exec.
     let literal = |text: &str| text.replace("{{", r#"{{"{{"}}"#);
     if let Some(words) = entrypoint {
         // No words would mean the image's entrypoint.
         container.command = if words.is_empty() { vec![String::new()] } else { words.clone() };
     }
-    container.args.clone_from(&command.argv);
+    if !overrides.keeps_command() {
+        container.args.clone_from(&command.argv);
+    }
     for (name, value) in command.env.iter().filter_map(|entry| entry.split_once('=')) {
         container.env.retain(|entry| entry.split('=').next() != Some(name));
         container.env.push(format!("{name}={}", literal(value)));
@@ -211,3 +249,5 @@ fn renewals(task: &Task) -> u64 {
 }
 
 const RENEWALS: &str = "skep.renewals";
+/// How long the log and the exit code of a detached task stay.
+const KEEP_ENDED_MS: u64 = 86_400_000;

@@ -17,6 +17,7 @@ use skep_base::types::workload::Convergence;
 use skep_base::types::workload::handover::Unfinished;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::Problem;
+use skep_base::types::workload::one_off::is_run_only;
 use skep_base::types::workload::revision::{
     DeployOutcome, KeptSpec, MAX_REVISIONS, Purpose, RevisionSpec, ServiceAction, ServiceChange, StackHistory,
     StackLease, StackRevision, comparable,
@@ -39,8 +40,10 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome, 
     let stack = &lease.stack;
     let stored =
         records::get(state, stack).unwrap_or_else(|| StackHistory { stack: stack.clone(), ..Default::default() });
-    let services_by_name: BTreeMap<_, _> =
-        services(state, stack).map(|service| (&*service.spec.annotations.name, service)).collect();
+    let services_by_name: BTreeMap<_, _> = services(state, stack)
+        .filter(|service| !is_run_only(&service.spec))
+        .map(|service| (&*service.spec.annotations.name, service))
+        .collect();
 
     let Some(mut updated) = updated_history(state, lease, &stored, &services_by_name, outcome) else {
         // The history does not fit into a record. Drop all of it, because recording a deploy must never fail.

@@ -353,7 +353,11 @@ fn levels(state: &State, task: &Task) -> Vec<(u32, &'static str)> {
         && encryption::settings(state).encryption == Encryption::On
         && !route::ports(labels).is_empty();
     let inlet = needs_inlet.then_some((https::LEVEL, "routes with encrypted traffic"));
-    let run = task.is_one_off().then_some((one_off::LEVEL, "one-off tasks"));
+    let run = if task.is_detached() {
+        Some((one_off::DETACH_LEVEL, "detached commands"))
+    } else {
+        task.is_one_off().then_some((one_off::LEVEL, "one-off tasks"))
+    };
     image.into_iter().chain(labels::node_levels(labels)).chain(volume).chain(inlet).chain(run).collect()
 }
 

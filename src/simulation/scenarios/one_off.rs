@@ -145,7 +145,8 @@ fn a_client_can_end_only_the_one_off_tasks_of_the_service_that_it_names() {
     for (service, id) in [("b", task), ("a", replica)] {
         assert_eq!(step(&mut world, service, Step::Remove(id)).unwrap_err().code, Code::NotFound);
     }
-    assert_eq!(step(&mut world, "a", Step::Create(Box::default())).unwrap_err().code, Code::InvalidArgument);
+    let empty = Overrides { entrypoint: Some(Vec::new()), ..Overrides::default() };
+    assert_eq!(step(&mut world, "a", Step::Create(empty.into())).unwrap_err().code, Code::InvalidArgument);
 }
 
 #[test]
@@ -194,4 +195,17 @@ fn an_older_node_does_not_get_it() {
     assert!(task.status.error.contains("outdated version of skep"), "{:?}", task.status);
     world.run(LEASE_MS);
     assert_eq!(one_offs(&world), []);
+}
+
+#[test]
+fn a_detached_task_runs_the_own_command_without_a_lease_and_stays_after_its_end() {
+    let mut world = swarm(&web(0).runs(Program::Exit { after_ms: 3 * LEASE_MS, code: 0 }));
+    step(&mut world, "a", Step::CreateDetached(Box::default())).unwrap();
+    world.run(2 * LEASE_MS);
+    assert_eq!(one_offs(&world)[0].status.state, TaskState::Running);
+    world.run(4 * LEASE_MS);
+    assert_eq!(one_offs(&world)[0].status.state, TaskState::Complete);
+    world.try_write(WorkloadWrite::RemoveService { service: "a".to_owned(), if_version: None }).unwrap();
+    world.run(5000);
+    assert!(one_offs(&world).is_empty());
 }

@@ -140,7 +140,7 @@ impl Task {
             spec::health_check(spec, &image_config(&step.engine, image)?).map_err(Obstacle::Reject)?;
         self.record.stop_grace_ms = spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS);
         self.record.has_tty = spec.tty;
-        self.record.awaits_client = launch.task.is_one_off();
+        self.record.awaits_client = launch.task.awaits_client();
         if self.record.container.is_empty() {
             let name = launch.task.full_name();
             self.record.container.clone_from(&name);

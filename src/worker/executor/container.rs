@@ -81,7 +81,7 @@ impl Description {
             init: own.init,
             tty: own.tty,
             open_stdin: own.open_stdin,
-            awaits_client: task.is_one_off(),
+            awaits_client: task.awaits_client(),
             read_only: own.read_only,
             stop_signal: own.stop_signal,
             stop_grace_ms: own.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),

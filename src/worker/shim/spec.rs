@@ -104,7 +104,7 @@ impl ProcessSpec {
     pub fn new(launch: &Launch, node: &NodeInfo) -> Result<Self, String> {
         let task = &launch.task;
         let container = task.spec.container().ok_or("the task is not a process")?;
-        let argv: Vec<String> = match task.is_one_off() {
+        let argv: Vec<String> = match task.awaits_client() {
             true => helper_command(&["idle"]),
             false => container.command.iter().chain(&container.args).cloned().collect(),
         };
@@ -135,7 +135,7 @@ impl ProcessSpec {
             oom_score_adj: container.oom_score_adj,
             no_new_privileges: container.privileges.as_ref().is_some_and(|privileges| privileges.no_new_privileges),
             limits: Limits::new(task.spec.resources.as_ref(), container.pids_limit),
-            stop_signal: if task.is_one_off() { libc::SIGKILL } else { signal_number(&container.stop_signal)? },
+            stop_signal: if task.awaits_client() { libc::SIGKILL } else { signal_number(&container.stop_signal)? },
             stop_grace_ms: container.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),
             drain_limit_ms: DRAIN.of(&task.service_annotations.labels),
             rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,

@@ -37,7 +37,7 @@ use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::sys::wake::Wake;
 use skep_base::template::NodeFields;
-use skep_base::types::object::{NodeDescription, Sensitive, TaskState};
+use skep_base::types::object::{NodeDescription, Sensitive, TaskState, TaskStatus};
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::facts::NodeFacts;
 use skep_base::types::workload::https::entry::EntryReport;
@@ -126,6 +126,7 @@ impl TaskManager {
             (executor, reporter)
         };
         let (log_reads, log_answers) = spawn_log_reader(shared.wake.clone(), metrics)?;
+        let refuses_exec = streams.refuses_exec;
         let streams = Streams::new(streams, node, shared.wake.clone(), metrics);
         let announced = Announced::of(&node.data_dir);
         // Only skep's own executors have helpers.
@@ -133,6 +134,7 @@ impl TaskManager {
         let machine = Machine::new(fields, names).with_announced(announced.load()).with_restarts(can_restart);
         let runner = Runner {
             streams,
+            refuses_exec,
             pulls: Pulls::default(),
             spares: Spares::new(node.id),
             spare_pull: Pulls::default(),
@@ -260,6 +262,7 @@ struct Runner {
     freezer: Freezer,
     announced: Announced,
     streams: Streams,
+    refuses_exec: bool,
     pulls: Pulls,
     spares: Spares,
     spare_pull: Pulls,
@@ -479,6 +482,12 @@ impl Runner {
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
+            // Any other one-off task is refused when its client attaches.
+            Effect::Start(executor, launch) if self.refuses_exec && launch.task.is_detached() => {
+                let error = "the task's node runs with --no-exec".to_owned();
+                let status = TaskStatus { state: TaskState::Rejected, error, ..TaskStatus::default() };
+                self.executors[executor].1.status(launch.task.id, status);
+            }
             Effect::Start(executor, launch) => {
                 self.meters.starts.add(1);
                 if launch.restart.is_some() {

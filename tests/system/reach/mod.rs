@@ -2,6 +2,7 @@
 
 mod clients;
 mod exec;
+mod habits;
 mod outage;
 mod run;
 mod speed;

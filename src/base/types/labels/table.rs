@@ -628,6 +628,20 @@ table! {
         page: Some("releases/0.4.0.md#names-from-030"),
     };
 
+    RUN_ONLY: bool = Label {
+        key: "skep.run-only",
+        reader: Reader::new(boolean, || false),
+        level: 7,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "Marks a service of an inactive profile. While it has no replicas, it is in no revision of its stack.",
+        set_by: Some("`service run`"),
+        page: Some("reference/services.md#service-run"),
+    };
+
     PINNED_BY_SWARM: bool = Label {
         key: "skep.volumes.by-swarm",
         reader: Reader::new(boolean, || false),

@@ -2,6 +2,7 @@
 //!
 //! Such a task has no `service_id`, so the service's slots, backends, names, lists and waits do not see it. A label names the
 //! service instead. The command starts only when a client is attached, and the task lasts while that client renews its lease.
+//! A detached task starts at once, needs no lease once it runs, and keeps its log for a day.
 
 use std::fmt;
 
@@ -9,12 +10,17 @@ use serde::{Deserialize, Serialize};
 
 use super::stream::ExecSpec;
 use crate::types::ObjectId;
-use crate::types::object::Task;
+use crate::types::labels::RUN_ONLY;
+use crate::types::object::{ServiceMode, ServiceSpec, Task};
 
 /// The feature level from which a node runs them.
 pub const LEVEL: u32 = 5;
 /// The task label with the id of the service.
 pub const LABEL: &str = "skep.one-off";
+/// The feature level from which a task can be detached.
+pub const DETACH_LEVEL: u32 = 7;
+/// The task label that marks a detached task.
+pub const DETACHED_LABEL: &str = "skep.detached";
 /// The leader removes a task whose lease was not renewed for so long.
 pub const LEASE_MS: u64 = 30_000;
 
@@ -25,6 +31,8 @@ pub enum Step {
     Create(Box<Overrides>),
     Renew(ObjectId),
     Remove(ObjectId),
+    /// As [`Self::Create`], for a task to which no client attaches. Needs [`DETACH_LEVEL`].
+    CreateDetached(Box<Overrides>),
 }
 
 /// All that a client can change of the service's task.
@@ -38,6 +46,11 @@ pub struct Overrides {
 }
 
 impl Overrides {
+    /// Whether the task runs the service's own command.
+    pub const fn keeps_command(&self) -> bool {
+        self.entrypoint.is_none() && self.command.argv.is_empty()
+    }
+
     /// The command after its entrypoint, which is `default` unless it is replaced.
     pub fn with_entrypoint(&self, default: &[String]) -> ExecSpec {
         let argv = [self.entrypoint.as_deref().unwrap_or(default), &self.command.argv].concat();
@@ -58,9 +71,29 @@ impl Task {
         self.service_id.is_none() && self.annotations.labels.contains_key(LABEL)
     }
 
+    #[doc(hidden)]
+    pub fn is_detached(&self) -> bool {
+        self.is_one_off() && self.annotations.labels.contains_key(DETACHED_LABEL)
+    }
+
+    /// Whether its command starts only when a client attaches.
+    #[doc(hidden)]
+    pub fn awaits_client(&self) -> bool {
+        self.is_one_off() && !self.is_detached()
+    }
+
     /// Its service, or for a one-off task the service that it was made from.
     #[doc(hidden)]
     pub fn owner_id(&self) -> Option<ObjectId> {
         self.service_id.or_else(|| self.annotations.labels.get(LABEL)?.parse().ok())
     }
+}
+
+/// Whether the service exists only so that one-off tasks can be made from it.
+pub fn is_run_only(spec: &ServiceSpec) -> bool {
+    let is_idle = matches!(
+        spec.mode,
+        ServiceMode::Replicated { replicas: 0 } | ServiceMode::ReplicatedJob { total_completions: 0, .. }
+    );
+    is_idle && RUN_ONLY.of(&spec.annotations.labels)
 }

@@ -13,7 +13,7 @@ use skep_base::sys::file_names::other_spelling;
 use skep_base::types::{Code, Status};
 
 /// The files of a project, as the command line names them.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct FileOptions {
     /// The Compose files. If the list is empty, they are chosen as Compose chooses them.
     pub compose_files: Vec<PathBuf>,

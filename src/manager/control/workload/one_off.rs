@@ -6,7 +6,7 @@ use crate::backup::standby;
 use crate::orchestrator::one_off;
 use skep_base::codec::envelope;
 use skep_base::types::object::{Service, Task, TaskState};
-use skep_base::types::workload::one_off::{Overrides, Step};
+use skep_base::types::workload::one_off::{DETACH_LEVEL, Overrides, Step};
 use skep_base::types::{Code, Kind, NodeId, ObjectId, Operation, Status, record};
 use skep_consensus::store::State;
 
@@ -26,6 +26,14 @@ pub(super) fn write(
     };
     Ok(vec![match step {
         Step::Create(overrides) => Operation::Create(create(state, service, overrides, new_id, now_ms)?.into()),
+        Step::CreateDetached(_) if state.feature_level() < DETACH_LEVEL => {
+            let status = Status::new(Code::FailedPrecondition, "--detach needs this version of skep on every manager");
+            return Err(Reject::Precondition(status.with_hint(record::UPGRADE_HINT)));
+        }
+        Step::CreateDetached(overrides) => {
+            let task = create(state, service, overrides, new_id, now_ms)?;
+            Operation::Create(one_off::detached(state, task, service, overrides).into())
+        }
         Step::Renew(id) => one_off::renew(own(id)?),
         Step::Remove(id) => match own(id)? {
             // No node would report its end.
@@ -39,7 +47,7 @@ pub(super) fn write(
 
 fn create(state: &State, service: &Service, overrides: &Overrides, id: ObjectId, now_ms: u64) -> Result<Task, Reject> {
     let invalid = |why: String, hint| Err(Reject::Invalid(Status::new(Code::InvalidArgument, why).with_hint(hint)));
-    if overrides.with_entrypoint(&[]).argv.first().is_none_or(String::is_empty) {
+    if !overrides.keeps_command() && overrides.with_entrypoint(&[]).argv.first().is_none_or(String::is_empty) {
         return invalid("there is no command".to_owned(), "name it after the service");
     }
     if envelope::encoded_len(overrides) > MAX_COMMAND_KIB << 10 {

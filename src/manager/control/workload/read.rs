@@ -150,8 +150,10 @@ fn tasks(state: &State, wanted: &TaskFilter, after: Option<ObjectId>) -> Result<
     };
     Ok(page(state, Kind::Task, &selectors, after, |stored| {
         let Object::Task(task) = &stored.object else { return None };
-        // The attachments of standalone containers are not listed, as in Docker.
-        let matches = task.service_id.is_some()
+        // The attachments of standalone containers are not listed, as in Docker. A detached command is listed only by its
+        // id or name, so that no wait takes it for a task of its service.
+        let is_named = !wanted.id_prefixes.is_empty() || !wanted.name_prefixes.is_empty();
+        let matches = (task.service_id.is_some() || is_named && task.is_detached())
             && any(&services, |id| task.service_id == Some(*id))
             && any(&nodes, |id| task.node_id == Some(NodeId::from(*id)))
             && any(&wanted.states, |state| task.status.state == *state)

@@ -86,6 +86,7 @@ const SPECIAL_PREFIXES: [&str; 10] = [
 const FREE: &[&Label] = &[
     &ASKS_FOR_ROLLBACK,
     &COMPOSE_NAME,
+    &RUN_ONLY,
     &CONCURRENT_VOLUMES,
     &DEPENDS_ON,
     &DISCONNECT_WAIT,

@@ -268,7 +268,10 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::RemoveImages { images } => named(Deploy, "removes", "images", images.join(" ")),
         WorkloadWrite::ClaimVolume { name, .. } => named(Deploy, "claims", "volume", name),
         WorkloadWrite::ReleaseVolume { name, .. } => named(Deploy, "releases", Kind::Volume.name(), name),
-        WorkloadWrite::OneOff { service, step: one_off::Step::Create(overrides) } => {
+        WorkloadWrite::OneOff {
+            service,
+            step: one_off::Step::Create(overrides) | one_off::Step::CreateDetached(overrides),
+        } => {
             let action = Action::exec(&overrides.with_entrypoint(&[]));
             (Exec, Some(action.aside(format_args!("a new task of service {}", quoted(&service)))))
         }

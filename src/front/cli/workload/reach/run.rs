@@ -9,16 +9,18 @@ use crate::command::context::CommandContext;
 use crate::command::error::cannot;
 use crate::command::escape::clean;
 use crate::command::exit::Failure;
-use crate::command::output::Output;
+use crate::command::output::{Output, tell};
 use crate::command::progress::Progress;
+use crate::deploy::tools;
 use skep_base::sys::error::describe;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::object::{ContainerSpec, Task, TaskState};
+use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::TaskSummary;
-use skep_base::types::workload::one_off::{LEASE_MS, Overrides, Step};
+use skep_base::types::workload::one_off::{DETACH_LEVEL, LEASE_MS, Overrides, Step};
 use skep_base::types::workload::stream::TaskAction;
 use skep_base::types::{Code, ObjectId};
 use skep_transport::client::{Client, of_manager};
@@ -29,16 +31,26 @@ pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failu
     let argv = command.strip_prefix(&["--".to_owned()]).unwrap_or(command).to_vec();
     let failed = |failure: Failure| (cannot("run a command of service", service)(failure), FAILED);
     let entrypoint = args.entrypoint.clone().map(|words| words.0);
-    if argv.is_empty() && entrypoint.is_none() {
-        return Err(failed(Failure::usage("there is no command").with_hint("name it after the service")));
-    }
     let (command, has_input) = args.session.spec(argv);
-    let overrides = Overrides { command, entrypoint, node: args.node.clone() };
-    let CommandContext { client, timeout, .. } = CommandContext::open(common, out).map_err(failed)?;
-    let mut lease = Lease::take(client, service, &overrides, timeout).map_err(failed)?;
+    let mut overrides = Overrides { command, entrypoint, node: args.node.clone() };
+    if let Some(key) = &args.key {
+        let project = &args.session.project;
+        tools::provide(common, project.files(), project.stack.as_deref(), key).map_err(failed)?;
+    }
+    let context = CommandContext::open(common, out).map_err(failed)?;
+    if args.detach {
+        return detach(context, service, overrides).map(|()| 0).map_err(failed);
+    }
+    let CommandContext { client, timeout, .. } = context;
+    let mut lease = Lease::take(client, service, Step::Create(overrides.clone().into()), timeout).map_err(failed)?;
     let task = lease.await_start(common.json).map_err(failed)?;
     let action = match task.spec.container().filter(|container| container.is_host()) {
-        Some(process) => TaskAction::Exec(overrides.with_entrypoint(&process.command)),
+        Some(process) => {
+            if overrides.keeps_command() {
+                overrides.command.argv.clone_from(&process.args);
+            }
+            TaskAction::Exec(overrides.with_entrypoint(&process.command))
+        }
         None => TaskAction::Attach(overrides.command.terminal),
     };
     let dialer = lease.client.dialer();
@@ -50,6 +62,24 @@ pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failu
     exec::exit_code(lease.keep_during(session), failed)
 }
 
+/// Starts a task that outlives this command, and prints its id.
+fn detach(mut context: CommandContext, service: &str, overrides: Overrides) -> Result<(), Failure> {
+    if !context.swarm_has_level(DETACH_LEVEL)? {
+        return Err(refused("--detach needs a newer version of skep on every manager").with_hint(UPGRADE_HINT));
+    }
+    let CommandContext { client, timeout, mut out, .. } = context;
+    let mut lease = Lease::take(client, service, Step::CreateDetached(overrides.into()), timeout)?;
+    let id = lease.await_start(out.json)?.id;
+    lease.keeps_task = true;
+    if out.json {
+        out.document(&serde_json::json!({ "id": id }))?;
+    } else {
+        tell(&format!("skep: `skep task logs --follow {id}` shows its output"));
+        out.line(&id.to_string())?;
+    }
+    out.flush().map(drop)
+}
+
 /// Dropping it removes the task. If this process is killed, the leader does.
 struct Lease {
     client: Client,
@@ -57,15 +87,24 @@ struct Lease {
     task: ObjectId,
     timeout: Duration,
     renew_at: Instant,
+    /// The task is detached and has started, so it stays.
+    keeps_task: bool,
 }
 
 impl Lease {
-    fn take(mut client: Client, service: &str, overrides: &Overrides, timeout: Duration) -> Result<Self, Failure> {
-        let task = client.write_one_off(service, Step::Create(overrides.clone().into()), timeout)?;
-        Ok(Self { client, service: service.to_owned(), task, timeout, renew_at: monotonic() + RENEWAL })
+    fn take(mut client: Client, service: &str, creation: Step, timeout: Duration) -> Result<Self, Failure> {
+        let task = client.write_one_off(service, creation, timeout)?;
+        Ok(Self {
+            client,
+            service: service.to_owned(),
+            task,
+            timeout,
+            renew_at: monotonic() + RENEWAL,
+            keeps_task: false,
+        })
     }
 
-    /// Returns the task once it waits for its client.
+    /// Returns the task once it waits for its client, or has started without one.
     fn await_start(&mut self, is_quiet: bool) -> Result<Task, Failure> {
         let mut progress = Progress::new(is_quiet);
         let began = monotonic();
@@ -88,9 +127,13 @@ impl Lease {
             }
             if !task.is_wanted() {
                 break Err(refused(WITHDRAWN));
+            } else if task.is_detached() && matches!(status.state, TaskState::Complete | TaskState::Failed) {
+                break Ok(task);
             } else if status.state.is_terminal() || monotonic().since(unblocked_at) > PLACEMENT_PATIENCE {
                 break Err(refused(&text));
-            } else if status.state >= if is_process { TaskState::Running } else { TaskState::Starting } {
+            } else if status.state
+                >= if is_process || task.is_detached() { TaskState::Running } else { TaskState::Starting }
+            {
                 break Ok(task);
             } else if monotonic().since(began) > QUIET_START {
                 progress.show(&format!("skep: {text}"), Vec::new);
@@ -127,6 +170,9 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if self.keeps_task {
+            return;
+        }
         // If this fails, the lease ends.
         let _ = self.client.write_one_off(&self.service, Step::Remove(self.task), REMOVAL_PATIENCE);
     }

@@ -11,6 +11,9 @@ use crate::syntax::values::{Words, words};
 pub struct OneOffArgs {
     #[command(flatten)]
     pub session: SessionArgs,
+    /// Print the task's id once the command has started, and leave it running
+    #[arg(short, long, conflicts_with_all = ["interactive", "tty"])]
+    pub detach: bool,
     /// Replace the entrypoint of the service and its image; an empty one removes it
     #[arg(long, value_name = "COMMAND", value_parser = words)]
     pub entrypoint: Option<Words>,
@@ -23,9 +26,12 @@ pub struct OneOffArgs {
     /// Accepted for users of Compose: no other service is ever started
     #[arg(long = "no-deps", hide = true)]
     _no_deps: bool,
-    /// The service; then the command with its arguments
+    /// The service; then the command with its arguments [default: the service's own]
     #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
     pub words: Vec<String>,
+    /// The service's key in its Compose project, if the user has named the service by that.
+    #[arg(skip)]
+    pub key: Option<String>,
 }
 
 // These are the flags that `skep exec` and `skep service run` share. This is no doc comment, because clap would use

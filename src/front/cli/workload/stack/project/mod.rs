@@ -35,7 +35,8 @@ use crate::deploy::wait::WaitOptions;
 use skep_base::sys::order::Order as _;
 use skep_base::types::Code;
 use skep_base::types::labels::{DEPENDS_ON, STOPPED};
-use skep_base::types::workload::{ServiceSummary, TaskFilter};
+use skep_base::types::workload::one_off::Step;
+use skep_base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
 
 pub use self::args::ProjectCommand;
 
@@ -135,7 +136,24 @@ fn stop_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<()
     let services = select(context, stack, &args.services)?;
     let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("stopping {}", args.services.join(", ")));
     let wait = WaitOptions { is_quiet: args.quiet, ..WaitOptions::default() };
+    end_detached_commands(context, stack, &services)?;
     start_stop::stop_services(context, services, wait, !args.detach, &mut StepReport::default())
+}
+
+/// Ends what `skep service run --detach` has started for these services.
+fn end_detached_commands(
+    context: &mut CommandContext,
+    stack: &str,
+    services: &[ServiceSummary],
+) -> Result<(), Failure> {
+    let filter = tasks_of(stack).with_name_prefixes(vec![stack.to_owned()]);
+    for TaskSummary { task, .. } in context.client.tasks(&filter, false, context.timeout)? {
+        let is_of_services = services.iter().any(|summary| Some(summary.service.id) == task.owner_id());
+        if is_of_services && task.is_detached() && task.is_wanted() && !task.status.state.is_terminal() {
+            context.client.write_one_off(&task.service_annotations.name, Step::Remove(task.id), context.timeout)?;
+        }
+    }
+    Ok(())
 }
 
 /// Runs `skep start`.
@@ -159,9 +177,9 @@ fn start_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<(
 
 /// Runs `skep down` without `--volumes`: stops all services of the stack, and waits until their tasks have ended.
 fn stop(context: &mut CommandContext, stack: &str, args: &DownArgs) -> Result<(), CommandError> {
-    // Fail with a helpful message if the project is not deployed. The services themselves are not needed here.
-    deployed_services(context, stack)?;
+    let services = deployed_services(context, stack)?;
     protect::confirm(context, "stop", stack, args.yes)?;
+    end_detached_commands(context, stack, &services)?;
 
     let is_silent = args.quiet || context.out.json;
     let _heartbeat = Heartbeat::start(is_silent, &format!("stopping {stack}"));

@@ -1,0 +1,104 @@
+//! Lets `skep service run` use a service of an inactive profile, which is where projects keep their tools.
+//!
+//! The service is built and written as `skep up --only` would, but without replicas, ports, routes or a schedule. So
+//! neither a start of the stack nor a rollback can run it.
+
+use super::images::build::BuildOptions;
+use super::observer::Observer;
+use super::options::RolloutOptions;
+use super::prepare::{self, Prepared, UpOptions};
+use super::project::LocatedProject;
+use super::project::files::FileOptions;
+use super::queries::services_of;
+use super::rollout;
+use super::wait::WaitOptions;
+use crate::command::args::Common;
+use crate::command::error::CommandError;
+use crate::command::exit::{Failure, refusal};
+use crate::command::output::Output;
+use crate::stack::Warnings;
+use skep_base::types::labels::{PORT_ADDRESSES, RUN_ONLY, SCHEDULE};
+use skep_base::types::object::{ServiceMode, ServiceSpec};
+use skep_base::types::workload::https::route;
+use skep_base::types::workload::one_off::is_run_only;
+
+/// Creates or updates the service with this key, if it is in an inactive profile and no deploy has written it.
+pub fn provide(common: &Common, files: FileOptions, stack: Option<&str>, key: &str) -> Result<(), Failure> {
+    // A deployed service can be run without its files.
+    if !is_needed(common, files.clone(), stack, key).unwrap_or(false) {
+        return Ok(());
+    }
+    let options = options(stack, key);
+    let files = FileOptions { profiles: vec!["*".to_owned()], ..files };
+    let Prepared { heartbeat: _heartbeat, mut context, mut stack, .. } =
+        prepare::for_up(common, no_output(common), files, &options)?;
+    for spec in stack.specs_mut() {
+        make_idle(spec);
+    }
+    rollout::define(&mut context, &mut stack, &options.rollout, &mut Silent).map_err(|error| match error {
+        CommandError::Failure(failure) => failure,
+        other => refusal(other.text(), ""),
+    })
+}
+
+fn is_needed(common: &Common, files: FileOptions, stack: Option<&str>, key: &str) -> Result<bool, Failure> {
+    let located = LocatedProject::new(files, stack)?;
+    let context = &mut located.connect(common, no_output(common))?;
+    let loaded = located.load(context, &mut Warnings::default())?;
+    if loaded.project.has_service(key) || !loaded.project.declares_service(key) {
+        return Ok(false);
+    }
+    let name = format!("{}_{key}", loaded.name);
+    let mut deployed = services_of(context, Some(&loaded.name))?.into_iter().map(|summary| summary.service.spec);
+    Ok(deployed.find(|spec| spec.annotations.name == name).is_none_or(|spec| is_run_only(&spec)))
+}
+
+fn make_idle(spec: &mut ServiceSpec) {
+    // A job stays one, because a later deploy of its profile could not change the mode.
+    spec.mode = if spec.mode.is_job() {
+        ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 0 }
+    } else {
+        ServiceMode::Replicated { replicas: 0 }
+    };
+    if let Some(endpoint) = &mut spec.endpoint {
+        endpoint.ports.clear();
+    }
+    let labels = &mut spec.annotations.labels;
+    labels
+        .retain(|key, _| route::name_in(key).is_none() && !key.starts_with(SCHEDULE.key) && key != PORT_ADDRESSES.key);
+    labels.insert(RUN_ONLY.key.to_owned(), true.to_string());
+}
+
+fn options(stack: Option<&str>, key: &str) -> UpOptions {
+    let program = std::env::var("SKEP_BUILD_WITH").ok().filter(|program| !program.is_empty());
+    UpOptions {
+        stack: stack.map(str::to_owned),
+        only: vec![key.to_owned()],
+        takes_over: false,
+        pins_pushed_images: true,
+        build: BuildOptions { no_build: false, program, is_dry_run: false, is_quiet: false, is_verbose: false },
+        rollout: RolloutOptions {
+            prunes: false,
+            recreates: false,
+            is_dry_run: false,
+            skips_silent_nodes: false,
+            assumes_yes: false,
+            is_detached: true,
+            wait: WaitOptions::default(),
+            sends_registry_auth: false,
+            pull_policy: None,
+            backs_up: false,
+            rolls_back: false,
+            stays_up: false,
+        },
+    }
+}
+
+/// Standard output belongs to the command that is run.
+fn no_output(common: &Common) -> Output {
+    Output::new(Box::new(std::io::sink()), common.json)
+}
+
+struct Silent;
+
+impl Observer for Silent {}
