@@ -38,6 +38,7 @@
 //! | `this_node` | calls the commands that need the code of a node |
 //! | `no_node` | refuses those commands in a build without that code |
 //! | `keys` | services by their keys in a Compose project |
+//! | `habits` | hints for the commands and flags of `docker compose` |
 //! | `review` | warnings about a command line as it was typed |
 //! | `fuzz` | exports for the fuzz targets |
 
@@ -65,6 +66,7 @@ mod bench_args;
 #[cfg(node)]
 pub mod fuzz;
 mod grammar;
+mod habits;
 mod help;
 mod keys;
 mod label_help;
@@ -281,6 +283,11 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
         let _ = error.print();
         return Exit::Done;
     }
+    let json = arguments.iter().any(|argument| argument == "--json");
+    if let Some(failure) = habits::explain(error, arguments) {
+        complain(&failure.into(), json);
+        return Exit::Usage;
+    }
     let mut text = remote::without_lines(&error.render().to_string());
     // The error quotes the argument, and a line break in it would begin a line that passes for ours.
     let typed = arguments.iter().filter_map(|argument| argument.to_str());
@@ -294,7 +301,7 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     let is_help = error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
     // What the environment gives is taken for a part of what has to be typed.
     let text = if is_help { text } else { text.replace(" --socket <PATH>", "").replace(" --data-dir <DIR>", "") };
-    if arguments.iter().any(|argument| argument == "--json") {
+    if json {
         // What is missing, or does not go together, stands below the first line.
         let first: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
         complain(&Failure::usage(first.join(" ")).with_hint("add --help to see the usage").into(), true);
@@ -302,6 +309,9 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
         output::tell(text.trim_end());
     } else {
         output::tell(&format!("skep: {}", text.trim_end()));
+    }
+    if !json && let Some(hint) = habits::hint_for_command(arguments) {
+        output::tell(&format!("hint: {hint}"));
     }
     Exit::Usage
 }
