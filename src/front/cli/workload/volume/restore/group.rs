@@ -87,7 +87,8 @@ impl Group {
         let mut is_reversible = can_reload(session.context, &target)?;
         for claim in &plan.claims {
             let was_emptied = dump::state_of(session.context, &claim.name)?.awaits_load_from.is_some();
-            is_reversible &= claim.node == target.id && !was_emptied;
+            // Data that waits for a person's decision must not return as if it had been accepted.
+            is_reversible &= claim.node == target.id && !was_emptied && claim.undecided_loss().is_none();
         }
         let mut group = Self {
             intent,
