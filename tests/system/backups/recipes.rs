@@ -35,10 +35,9 @@ fn the_labels_for_postgresql_pass_their_trial_and_bring_all_databases_and_roles_
     assert_eq!(row(&m, "shop_data")["trial"]["result"], "started");
 
     // The load must cope with a database and a role that exist, as they do after the scripts of the official image.
-    let repeat =
-        "skep exec db sh -c \"$(skep service inspect --format '{{index .Spec.Labels \"skep.backup.KIND\"}}' shop_db)\"";
-    in_shop(&m, &format!("{} >../dump; {} <../dump", repeat.replace("KIND", "dump"), repeat.replace("KIND", "load")))
-        .ok();
+    let repeat = r#"label() { skep --json service inspect shop_db | jq -r "first(.. | .[\"skep.backup.$1\"]? | strings)"; }
+        skep exec db sh -c "$(label dump)" >../dump; skep exec db sh -c "$(label load)" <../dump"#;
+    assert!(in_shop(&m, repeat).ok().contains("COPY 1"));
 
     in_shop(&m, "skep up staging").ok();
     psql(&m, "shop", "shop", "update notes set body = 'newer'");
@@ -87,8 +86,10 @@ fn the_labels_for_mariadb_pass_their_trial_and_bring_back_all_databases_and_acco
         "root",
         "create table shop.notes as select 'milk' body; create database second;
          create function second.drink() returns text return 'tea';
-         create role reader; grant select on shop.notes to reader; grant execute on second.* to reader;
-         create user reports identified by 'secret'; grant reader to reports; set default role reader for reports",
+         create role reader; grant select on shop.* to reader; grant execute on second.* to reader;
+         create user reports identified by 'secret'; grant reader to reports; set default role reader for reports;
+         grant select on shop.* to reports;
+         create definer=reports view shop.a as select * from shop.notes; create definer=reports view shop.b as select * from shop.a",
     );
     save_and_test(&m).ok();
     assert_eq!(row(&m, "shop_data")["trial"]["result"], "started");

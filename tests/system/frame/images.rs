@@ -308,7 +308,8 @@ const START_MARIADB: &str = r#"
         printf '[client]\nhost=127.0.0.1\nuser=healthcheck\npassword=%s\n' $password >/data/.my-healthcheck.cnf
         echo "create database $MARIADB_DATABASE;
             grant all on *.* to root@'%' identified by '$MARIADB_ROOT_PASSWORD' with grant option;
-            grant proxy on ''@'%' to root@'%' with grant option;
+            insert into mysql.proxies_priv (host, user, proxied_host, with_grant) values ('%', 'root', '%', 1);
+            flush privileges;
             create user healthcheck@'127.0.0.1' identified by '$password';" >/tmp/init.sql
     fi
     exec mariadbd $flags --socket=/tmp/socket --init-file=/tmp/init.sql"#;
