@@ -2,6 +2,7 @@
 //!
 //! `manager::notify` acts on these records.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,7 @@ use super::alert::{Alert, AlertKind};
 use super::finding::{self, Impact};
 use super::object::Sensitive;
 use super::record::{Record, UPGRADE_HINT};
+use super::workload::revision::{DeployOutcome, GitCommit};
 use super::{Code, ObjectId, Status, Timestamp};
 
 /// A destination for alerts or heartbeats, such as a webhook or a mailbox.
@@ -31,6 +33,8 @@ pub struct Receiver {
     pub tests: u64,
     /// The mildest impact that this receiver is told of. An alert about another receiver that fails is always sent.
     pub least_impact: Option<Impact>,
+    /// Whether it also gets a message for each deploy and rollback of a stack.
+    pub wants_deploys: bool,
 }
 
 /// The protocol and the message format that a receiver expects.
@@ -72,6 +76,32 @@ pub struct Delivery {
     pub tested: u64,
     /// Why the last test has failed. It is `None` if that test has succeeded.
     pub test_failure: Option<String>,
+    /// It is `None` unless the receiver wants deploys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deploys: Option<DeployQueue>,
+}
+
+/// The deploys of which a receiver still has to be told.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeployQueue {
+    /// The number of each stack's newest revision that was queued, or that is older than the receiver.
+    pub seen: BTreeMap<String, u64>,
+    /// The oldest comes first.
+    pub waiting: Vec<DeployNote>,
+}
+
+/// What a receiver is told of one revision. It is a copy, because the stack may be removed before the message is sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeployNote {
+    pub stack: String,
+    pub revision: u64,
+    pub began: Timestamp,
+    pub author: String,
+    pub outcome: DeployOutcome,
+    /// The revision that a rollback has restored.
+    pub restores: Option<u64>,
+    pub commit: Option<GitCommit>,
 }
 
 /// The state of one alert for one receiver.
@@ -148,24 +178,48 @@ struct StoredReceiver {
     newer_format: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     least_impact: Option<Impact>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    wants_deploys: bool,
 }
 
 impl From<StoredReceiver> for Receiver {
     fn from(stored: StoredReceiver) -> Self {
-        let StoredReceiver { name, id, format, url, roots, swarm_name, tests, newer_format, least_impact } = stored;
+        let StoredReceiver {
+            name,
+            id,
+            format,
+            url,
+            roots,
+            swarm_name,
+            tests,
+            newer_format,
+            least_impact,
+            wants_deploys,
+        } = stored;
         let format = newer_format.as_deref().and_then(Format::named).unwrap_or(format);
-        Self { name, id, format, url, roots, swarm_name, tests, least_impact }
+        Self { name, id, format, url, roots, swarm_name, tests, least_impact, wants_deploys }
     }
 }
 
 impl From<Receiver> for StoredReceiver {
     fn from(receiver: Receiver) -> Self {
-        let Receiver { name, id, format, url, roots, swarm_name, tests, least_impact } = receiver;
+        let Receiver { name, id, format, url, roots, swarm_name, tests, least_impact, wants_deploys } = receiver;
         if format.is_newer() {
             let newer_format = Some(format.name().to_owned());
-            return Self { name, id, format: Format::Json, url, roots, swarm_name, tests, newer_format, least_impact };
+            return Self {
+                name,
+                id,
+                format: Format::Json,
+                url,
+                roots,
+                swarm_name,
+                tests,
+                newer_format,
+                least_impact,
+                wants_deploys,
+            };
         }
-        Self { name, id, format, url, roots, swarm_name, tests, newer_format: None, least_impact }
+        Self { name, id, format, url, roots, swarm_name, tests, newer_format: None, least_impact, wants_deploys }
     }
 }
 
@@ -178,6 +232,9 @@ impl Receiver {
         if self.least_impact.is_some() {
             check_level(feature_level, "--impact")?;
         }
+        if self.wants_deploys && feature_level < DEPLOYS_LEVEL {
+            return Err(needs_upgrade("--deploys"));
+        }
         Ok(())
     }
 }
@@ -187,9 +244,16 @@ pub fn check_level(feature_level: u32, option: &str) -> Result<(), Status> {
     if feature_level >= finding::LEVEL {
         return Ok(());
     }
-    let message = format!("{option} needs this version of skep on every manager");
-    Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT))
+    Err(needs_upgrade(option))
 }
+
+fn needs_upgrade(option: &str) -> Status {
+    let message = format!("{option} needs this version of skep on every manager");
+    Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT)
+}
+
+/// The feature level from which the leader sends deploys.
+const DEPLOYS_LEVEL: u32 = 7;
 
 impl Format {
     pub const ALL: [Self; 9] = [

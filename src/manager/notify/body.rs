@@ -66,6 +66,7 @@ impl Message {
                 "title": self.title(),
                 "text": self.text(TEXT_BYTES, str::to_owned),
                 "dropped": self.dropped,
+                "deploy": self.deploy,
                 "alerts": self.entries.iter().flat_map(json_items).collect::<Value>(),
             }),
         };

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::deploys;
 use super::jobs::{Job, Runner};
 use super::outbox::{DeliveryContext, Next, Outbox};
 use crate::backup::standby;
@@ -14,6 +15,7 @@ use skep_base::history::Recorder;
 use skep_base::types::alert::{Alert, AlertSettings};
 use skep_base::types::receiver::{Delivery, Format, Receiver, Silence};
 use skep_base::types::record::Record as _;
+use skep_base::types::workload::revision::StackHistory;
 use skep_base::types::{NodeId, ObjectId, Timestamp};
 use skep_consensus::store::State;
 
@@ -55,10 +57,15 @@ impl Notifier {
     /// Brings each receiver's outbox up to date with the open alerts, and starts the messages that are due.
     fn deliver(&mut self, context: &DeliveryContext, state: &State, receivers: &[Receiver]) {
         let open = alerts::open(state);
+        let wants_deploys = receivers.iter().any(|receiver| receiver.wants_deploys);
+        let histories: Vec<StackHistory> = if wants_deploys { records::list(state).collect() } else { Vec::new() };
         for receiver in receivers {
             let outbox = self.outboxes.entry(receiver.id).or_insert_with(|| load_outbox(state, receiver));
             if receiver.format != Format::Heartbeat {
                 outbox.update_entries(context, &open, |id| records::get(state, &id.to_string()));
+            }
+            if receiver.wants_deploys {
+                outbox.delivery.deploys = Some(deploys::updated(outbox.delivery.deploys.take(), &histories));
             }
             match outbox.next(context, receiver) {
                 Next::Send(message) => {
@@ -105,7 +112,8 @@ impl Controller for Notifier {
 
     fn changed(&mut self, _: &State, change: Changed<'_>) {
         let Changed::Record { old, new } = change else { return };
-        let kinds = [Alert::KIND, AlertSettings::KIND, Receiver::KIND, Delivery::KIND, Silence::KIND];
+        let kinds =
+            [Alert::KIND, AlertSettings::KIND, Receiver::KIND, Delivery::KIND, Silence::KIND, StackHistory::KIND];
         if new.or(old).is_some_and(|record| kinds.contains(&record.kind())) {
             self.wake_at(0);
         }

@@ -4,14 +4,16 @@
 
 use std::cmp::Reverse;
 
+use super::deploys;
 use super::text::{inert, shortened, unmentioned};
 use skep_base::sys::order::Order as _;
 use skep_base::types::Timestamp;
 use skep_base::types::alert::{Alert, AlertKind};
 use skep_base::types::duration::short_duration;
 use skep_base::types::finding::{Cause, Impact};
-use skep_base::types::receiver::{DeliveryEntry, Resend};
+use skep_base::types::receiver::{DeliveryEntry, DeployNote, Resend};
 use skep_base::types::workload::legacy::reports::what_fails;
+use skep_base::types::workload::revision::DeployOutcome;
 
 /// The content of one message to one receiver.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +31,8 @@ pub struct Message {
     pub entries: Vec<DeliveryEntry>,
     /// The number of earlier alerts that were never delivered to the receiver, and have been discarded.
     pub dropped: u64,
+    /// The deploy that the message reports. It then has no alerts.
+    pub deploy: Option<Box<DeployNote>>,
 }
 
 /// The alerts that share one paragraph of a message.
@@ -49,18 +53,28 @@ struct Paragraph {
 
 impl Message {
     /// Returns the gravest impact among the open alerts, or `None` if no alert in the message is open.
+    /// A deploy that has not succeeded counts as a notice.
     pub fn open_impact(&self) -> Option<Impact> {
+        if let Some(deploy) = &self.deploy {
+            return (deploy.outcome != DeployOutcome::Succeeded).then_some(Impact::Notice);
+        }
         self.entries.iter().filter(|entry| entry.alert.is_open()).map(|entry| entry.alert.impact).max()
     }
 
     /// Returns the impact that sets the message's priority. Tests and ended alerts count as `Degraded` at most.
     pub fn urgency(&self) -> Impact {
+        if self.deploy.is_some() {
+            return Impact::Notice;
+        }
         let of_alert = |alert: &Alert| if alert.is_open() { alert.impact } else { alert.impact.min(Impact::Degraded) };
         self.entries.iter().map(|entry| of_alert(&entry.alert)).max().unwrap_or(Impact::Degraded)
     }
 
     /// Returns the title, which is one line. It mentions ended alerts only if the message has no open alert.
     pub fn title(&self) -> String {
+        if let Some(deploy) = &self.deploy {
+            return format!("{} [{}]", unmentioned(&deploys::line(deploy)), self.swarm);
+        }
         let mut topics = self.topics();
         if self.open_impact().is_some() {
             topics.retain(|topic| topic.entry.alert.is_open());
@@ -82,6 +96,9 @@ impl Message {
     /// Returns the title and the paragraphs, in at most `limit_bytes`. `escape` is applied to each line.
     pub fn text(&self, limit_bytes: usize, escape: fn(&str) -> String) -> String {
         let title = escape(&self.title());
+        if self.deploy.is_some() {
+            return title;
+        }
         format!("{title}\n{}", self.paragraphs(limit_bytes - title.len() - 1, escape))
     }
 

@@ -23,6 +23,7 @@
 //! | `mail` | reads the settings in an SMTP URL, and composes an e-mail |
 //! | `rules` | who may read and write receivers, deliveries and silences, and which of them are valid |
 //! | `text` | shortens and escapes text |
+//! | `deploys` | finds the deploys that a receiver is told of |
 //! | `message` | writes the title and the paragraphs of a message |
 //! | `body` | renders a message in the format of each receiver |
 //! | `jobs` | the interface between the machines and their runner |
@@ -36,6 +37,7 @@
 //! | `run` | runs each attempt on a thread, and saves the state of an outage across a restart |
 
 mod body;
+mod deploys;
 pub mod endpoint;
 mod jobs;
 mod machine;

@@ -14,7 +14,9 @@ use skep_base::sys::backoff::Backoff;
 use skep_base::types::alert::{Alert, AlertKind};
 use skep_base::types::event::{Event, Kind, Level};
 use skep_base::types::finding::Impact;
-use skep_base::types::receiver::{Delivery, DeliveryEntry, DeliveryFailure, Format, Receiver, Resend, Silence};
+use skep_base::types::receiver::{
+    Delivery, DeliveryEntry, DeliveryFailure, DeployNote, Format, Receiver, Resend, Silence,
+};
 use skep_base::types::record::Record as _;
 use skep_base::types::{NodeId, ObjectId, Timestamp};
 use skep_consensus::store::State;
@@ -79,6 +81,7 @@ struct InFlight {
     dropped: u64,
     /// The value of `Receiver::tests`, if the message is a test that a client has asked for.
     test: Option<u64>,
+    deploy: Option<DeployNote>,
     is_heartbeat: bool,
 }
 
@@ -353,7 +356,10 @@ impl Outbox {
         }
         if entries.is_empty() {
             self.owed_since_ms = None;
-            return self.next_retest(context, message);
+            return match self.delivery.deploys.as_ref().and_then(|queue| queue.waiting.first()).cloned() {
+                Some(deploy) => self.next_deploy(context, deploy, message),
+                None => self.next_retest(context, message),
+            };
         }
 
         // Wait a little, so that alerts that open together share a message. That also respects Slack's limit of one
@@ -376,6 +382,15 @@ impl Outbox {
         }
         self.in_flight = Some(in_flight);
         Next::Send(Message { entries, dropped, ..message })
+    }
+
+    /// Each deploy is a message of its own. Alerts go first.
+    fn next_deploy(&mut self, context: &DeliveryContext, deploy: DeployNote, message: Message) -> Next {
+        if context.now_ms < self.not_before_ms {
+            return Next::Wait(Some(self.not_before_ms));
+        }
+        self.in_flight = Some(InFlight { deploy: Some(deploy.clone()), ..InFlight::default() });
+        Next::Send(Message { deploy: Some(Box::new(deploy)), ..message })
     }
 
     /// Decides what to do when there is no alert to send.
@@ -429,6 +444,10 @@ impl Outbox {
             self.owed_since_ms = None;
             self.not_before_ms = 0;
             self.failures = 0;
+        }
+        if let (Some(deploy), Some(queue)) = (&sent.deploy, &mut self.delivery.deploys) {
+            queue.waiting.retain(|waiting| waiting != deploy);
+            self.not_before_ms = context.now_ms + DEPLOY_PAUSE_MS;
         }
     }
 
@@ -492,6 +511,8 @@ fn with_short_texts(alert: &Alert) -> Alert {
 }
 
 const HEARTBEAT_MS: u64 = 60_000;
+/// Slack takes one message a second.
+const DEPLOY_PAUSE_MS: u64 = 1000;
 /// The pause before an automatic test of a failing receiver.
 /// It is long, because a mail server may ban a client whose login fails often in a short time.
 const RETEST_PAUSE_MS: u64 = 60_000;

@@ -27,9 +27,19 @@ impl Rules for Receiver {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { name, id, format, url: _, roots: _, swarm_name, tests, least_impact } = self;
+        let Self { name, id, format, url: _, roots: _, swarm_name, tests, least_impact, wants_deploys } = self;
         // Hide the root certificates as well as the URL. A self-signed certificate would reveal the receiver's host.
-        Self { name, id, format, url: Sensitive::default(), roots: None, swarm_name, tests, least_impact }
+        Self {
+            name,
+            id,
+            format,
+            url: Sensitive::default(),
+            roots: None,
+            swarm_name,
+            tests,
+            least_impact,
+            wants_deploys,
+        }
     }
 
     fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
@@ -56,7 +66,10 @@ impl Rules for Delivery {
             failure: _,
             tested: _,
             test_failure: _,
+            deploys,
         } = &mut self;
+        // A reader may not be allowed to know of all stacks.
+        *deploys = None;
         for entry in entries {
             entry.alert.detail.clear();
         }
@@ -168,6 +181,9 @@ fn check_format(receiver: &Receiver, endpoint: &Endpoint) -> Result<(), Status> 
             "Telegram needs /sendMessage and a chat in the URL",
             "write it like 'https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID'",
         )),
+        Format::Heartbeat if receiver.wants_deploys => {
+            Err(invalid("a heartbeat gets no messages, so --deploys has no effect", "leave it out"))
+        }
         Format::Heartbeat if receiver.least_impact.is_some() => {
             Err(invalid("a heartbeat gets no alerts, so --impact has no effect", "leave it out"))
         }

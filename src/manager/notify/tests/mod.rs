@@ -16,6 +16,7 @@ use skep_base::types::finding::Impact;
 use skep_base::types::receiver::{Delivery, Format, Receiver, Silence, SilenceScope};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::revision::{DeployOutcome, GitCommit, StackHistory, StackRevision};
 
 #[test]
 fn alerts_that_open_together_are_one_message_and_each_end_follows_once() {
@@ -36,6 +37,47 @@ fn alerts_that_open_together_are_one_message_and_each_end_follows_once() {
     swarm.remove::<Alert>(&second.key());
     swarm.change_leader();
     swarm.check(HOUR, &["-n2"]);
+}
+
+#[test]
+fn each_later_deploy_is_sent_once_also_after_a_failure_and_by_a_new_leader() {
+    let mut history = StackHistory { stack: "shop".to_owned(), ..StackHistory::default() };
+    let mut record = |swarm: &mut Swarm, outcome, restores| {
+        let number = history.revisions.len() as u64 + 1;
+        history.revisions.push(StackRevision {
+            number,
+            began: swarm.wall(),
+            author: "ci".to_owned(),
+            outcome,
+            restores,
+            has_recovered: false,
+            is_still_failing: false,
+            changes: Vec::new(),
+            commit: (number == 3).then(|| GitCommit { id: "ab".repeat(20), is_dirty: false }),
+            inputs: None,
+        });
+        swarm.put(&history);
+    };
+    let swarm = &mut Swarm::new();
+    record(swarm, DeployOutcome::Succeeded, None);
+    swarm.check(MINUTE, &[]);
+    let receiver = Receiver { wants_deploys: true, ..records::get(&swarm.state(), "chat").unwrap() };
+    assert!(receiver.check_level(6).is_err());
+    swarm.put(&receiver);
+    swarm.check(MINUTE, &[]);
+
+    record(swarm, DeployOutcome::Found, None);
+    record(swarm, DeployOutcome::Succeeded, None);
+    swarm.check(SECOND, &["shop: the deploy by ci has succeeded (revision 3, commit abababab)"]);
+
+    swarm.network.set_down("chat");
+    record(swarm, DeployOutcome::Failed, None);
+    swarm.check(MINUTE, &[]);
+    record(swarm, DeployOutcome::Succeeded, Some(3));
+    swarm.change_leader();
+    swarm.network.get().answers.clear();
+    let undone = "shop: the rollback to revision 3 by ci has succeeded (revision 5)";
+    swarm.check(HOUR, &["shop: the deploy by ci has failed (revision 4)", undone]);
 }
 
 #[test]

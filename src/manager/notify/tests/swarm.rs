@@ -77,6 +77,7 @@ impl Network {
             let mut words: Vec<_> = job.message.entries.iter().map(word).collect();
             words.extend(job.message.is_test.then(|| "test".to_owned()));
             words.extend((job.message.dropped > 0).then(|| format!("dropped={}", job.message.dropped)));
+            words.extend(job.message.deploy.as_deref().map(super::super::deploys::line));
             words.join(" ")
         };
         self.get().taken.extract_if(.., |job| job.receiver.name == receiver).map(words).collect()

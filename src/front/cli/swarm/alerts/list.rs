@@ -216,10 +216,11 @@ impl Listing {
     fn receiver_row(&self, receiver: &Receiver, delivery: &Delivery) -> Value {
         let failure =
             delivery.failure.as_ref().map(|failure| format!("for {}: {}", self.age(failure.since), failure.reason));
+        let impact = receiver.least_impact.map_or("any", |impact| impact.name());
         json!({
             "name": receiver.name,
             "type": receiver.format,
-            "impact": receiver.least_impact.map_or("any", |impact| impact.name()),
+            "impact": if receiver.wants_deploys { format!("{impact}, deploys") } else { impact.to_owned() },
             "success": self.last_success(receiver, delivery),
             "waiting": waiting_count(delivery),
             "failure": failure,
@@ -267,6 +268,7 @@ fn receiver_json(receiver: &Receiver, delivery: &Delivery) -> Value {
         "name": receiver.name,
         "type": receiver.format,
         "impact": receiver.least_impact,
+        "deploys": receiver.wants_deploys,
         "last_success": delivery.last_success,
         "failure": delivery.failure,
         "waiting": waiting_count(delivery),

@@ -38,6 +38,9 @@ pub struct AddArgs {
     /// Send only alerts of this impact or a graver one [default: notice, which is all]
     #[arg(long, value_parser = impacts())]
     impact: Option<Impact>,
+    /// Also send one line for each deploy and rollback of a stack
+    #[arg(long)]
+    deploys: bool,
     /// A PEM file with a private root to trust for this receiver
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
@@ -74,6 +77,7 @@ impl AddArgs {
             swarm_name: self.swarm_name.clone(),
             tests: 0,
             least_impact: self.impact,
+            wants_deploys: self.deploys,
         };
         check_receiver(&receiver).map_err(usage)?;
         Ok(receiver)
@@ -117,8 +121,13 @@ pub fn add(context: &mut CommandContext, args: &AddArgs, receiver: &Receiver) ->
         (None, _) => " (assumed from the URL)",
     };
     let line = format!("added {name}, of type {format}{origin}; `skep alert test {name}` tries it");
-    let document =
-        json!({ "name": name, "type": format, "type_assumed": args.format.is_none(), "impact": args.impact });
+    let document = json!({
+        "name": name,
+        "type": format,
+        "type_assumed": args.format.is_none(),
+        "impact": args.impact,
+        "deploys": args.deploys,
+    });
     print_result(context, &document, &[line])
 }
 
