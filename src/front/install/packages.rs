@@ -169,7 +169,7 @@ impl Manager {
         for &package in packages {
             let Err(mut failure) = run(self.unattended, &[package]) else { continue };
             if package == Package::Crun && run(self.unattended, &[Package::Runc]).is_ok() {
-                progress(json, "installed runc, because crun is not available");
+                progress(json, &format!("installed runc in place of crun, because {}", failure.message));
                 continue;
             }
             if let Some(refresh) = &failed_refresh {

@@ -120,7 +120,7 @@ impl SshTarget {
             if !first[..count.min(4)].contains(&0) {
                 let _ = (ssh.kill(), ssh.wait());
                 let text = String::from_utf8_lossy(&first[..count]);
-                let line = text.trim_start().lines().next().unwrap_or_default();
+                let line = text.trim_start().split(char::is_control).next().unwrap_or_default();
                 let message = format!("the shell on {} prints text before skep answers: {line}", self.destination);
                 let hint = "make its startup files, such as ~/.bashrc, print only on a terminal";
                 return Err((SshStage::Command, Status::new(Code::Unavailable, message).with_hint(hint)));

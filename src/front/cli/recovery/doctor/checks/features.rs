@@ -101,7 +101,8 @@ pub(super) fn own_entry(facts: &Facts) -> Vec<Found> {
 /// Names the rules that keep all visitors from this entry node. They may be meant, as behind a tunnel.
 pub(super) fn firewall(facts: &Facts) -> Vec<Found> {
     let chains = facts.https.closed_ports.iter();
-    chains.flat_map(|it| warn(&it.text, format!("as root on that node, {}", it.remedy(str::to_owned)))).collect()
+    let hint = |remedy: String| format!("unless visitors come through a tunnel, become root on that node and {remedy}");
+    chains.flat_map(|chain| warn(&chain.text, hint(chain.remedy(str::to_owned)))).collect()
 }
 
 /// Shows the problems of the routes and of the other entry nodes.
