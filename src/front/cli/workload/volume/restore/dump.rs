@@ -178,7 +178,7 @@ pub(super) fn left_empty(context: &mut CommandContext, name: &str, failure: Fail
     let volume = quoted(name);
     let hint = format!(
         "{}; {again}; `skep volume ls --replaced` lists any former data, and `skep volume export --replaced --id ID \
-         {volume} | skep volume import --yes {volume}` brings it back",
+         {volume}` piped into `skep volume import --yes {volume}` brings it back",
         failure.hint
     );
     let attempted = format!("{name} is EMPTY or partly filled, because its dump was not loaded");
