@@ -256,6 +256,10 @@ impl Swap<'_> {
         is_chosen: impl Fn(&ServiceSummary) -> bool,
     ) -> Result<(), CommandError> {
         let mut services = services_of(self.context, Some(&self.planned.history.stack))?;
+        let specs: Vec<_> = services.iter().map(|summary| summary.service.spec.clone()).collect();
+        for summary in &mut services {
+            start_stop::inherit_dependencies(&mut summary.service.spec, &specs);
+        }
         services.retain(|service| self.planned.paused.contains(name_of(service)) && is_chosen(service));
         start_stop::under_lease(self.context, self.lease, services, switch, self.wait, waits)
     }

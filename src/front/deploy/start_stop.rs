@@ -16,11 +16,12 @@ use crate::command::exit::Failure;
 use crate::command::output::warn;
 use skep_base::sys::order::Order as _;
 use skep_base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
-use skep_base::types::object::{Service, UpdateState};
+use skep_base::types::object::{Service, ServiceSpec, UpdateState};
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::revision::{DeployOutcome, Purpose};
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
 use skep_base::types::{Code, Revision};
+use skep_manager::settings::dependencies;
 use skep_transport::client::{Client, ClientError};
 
 /// What a command does to the services of a stack.
@@ -94,6 +95,21 @@ pub(super) fn under_lease(
     }
     let waiter = Waiter::new(context, wait);
     SwitchRun { context, lease: Some(lease), waiter, observer: &mut Silent }.carry_out(services, switch, waits)
+}
+
+/// Adds the dependencies of a service's dependencies to this copy of its spec. A site then still follows its database
+/// if the migration between them is neither stopped nor started.
+pub(super) fn inherit_dependencies(spec: &mut ServiceSpec, stack: &[ServiceSpec]) {
+    let reached = dependencies::of(&spec.annotations.name, stack);
+    let mut all = DEPENDS_ON.of(&spec.annotations.labels);
+    for other in stack.iter().filter(|other| reached.contains(&other.annotations.name)) {
+        for (name, must_be_ready) in DEPENDS_ON.of(&other.annotations.labels) {
+            *all.entry(name).or_default() |= must_be_ready;
+        }
+    }
+    let items: Vec<String> =
+        all.into_iter().map(|(name, must_be_ready)| if must_be_ready { name + ":ready" } else { name }).collect();
+    spec.annotations.labels.insert(DEPENDS_ON.key.to_owned(), items.join(","));
 }
 
 /// Gives the lease back, and passes the result on.
@@ -333,5 +349,10 @@ mod tests {
         };
         let groups = in_order(all.map(service).into());
         assert_eq!(groups.iter().map(names).collect::<Vec<_>>(), ["db z", "job", "app", "x y"]);
+
+        let specs = all.map(|it| service(it).spec);
+        let mut app = specs[0].clone();
+        inherit_dependencies(&mut app, &specs);
+        assert_eq!(app.annotations.labels[DEPENDS_ON.key], "db:ready,job:ready,removed");
     }
 }
