@@ -36,7 +36,8 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {
         }
         let key = FindingKey::Backup(part.part.to_string());
         let node = part.node.and_then(|id| state.node(id));
-        let node_is_busy = part.node.is_some_and(|id| busy_nodes.contains(&id));
+        // The swarm's own backup has no fixed node, and may wait behind the job of any volume.
+        let node_is_busy = part.node.map_or(!busy_nodes.is_empty(), |id| busy_nodes.contains(&id));
         let is_busy = node_is_busy || node_of_recent_job(part, status.now).is_some();
         // A lost node or a missing task is reported by another finding, so the backup needs none.
         let node_is_lost = node.is_some_and(|node| !node.takes_traffic());

@@ -74,6 +74,7 @@ fn each_new_problem_is_sent_although_the_alert_about_old_backups_never_ends() {
         assert_eq!((alert.summary.contains("the check"), alert.escalations), (has_failed_check, escalations));
         assert!(alert.summary.ends_with("are not removed"), "{alert:?}");
         world.change_leader(1000);
+        world.run(5000);
     }
 }
 
@@ -95,6 +96,17 @@ fn an_interrupted_backup_is_an_alert_only_once_the_copy_is_overdue() {
     save(&mut world, Part::of_claim("data"), |state, failed| state.last_save = failed(Cause::Interrupted));
     check(&mut world, 70 * MINUTE, &[]);
     assert_eq!(check(&mut world, 70 * MINUTE, &[(Backup, OPEN)])[0].summary, "the backup of volume data is overdue");
+}
+
+#[test]
+fn the_backup_of_the_swarm_is_not_overdue_while_it_waits_for_a_volume() {
+    let mut world = saved();
+    world.step_clock((9 * HOUR).cast_signed());
+    let running = Some(Running { began: Timestamp(world.wall_ms()), ..Running::default() });
+    save(&mut world, Part::of_claim("data"), |state, _| state.running = running);
+    check(&mut world, 7 * MINUTE, &[]);
+    save(&mut world, Part::of_claim("data"), |_, _| {});
+    assert_eq!(check(&mut world, 7 * MINUTE, &[(Backup, OPEN)])[0].summary, "the backup of the swarm is overdue");
 }
 
 #[test]
