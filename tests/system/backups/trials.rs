@@ -122,9 +122,10 @@ fn busy_databases_pass_their_trials_unnoticed_and_a_damaged_or_deleted_pack_send
     enable(&m, &bucket, "");
     m.sh_within(PATIENCE, "skep backup now").ok();
     // Nobody asks for these trials.
-    m.until_eq("restored", || row(&m, "swarm")["trial"]["result"].clone());
+    m.sh_within(PATIENCE, "while skep backup ls | grep -e 'not tried' -e now:; do sleep 1; done").ok();
+    assert_eq!(row(&m, "swarm")["trial"]["result"], "restored");
     for (name, ..) in &databases {
-        m.until_eq("started", || row(&m, name)["trial"]["result"].clone());
+        assert_eq!(row(&m, name)["trial"]["result"], "started");
     }
     println!("{}", m.skep("backup ls").ok());
     for (name, ..) in &databases {
@@ -150,7 +151,7 @@ fn busy_databases_pass_their_trials_unnoticed_and_a_damaged_or_deleted_pack_send
         .ok();
         try_backup(&m, name).refused(5, &["trial"]);
         assert_eq!(row(&m, name)["trial"]["reason"]["cause"], "damaged");
-        let summary = format!("volume {name} has failed its trial");
+        let summary = format!("backups of {name} are damaged");
         m.until_eq(true, || receiver.bodies("hook").concat().contains(&summary));
     }
 }

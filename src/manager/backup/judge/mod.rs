@@ -190,7 +190,9 @@ impl Judge {
             && let Some(fault) = &trial.reason
         {
             let headline = format!("the backup of {name} failed its trial {}", ago(trial.ended, self.now));
-            problems.push(fault_problem(ProblemKind::TrialFailed, &headline, fault));
+            let problem = fault_problem(ProblemKind::TrialFailed, &headline, fault);
+            let is_explained = fault.cause == Cause::Damaged && state.damage().is_some();
+            problems.push(if is_explained { Problem { text: headline, hint: None, ..problem } } else { problem });
         }
         if let Some(save) = &state.last_save
             && let Some(fault) = &save.retention_fault

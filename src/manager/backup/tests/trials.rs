@@ -9,7 +9,11 @@ use skep_base::types::workload::backup::{BackupSettings, Cause, Work};
 const TRY: &str = "try data on n3";
 
 fn enable(swarm: &mut Swarm) {
-    swarm.put(&BackupSettings { trial_limit_bytes: Some(1000), ..settings() });
+    swarm.put(&BackupSettings {
+        trial_limit_bytes: Some(1000),
+        check_schedule: Some("0 20 * * *".into()),
+        ..settings()
+    });
 }
 
 /// Returns the trials of volumes that begin within this time.
@@ -41,26 +45,27 @@ fn first_order(mounts: &[&str], labels: &[&str]) -> (Swarm, TrialOrder) {
 }
 
 #[test]
-fn a_backup_is_tried_at_first_with_the_weekly_check_and_after_a_change_of_method() {
+fn a_backup_is_tried_at_first_with_each_check_and_after_a_change_of_method() {
     let (swarm, _) = &mut deployed(&[]);
     enable(swarm);
     assert_eq!(trials(swarm, 2 * MINUTE), [TRY]);
     assert_eq!([result(swarm, "data"), result(swarm, "swarm")], [(TrialResult::Restored, None); 2]);
     swarm.change_leader();
-    assert_eq!(trials(swarm, 44 * HOUR), NOTHING);
+    assert_eq!(trials(swarm, 11 * HOUR), NOTHING);
     assert_eq!(trials(swarm, 2 * HOUR), [TRY]);
 
     swarm.remove_service("db");
     swarm.create("db", &["data"], &DUMP);
     assert_eq!(trials(swarm, HOUR), NOTHING);
-    assert_eq!(trials(swarm, DAY), [TRY]);
+    swarm.ask("data", Work::Save, false);
+    assert_eq!(trials(swarm, MINUTE), [TRY]);
 }
 
 #[test]
 fn an_earlier_set_up_and_a_large_part_are_tried_only_on_request() {
     let (swarm, _) = &mut deployed(&[]);
     swarm.put(&settings());
-    assert_eq!(trials(swarm, 3 * DAY), NOTHING);
+    assert_eq!(trials(swarm, HOUR), NOTHING);
     assert!(swarm.of("data").trials.is_empty());
 
     let mut state = swarm.of("data");
@@ -82,9 +87,9 @@ fn a_trial_gives_way_to_backups_and_is_repeated_ever_more_rarely() {
     assert_eq!(trials(swarm, 2 * MINUTE), [TRY]);
     swarm.ask("data", Work::Save, false);
     assert_eq!(swarm.saves(10 * SECOND), [SAVE]);
-    assert_eq!(swarm.saves(DAY + 10 * MINUTE).len(), 24);
+    assert_eq!(swarm.saves(8 * HOUR + 10 * MINUTE).len(), 8);
     assert_eq!(result(swarm, "data"), (TrialResult::NotTried, Some(Cause::Interrupted)));
-    assert!(trials(swarm, DAY).len() <= 2);
+    assert!(trials(swarm, 3 * HOUR).len() <= 1);
 
     swarm.ask("data", Work::Trial, false);
     swarm.await_answers(3 * HOUR);

@@ -66,7 +66,8 @@ pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forc
     if failed.is_empty() {
         return DONE;
     }
-    let why = format!("the {noun} of {} failed", names(failed.iter().map(|outcome| &outcome.part)));
+    let ending = if work == Work::Trial { "did not pass" } else { "failed" };
+    let why = format!("the {noun} of {} {ending}", names(failed.iter().map(|outcome| &outcome.part)));
     let mut faults = failed.iter().filter_map(|outcome| outcome.attempt.fault.as_ref());
     let mut trials = failed.iter().filter_map(|outcome| outcome.trial.as_ref());
     if trials.any(|trial| trial.result == TrialResult::Failed) || faults.any(|fault| fault.cause == Cause::Damaged) {
