@@ -269,7 +269,7 @@ impl Group {
             lines
                 .push(format!("The backup is that of {source}, and brings the accounts and passwords that are in it."));
         }
-        if !self.plan.users.is_empty() {
+        if !self.plan.users.is_empty() && !matches!(self.mode, Mode::Rollback) {
             lines.push(format!("Once the data is downloaded, it restarts {}.", listed(&self.plan.users)));
         }
         lines
