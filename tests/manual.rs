@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 const WORD_BUDGETS: &[(&str, usize)] = &[
     ("README.md", 700),
     ("docs/SUMMARY.md", 300),
-    ("docs/start", 5_500),
-    ("docs/guides", 17_500),
-    ("docs/reference", 42_500),
-    ("docs/internals", 9_300),
-    ("docs/releases", 4_200),
+    ("docs/start", 5_300),
+    ("docs/guides", 17_600),
+    ("docs/reference", 42_300),
+    ("docs/internals", 9_200),
+    ("docs/releases", 4_600),
 ];
 
 /// The most words of any one page.
