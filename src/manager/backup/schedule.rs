@@ -113,6 +113,10 @@ impl<'a> Calendar<'a> {
         {
             return last.ended.0;
         }
+        // A full check has disproved the damage that the trial found.
+        if last.cause() == Some(Cause::Damaged) && state.damage().is_none() {
+            return last.ended.0;
+        }
         let scheduled_ms = self.next_ms(self.checks, last.began.0);
         let would_fail_again = last.result == TrialResult::Failed && last.snapshot == copy.snapshot;
         if trials.setbacks == 0 || would_fail_again {

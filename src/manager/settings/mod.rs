@@ -358,7 +358,7 @@ mod tests {
             parse(key, label.example).expect(key);
             assert!(!label.reader.is_same(Some(label.example), None), "{key}");
             // Any text but none is a command.
-            let mistake = if label.syntax == "COMMAND" { "" } else { "?" };
+            let mistake = if label.syntax.starts_with("COMMAND") { "" } else { "?" };
             let is_default_a_value = label.reader.check(label.default).is_ok() && !mistake.is_empty();
             assert!(!is_default_a_value || label.reader.is_same(Some(label.default), None), "{key}");
             assert!(parse(key, mistake).expect_err(key).contains(&format!("the syntax is {key}={}", label.syntax)));

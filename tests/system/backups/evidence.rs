@@ -30,7 +30,7 @@ fn an_older_disk_and_storage_that_loses_files_are_reported() {
     let m = lan.host("m");
     m.start_node("--containers builtin");
     create_database(&m);
-    m.skep("backup enable --schedule @yearly --keep last=1 $PWD/repository --key-file key").ok();
+    m.skep("backup enable --schedule @yearly --test-up-to 0 --keep last=1 $PWD/repository --key-file key").ok();
     m.skep("backup now").ok();
     await_rest(&m);
 

@@ -13,7 +13,7 @@ fn of_a_backup() {
     let Some(bucket) = Bucket::start(&swarm.lan) else { return };
     let [h1, h2, h3] = &swarm.hosts;
     let Some(()) = h3.install_restic(Restic::Newest) else { return };
-    enable(h1, &bucket, "");
+    enable(h1, &bucket, "--test-up-to 0");
     println!(
         "\n| restic | backup | skep | by hand | ratio | two passes alone | ratio | frozen |\n|---|---|---|---|---|---|---|---|"
     );
@@ -61,7 +61,7 @@ fn of_unchanged_data() {
     m.skep(&format!("service create -q --name db -l skep.volumes=pin --mount src=db,dst=/data {IMAGE} sleep 1000"))
         .ok();
     m.sh("cd data/volumes/db/_data; head -c 100000K /dev/urandom | split -a 4 -b 100K").ok();
-    enable(&m, &bucket, "");
+    enable(&m, &bucket, "--test-up-to 0");
     m.skep("backup now").ok();
     let runs = "restic snapshots --no-lock; restic backup _data; echo | restic backup --stdin";
     let by_hand = format!("{}; cd data/volumes/db; {runs}", bucket.opening("volume-db"));

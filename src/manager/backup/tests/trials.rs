@@ -97,6 +97,19 @@ fn a_trial_gives_way_to_backups_and_is_repeated_ever_more_rarely() {
 }
 
 #[test]
+fn damage_that_a_trial_finds_stays_until_a_full_check_which_another_trial_follows() {
+    let (swarm, _) = &mut deployed(&[]);
+    swarm.nodes().faults.insert(TRY, Cause::Damaged);
+    enable(swarm);
+    assert_eq!(trials(swarm, 2 * MINUTE), [TRY]);
+    assert!(swarm.of("data").damage().is_some());
+    swarm.nodes().faults.clear();
+    swarm.ask("data", Work::Check, false);
+    assert_eq!(trials(swarm, MINUTE), [TRY]);
+    assert_eq!(result(swarm, "data"), (TrialResult::Restored, None));
+}
+
+#[test]
 fn one_twin_tries_all_saved_volumes_of_its_service_and_gets_the_others_empty() {
     let (swarm, order) = first_order(&["more", "sockets"], &["skep.backup.test=query"]);
     let parts: Vec<_> = order.twin.unwrap().mounts.into_iter().map(|mount| mount.part).collect();
