@@ -5,6 +5,7 @@ use AlertKind::Backup;
 use skep_base::types::Timestamp;
 use skep_base::types::workload::backup::coverage::SlowBackups;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::trial::Trial;
 use skep_base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause, Fault, Running};
 use skep_base::types::workload::https::certificate::{Certificate, Order, OrderCause, OrderFailure, Source};
 use skep_base::types::workload::volumes::Claim;
@@ -59,6 +60,23 @@ fn a_volume_whose_slow_backups_have_made_it_daily_is_a_notice() {
     assert_eq!(alert.impact, skep_base::types::finding::Impact::Notice);
     save(&mut world, Part::of_claim("data"), |_, _| {});
     assert!(!check(&mut world, MINUTE, &[(Backup, ENDED)])[0].is_moot);
+}
+
+#[test]
+fn a_backup_without_a_trial_for_a_month_is_a_notice() {
+    let mut world = saved();
+    put(&mut world, &BackupSettings { trial_limit_bytes: Some(1), ..BackupSettings::default() });
+    let skip_for = |world: &mut World, days: u64| {
+        let ended = Timestamp(world.wall_ms() - days * 24 * 60 * MINUTE);
+        let untried = Trial { reason: Some(Fault::new(Cause::DiskFull, "QUOTE")), ended, ..Trial::default() };
+        save(world, Part::of_claim("data"), |state, _| state.trials.add(untried));
+    };
+    skip_for(&mut world, 29);
+    check(&mut world, 6 * MINUTE, &[]);
+    skip_for(&mut world, 30);
+    let alert = check(&mut world, 6 * MINUTE, &[(Backup, OPEN)]).remove(0);
+    assert_eq!(alert.summary, "the backup of data has had no complete trial for a month");
+    assert_eq!(alert.impact, skep_base::types::finding::Impact::Notice);
 }
 
 #[test]
