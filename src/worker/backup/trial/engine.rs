@@ -112,6 +112,11 @@ fn body(setting: &Setting<'_>, original: &Value) -> Value {
     for field in COPIED_HOST_FIELDS.split(' ') {
         body["HostConfig"][field] = host_config[field].clone();
     }
+    // Podman shows `RLIMIT_NOFILE`, and takes only `nofile`.
+    for limit in body["HostConfig"]["Ulimits"].as_array_mut().into_iter().flatten() {
+        let name = text(&limit["Name"]).trim_start_matches("RLIMIT_").to_ascii_lowercase();
+        limit["Name"] = name.into();
+    }
     body
 }
 
