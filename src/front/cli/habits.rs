@@ -20,8 +20,8 @@ pub fn explain(error: &clap::Error, arguments: &[OsString]) -> Option<Failure> {
     let is_of_path = |paths: &str| paths.split(',').any(|own| own == path);
     let (.., hint) =
         HINTS.iter().find(|(paths, words, _)| is_of_path(paths) && words.split(' ').any(|own| own == word))?;
-    let command = if path.is_empty() { "skep".to_owned() } else { format!("`{path}`") };
-    Some(Failure::usage(format!("{command} has no {noun} {word}")).with_hint(*hint))
+    let place = if path.is_empty() { "there is".to_owned() } else { format!("`{path}` has") };
+    Some(Failure::usage(format!("{place} no {noun} {word}")).with_hint(*hint))
 }
 
 /// Returns a hint for any mistake in a command whose name means something else in Compose, or takes less there.

@@ -4,10 +4,11 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::thread::{CapabilitySet, CapabilitySets};
+use rustix::thread::{CapabilitySet, CapabilitySets, LinkNameSpaceType, move_into_link_name_space};
 
 use crate::linux::procfs::ProcessId;
 use crate::oci::bundle::{Bundle, PID};
@@ -47,10 +48,13 @@ fn enter(main: ProcessId) -> io::Result<(u32, u32)> {
     // The directory of a process belongs to its effective user.
     let process = fs::metadata(format!("/proc/{}", main.pid))?;
     let root = File::open(format!("/proc/{}/root", main.pid))?;
+    let mounts = File::open(format!("/proc/{}/ns/mnt", main.pid))?;
     let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
     if !main.is_alive() || identity(root.metadata()?) == identity(fs::metadata("/")?) {
         return Err(io::Error::other("it is not running"));
     }
+    // From another namespace, a rename over a mounted file would succeed and unmount it (mount_namespaces(7)).
+    move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount))?;
     rustix::process::fchdir(&root)?;
     std::os::unix::fs::chroot(".")?;
     // Without CAP_SYS_PTRACE, the links in the container's /proc lead into no process of the runtime.

@@ -26,6 +26,7 @@ fn copies_stay_in_the_container(client: &Host, home: &Host) {
     client.sh(&format!("skep cp -p staging {task}:/site {task}; diff -r --no-dereference site {task}")).ok();
     client.skep(&format!("cp -p staging site/deep/bytes {task}:/../site/link/copied")).ok();
     assert_eq!(client.skep(&format!("exec -T -p staging {task} stat -c %u /etc/copied")).ok(), "1234");
+    client.skep(&format!("cp -p staging site/deep/bytes {task}:/etc/hosts")).refused(3, &["mounted file"]);
     client.skep(&format!("cp -p staging {task}:/missing .")).refused(3, &["/missing"]);
 }
 
