@@ -11,6 +11,7 @@ use skep_base::types::object::{
     Annotations, Network, RestartCondition, Secret, Service, ServiceSpec, Task, TaskState, UpdateState,
 };
 use skep_base::types::workload::https::route;
+use skep_base::types::workload::one_off::is_run_only;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, comparable};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::{Convergence, ServiceSummary};
@@ -85,6 +86,8 @@ impl<'a> RollbackPlan<'a> {
 
         let mut leaving: Vec<&Service> = present.services.iter().map(|summary| &summary.service).collect();
         leaving.retain(|old| planner.is_own(old) && !restores.iter().any(|new| new.name() == name(&old.spec)));
+        // Such a service is in no revision, and its removal would end the commands that run from it.
+        leaving.retain(|old| !is_run_only(&old.spec));
         let mut risks = Vec::new();
         for restore in restores.iter().filter(|restore| restore.is_write()) {
             risks.extend(planner.risks(&restore.spec, restore.deployed.map(|summary| &summary.service.spec), &leaving));

@@ -18,6 +18,8 @@ fn files_are_copied_and_tools_are_run_as_with_compose() {
         a_tool_runs_attached_and_detached(client, home);
     }
     assert_eq!(client.rows("stack history --stack staging").len(), 1, "a tool makes no revision");
+    client.write("compose.yaml", FILE.replace("sleep 1000", "sleep 1001"));
+    client.sh("skep up -q -p staging; skep rollback -q -p staging; skep service inspect staging_seed").ok();
 }
 
 fn copies_stay_in_the_container(client: &Host, home: &Host) {
