@@ -295,6 +295,21 @@ mod tests {
     }
 
     #[test]
+    fn only_a_preview_inherits_the_options_of_its_host() {
+        let user = User {
+            stack_patterns: ["pr-*".to_owned()].into(),
+            host_options: [("*.a.test".to_owned(), "tls=front".to_owned())].into(),
+            ..User::for_test("ci", UserRole::Deployer, &["shop"])
+        };
+        let file = "services: {a: {image: nginx, deploy: {labels: {skep.route: 'x.a.test:80'}}}}";
+        for (name, expected) in [("pr-1", "host=x.a.test,port=80,tls=front"), ("shop", "x.a.test:80")] {
+            let mut stack = Stack { name: name.to_owned(), ..load(&[file]).unwrap().0 };
+            inherit_options(&user, &mut stack);
+            assert_eq!(stack.services[0].spec.annotations.labels[route::LABEL], expected);
+        }
+    }
+
+    #[test]
     fn a_refusal_names_the_line_and_what_the_plan_creates_is_the_stacks_own() {
         let before = "services:\n  a: {image: nginx, ports: ['80:80']}\n";
         let refusal = |after: &str| plan(before, after).err().map(|status| (status.code, status.message));
