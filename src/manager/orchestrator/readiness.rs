@@ -115,7 +115,10 @@ fn without_certificate(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
 
 fn migration(view: &View<'_>, task: &Task) -> Delay {
     // The deadline of an update may end sooner, because it also counts earlier attempts.
-    let has_failed = view.slot_of(task).newest().is_some_and(|entry| view.has_failed_update(entry));
+    // A task that was restarted after the failure has only inherited the mark, and gets its own time.
+    let slot = view.slot_of(task);
+    let failed = slot.entries.iter().filter(|entry| view.has_failed_update(entry));
+    let has_failed = failed.map(|entry| entry.task.id).eq([task.id]);
     delay(view, task, "is still starting, and may be migrating its data", has_failed || is_past_deadline(view, task))
 }
 

@@ -215,3 +215,20 @@ fn the_deadline_rolls_back_no_task_that_may_be_migrating_its_data() {
         assert_eq!((update_status(&world).state, readiness(&world).migrating.len()), (state, migrating));
     }
 }
+
+#[test]
+fn a_rollback_may_wait_for_a_task_that_is_restarted_after_a_failed_update() {
+    let spec = with_check(of_project("a")).label("skep.volumes", "pin").volume("data");
+    let spec = spec.updates(UpdateOrder::StopFirst, 1, FailureAction::Pause);
+    let (mut world, _) = served(&spec);
+    world.update(&spec.runs(Program::Unhealthy { after_ms: 3000 }));
+    world.run(20_000);
+    assert_eq!(update_status(&world).state, UpdateState::Paused);
+
+    let mut delays = Vec::new();
+    for _ in 0..60 {
+        world.run(1000);
+        delays.extend(readiness(&world).migrating);
+    }
+    assert!(!delays.is_empty() && delays.iter().all(|delay| !delay.is_overdue), "{delays:?}");
+}
