@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::services::all_pages;
-use super::streams::{ask_nodes, of_manager, receive_json};
+use super::streams::{of_manager, receive_json};
 use super::{Client, ClientError, Dialer};
 use crate::stream::unexpected;
 use skep_base::sys::order::Order as _;
@@ -55,10 +55,7 @@ impl Client {
 impl Dialer {
     /// Waits at most `timeout` for all the entry nodes together.
     pub fn traffic(&self, nodes: Vec<NodeId>, timeout: Duration) -> BTreeMap<NodeId, Result<Traffic, String>> {
-        let dialer = self.clone();
-        ask_nodes("traffic", nodes, timeout, move |node| {
-            receive_json(&dialer.request(Request::Entry { node, action: EntryAction::Traffic }, timeout)?)
-        })
+        self.poll_nodes("traffic", nodes, timeout, move |node| Request::Entry { node, action: EntryAction::Traffic })
     }
 
     pub fn access_log(&self, node: NodeId, query: AccessQuery, timeout: Duration) -> Result<AccessPage, Status> {

@@ -193,6 +193,10 @@ impl Managers {
         self.first_to_answer(deadline, Self::stream_to)
     }
 
+    pub fn uses_ssh(&self) -> bool {
+        self.targets.iter().any(Target::uses_ssh)
+    }
+
     fn connect_to(&self, index: usize, deadline: Instant) -> Result<(Connection, Hello), ClientError> {
         let (mut connection, hello) = self.targets[index].connect(deadline)?;
         self.check(index, &hello)?;

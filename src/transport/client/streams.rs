@@ -132,10 +132,7 @@ impl Dialer {
         nodes: Vec<NodeId>,
         timeout: Duration,
     ) -> BTreeMap<NodeId, Result<MachineUsage, String>> {
-        let dialer = self.clone();
-        ask_nodes("machine-usage", nodes, timeout, move |node| {
-            receive_json(&dialer.request(Request::MachineUsage { node }, timeout)?)
-        })
+        self.poll_nodes("machine-usage", nodes, timeout, move |node| Request::MachineUsage { node })
     }
 
     /// Asks nodes for their figures of the last day, and waits at most `timeout` for them all.
@@ -145,10 +142,26 @@ impl Dialer {
         subject: Subject,
         timeout: Duration,
     ) -> BTreeMap<NodeId, Result<Trend, String>> {
+        self.poll_nodes("trend", nodes, timeout, move |node| Request::Trend { node, subject: subject.clone() })
+    }
+
+    /// Sends each node a request that the status page repeats every few seconds.
+    ///
+    /// Over ssh the nodes are asked in turn. Beyond sshd's `MaxSessions`, each stream would be a new login, and a firewall
+    /// may lock out a laptop that logs in so often.
+    pub(super) fn poll_nodes<T: DeserializeOwned + Send + 'static>(
+        &self,
+        name: &str,
+        nodes: Vec<NodeId>,
+        timeout: Duration,
+        request: impl Fn(NodeId) -> Request + Clone + Send + 'static,
+    ) -> BTreeMap<NodeId, Result<T, String>> {
         let dialer = self.clone();
-        ask_nodes("trend", nodes, timeout, move |node| {
-            receive_json(&dialer.request(Request::Trend { node, subject: subject.clone() }, timeout)?)
-        })
+        let ask = move |node: NodeId| -> Result<T, Status> { receive_json(&dialer.request(request(node), timeout)?) };
+        if self.0.uses_ssh() {
+            return nodes.into_iter().flat_map(|node| ask_nodes(name, vec![node], timeout, ask.clone())).collect();
+        }
+        ask_nodes(name, nodes, timeout, ask)
     }
 
     /// Connects another client in the same way, with the same rights.

@@ -56,6 +56,14 @@ impl Target {
         Ok((connection, hello))
     }
 
+    pub(super) fn uses_ssh(&self) -> bool {
+        match self {
+            Self::Ssh(_) => true,
+            Self::Any(managers) => managers.uses_ssh(),
+            Self::Local(_) | Self::ActingFor(..) | Self::Tls(_) => false,
+        }
+    }
+
     pub(super) fn read_hello(&self, connection: &mut Connection, deadline: Instant) -> Result<Hello, ClientError> {
         if let Self::Tls(target) = self
             && let Some(hello) = &target.hello
