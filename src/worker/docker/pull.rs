@@ -217,7 +217,7 @@ fn login_of_node(image: &str) -> Option<Sensitive> {
 /// Whether the registry seems to want another login. Engines report that with various statuses, so only the words tell.
 fn is_denial(error: &EngineError) -> bool {
     let message = error.to_string().to_ascii_lowercase();
-    ["auth", "denied", "forbidden", "password"].iter().any(|word| message.contains(word))
+    ["auth", "denied", "forbidden", "password", "http 401", "http 403"].iter().any(|word| message.contains(word))
 }
 
 /// A failure may come as a line of an answer with status 200.
