@@ -122,7 +122,9 @@ impl Transfer<'_> {
             Kind::Special => return Ok(()),
             Kind::Directory => return self.receive_directory(parent, name, entry, path, depth),
             Kind::Link(target) => symlinkat(target.as_slice(), parent, &temporary).map_err(cannot("create", path)),
-            Kind::File => self.receive_file(parent, &temporary, entry, path),
+            Kind::File => self.receive_file(parent, &temporary, entry, path).and_then(|file| {
+                inherit_access(&file, parent, name).map_err(cannot("keep the owner and mode of", path))
+            }),
         };
         let result = written.and_then(|()| match renameat(parent, &temporary, parent, name) {
             Err(Errno::BUSY) => Err(invalid(format!("{} is a mounted file, so change its source", path.display()))),
@@ -165,7 +167,7 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    fn receive_file(&mut self, parent: BorrowedFd<'_>, name: &str, entry: &Entry, path: &Path) -> Result<(), Status> {
+    fn receive_file(&mut self, parent: BorrowedFd<'_>, name: &str, entry: &Entry, path: &Path) -> Result<File, Status> {
         let file = openat(parent, name, OPEN | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL, Mode::RUSR);
         let mut file = File::from(file.map_err(cannot("create", path))?);
         loop {
@@ -174,7 +176,10 @@ impl Transfer<'_> {
                     file.write_all(&bytes).map_err(cannot("write", path))?;
                     self.copied.bytes += bytes.len() as u64;
                 }
-                Message::End => return self.set_attributes(&file, entry).map_err(cannot("set the mode of", path)),
+                Message::End => {
+                    self.set_attributes(&file, entry).map_err(cannot("set the mode of", path))?;
+                    return Ok(file);
+                }
                 _ => return Err(unexpected()),
             }
         }
@@ -196,6 +201,16 @@ impl Transfer<'_> {
             Kind::Directory => {}
         }
     }
+}
+
+/// Gives `file` the owner and the mode of the regular file `name` that it is about to replace, if there is one.
+fn inherit_access(file: &File, parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+    let Ok(old) = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW) else { return Ok(()) };
+    if FileType::from_raw_mode(old.st_mode) == FileType::RegularFile {
+        rustix::fs::fchmod(file, Mode::from_raw_mode(old.st_mode & 0o777))?;
+        fchown(file, Some(old.st_uid), Some(old.st_gid))?;
+    }
+    Ok(())
 }
 
 /// Describes an entry, and opens it if it is a file or a directory.
@@ -320,6 +335,9 @@ mod tests {
             assert_eq!(fs::read_to_string(root.join(result)).unwrap(), "text", "{result}");
             assert_eq!(fs::metadata(root.join(result)).unwrap().mode() & 0o7777, 0o750);
         }
+        fs::set_permissions(root.join("renamed"), Permissions::from_mode(0o600)).unwrap();
+        copy(root, "site/deep/page", "renamed").unwrap();
+        assert_eq!(fs::metadata(root.join("renamed")).unwrap().mode() & 0o7777, 0o600);
         assert!(root.join("new/link").is_symlink() && !root.join("renamed").is_symlink());
         for (source, destination) in [("missing", "a"), ("renamed", "missing/"), ("site", "renamed"), ("site", "a/b")] {
             assert!(copy(root, source, destination).is_err(), "{source} {destination}");
