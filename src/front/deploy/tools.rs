@@ -13,6 +13,7 @@ use super::queries::services_of;
 use super::rollout;
 use super::wait::WaitOptions;
 use crate::command::args::Common;
+use crate::command::context::CommandContext;
 use crate::command::error::CommandError;
 use crate::command::exit::{Failure, refusal};
 use crate::command::output::Output;
@@ -22,17 +23,18 @@ use skep_base::types::object::{ServiceMode, ServiceSpec};
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::one_off::is_run_only;
 
-/// Creates or updates the service with this key, if it is in an inactive profile and no deploy has written it.
-pub fn provide(common: &Common, files: FileOptions, stack: Option<&str>, key: &str) -> Result<(), Failure> {
-    // A deployed service can be run without its files.
-    if !is_needed(common, files.clone(), stack, key).unwrap_or(false) {
-        return Ok(());
-    }
+/// Creates or updates the service with this key and name, if it is in an inactive profile and no deploy has written it.
+pub fn provide(common: &Common, files: FileOptions, stack: Option<&str>, key: &str, name: &str) -> Result<(), Failure> {
+    let Some(profiles) = profiles_for(common, files.clone(), stack, key, name)? else { return Ok(()) };
     let options = options(stack, key);
-    let files = FileOptions { profiles: vec!["*".to_owned()], ..files };
+    let files = FileOptions { profiles, ..files };
     let Prepared { heartbeat: _heartbeat, mut context, mut stack, .. } =
         prepare::for_up(common, no_output(common), files, &options)?;
     for spec in stack.specs_mut() {
+        if matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob) {
+            let why = "it is global, and so cannot be created without tasks";
+            return Err(refusal(why, "deploy it first with `skep up --profile NAME`"));
+        }
         make_idle(spec);
     }
     rollout::define(&mut context, &mut stack, &options.rollout, &mut Silent).map_err(|error| match error {
@@ -41,16 +43,22 @@ pub fn provide(common: &Common, files: FileOptions, stack: Option<&str>, key: &s
     })
 }
 
-fn is_needed(common: &Common, files: FileOptions, stack: Option<&str>, key: &str) -> Result<bool, Failure> {
-    let located = LocatedProject::new(files, stack)?;
-    let context = &mut located.connect(common, no_output(common))?;
-    let loaded = located.load(context, &mut Warnings::default())?;
-    if loaded.project.has_service(key) || !loaded.project.declares_service(key) {
-        return Ok(false);
+/// Returns the profiles with which the service must be written, or `None` if it is run as it is deployed.
+fn profiles_for(
+    common: &Common,
+    files: FileOptions,
+    stack: Option<&str>,
+    key: &str,
+    name: &str,
+) -> Result<Option<Vec<String>>, Failure> {
+    let context = &mut CommandContext::open(common, no_output(common))?;
+    // A service that a deploy has written can be run without its files.
+    let mut deployed = services_of(context, None)?.into_iter().map(|summary| summary.service.spec);
+    if deployed.any(|spec| spec.annotations.name == name && !is_run_only(&spec)) {
+        return Ok(None);
     }
-    let name = format!("{}_{key}", loaded.name);
-    let mut deployed = services_of(context, Some(&loaded.name))?.into_iter().map(|summary| summary.service.spec);
-    Ok(deployed.find(|spec| spec.annotations.name == name).is_none_or(|spec| is_run_only(&spec)))
+    let project = LocatedProject::new(files, stack)?.load(context, &mut Warnings::default())?.project;
+    Ok(if project.has_service(key) { None } else { project.enabling_profiles.get(key).cloned() })
 }
 
 fn make_idle(spec: &mut ServiceSpec) {

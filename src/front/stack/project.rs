@@ -17,6 +17,8 @@ pub struct Project {
     pub(super) variables: Variables,
     /// The keys of the services that were left out because none of their profiles is active.
     pub(super) inactive: BTreeSet<String>,
+    /// For each service that has profiles, those and the active ones.
+    pub enabling_profiles: BTreeMap<String, Vec<String>>,
     pub(super) dialect: Dialect,
     /// The absolute directory against which the project's relative paths are resolved.
     pub directory: PathBuf,
@@ -156,11 +158,13 @@ impl Project {
         let profiles = active_profiles(input, &root, &variables, loader.warnings);
         // The writable mounts of inactive services count too, so the mounts are collected before the removal.
         let written_sources = travel::written_sources(&root);
+        let enabling_profiles = enabling_profiles(&root, &profiles);
         let inactive = remove_inactive(&mut root, &profiles)?;
         Ok(Self {
             root,
             variables,
             inactive,
+            enabling_profiles,
             dialect,
             directory: input.directory.clone(),
             written_sources,
@@ -568,6 +572,17 @@ fn has_profile(root: &Node, profile: &str) -> bool {
         }
     }
     false
+}
+
+/// Returns the value of [`Project::enabling_profiles`].
+fn enabling_profiles(root: &Node, active: &BTreeSet<String>) -> BTreeMap<String, Vec<String>> {
+    let mut by_service = BTreeMap::new();
+    let Some(Node { value: Value::Map(services), .. }) = root.get("services") else { return by_service };
+    for (key, service) in services.iter().filter(|(_, service)| service.get("profiles").is_some()) {
+        let own = service.items_of("profiles").iter().filter_map(|item| item.text().ok()).map(str::to_owned);
+        by_service.insert(key.clone(), own.chain(active.iter().cloned()).collect());
+    }
+    by_service
 }
 
 /// Removes each service that has profiles but no active one, and returns the keys of the removed services.

@@ -144,7 +144,10 @@ impl Controller for OneOffReaper {
         let of_detached = |id| {
             let task = find(id).filter(|task| !needs_client(task))?;
             let renewal = if task.status.state.is_terminal() { 0 } else { now_ms };
-            Some(StoredLease { renewal, is_revoked: is_orphaned(state, task), objects: task })
+            // A node that is down may still run the command, and come back.
+            let has_node = task.node_id.is_some_and(|id| state.node(id).is_some());
+            let has_service = task.owner_id().is_some_and(|id| state.service(id).is_some());
+            Some(StoredLease { renewal, is_revoked: !has_node || !has_service, objects: task })
         };
         let remove = |task: &Task, batch: &mut Batch| batch.edit(task, TaskEdit::SetDesiredState(TaskState::Remove));
         self.leases.expire(now_ms, LEASE_MS, batch, of_client, remove);

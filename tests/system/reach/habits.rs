@@ -38,7 +38,8 @@ fn a_tool_runs_attached_and_detached(client: &Host, home: &Host) {
     let id = client.skep(&format!("{run} --detach seed sh -c 'echo begun; exec sleep 1006'")).ok();
     client.until(&format!("skep task logs {id} | grep begun"));
     home.until_eq(1, || home.processes("sleep 1006"));
-    client.skep("stop --stack staging seed").ok();
+    let word = if home.name == client.name { "seed" } else { id.as_str() };
+    client.skep(&format!("stop --stack staging {word}")).ok();
     home.until_eq(0, || home.processes("sleep 1006"));
 }
 

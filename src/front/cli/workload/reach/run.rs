@@ -35,7 +35,7 @@ pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failu
     let mut overrides = Overrides { command, entrypoint, node: args.node.clone() };
     if let Some(key) = &args.key {
         let project = &args.session.project;
-        tools::provide(common, project.files(), project.stack.as_deref(), key).map_err(failed)?;
+        tools::provide(common, project.files(), project.stack.as_deref(), key, service).map_err(failed)?;
     }
     let context = CommandContext::open(common, out).map_err(failed)?;
     if args.detach {

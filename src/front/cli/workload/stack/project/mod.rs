@@ -133,11 +133,32 @@ fn refuse_former_name(project_name: &str, stack: &str) -> Result<(), Failure> {
 /// Runs `skep stop`.
 fn stop_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<(), CommandError> {
     let (context, stack) = &mut open_stack(common, out, &args.project)?;
+    if let [word] = args.services.as_slice()
+        && end_detached_command(context, stack, word)?
+    {
+        return Ok(());
+    }
     let services = select(context, stack, &args.services)?;
     let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("stopping {}", args.services.join(", ")));
     let wait = WaitOptions { is_quiet: args.quiet, ..WaitOptions::default() };
     end_detached_commands(context, stack, &services)?;
     start_stop::stop_services(context, services, wait, !args.detach, &mut StepReport::default())
+}
+
+/// Ends the stack's detached command whose id is `word`, whole or as lists show it. Returns whether there is one.
+fn end_detached_command(context: &mut CommandContext, stack: &str, word: &str) -> Result<bool, Failure> {
+    const SHORT_ID_CHARS: usize = 12;
+    if word.len() < SHORT_ID_CHARS {
+        return Ok(false);
+    }
+    let filter = tasks_of(stack).with_name_prefixes(vec![stack.to_owned()]);
+    for TaskSummary { task, .. } in context.client.tasks(&filter, false, context.timeout)? {
+        if task.is_detached() && task.id.to_string().starts_with(word) {
+            context.client.write_one_off(&task.service_annotations.name, Step::Remove(task.id), context.timeout)?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Ends what `skep service run --detach` has started for these services.
