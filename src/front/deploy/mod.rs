@@ -48,6 +48,7 @@
 //! | `images` | builds and pushes images, and pins tags to digests |
 //! | `mounts` | shows what each mount will find |
 //! | `backups` | warns of what a deploy means for the backups |
+//! | `unloaded` | tells of an unfinished restore, and keeps jobs off its empty databases |
 //! | `options` | the options of one deploy |
 //! | `planning` | plans a deploy, and asks before it takes something away |
 //! | `untouched` | finds the unchanged services, whose trouble does not fail a deploy |
@@ -84,6 +85,7 @@ mod saving;
 pub mod sites;
 pub mod start_stop;
 pub mod tools;
+mod unloaded;
 mod untouched;
 pub mod variables;
 pub mod wait;

@@ -3,7 +3,7 @@
 use super::observer::{Observer, with_warnings};
 use super::options::RolloutOptions;
 use super::queries::{read_history, swarm};
-use super::{backups, git, mounts};
+use super::{backups, git, mounts, unloaded};
 use crate::command::context::CommandContext;
 use crate::command::escape::clean;
 use crate::command::output::{tell, warn};
@@ -55,6 +55,7 @@ pub fn make_plan(
         tell(&clean(&describe_inputs(inputs, &plan)));
     }
     mounts::review(json, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
+    unloaded::review(context, &stack.name, &plan, &history).map_err(ClientError::Refused)?;
     backups::warn_of_empty_volumes(context, &stack.name, &plan);
     confirm_losses(context, stack, &plan, &history, options)?;
     warn_of_unpinned_volumes(json, &plan);
