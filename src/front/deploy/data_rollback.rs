@@ -148,10 +148,17 @@ fn plan_and_ask(
     Ok(Planned { history, from, to, specs: rollback.plan, paused })
 }
 
-/// Returns the backup of revision `to`, or else the one from before the last deploy. An older backup is never chosen by
-/// default, because it would lose more writes than the user expects.
+/// Returns the revision from before the last deploy. Consecutive failed deploys count as one, because each retry has
+/// saved what the first attempt did to the data. Anything older would lose more writes than the user expects.
+fn default_revision(history: &StackHistory) -> Option<u64> {
+    let first =
+        history.backup_before_failures().or_else(|| history.backup_series(history.before_last_deploy()?).first())?;
+    history.revision(first.revision)?.is_good().then_some(first.revision)
+}
+
+/// Returns the backup of revision `to`, or else that of the default revision.
 fn choose_backup(history: &StackHistory, to: Option<u64>) -> Result<&DeployBackup, Failure> {
-    let revision = to.or_else(|| history.before_last_deploy()).and_then(|to| history.revision(to));
+    let revision = to.or_else(|| default_revision(history)).and_then(|to| history.revision(to));
     if let Some(backup) = revision.and_then(|revision| history.backup_of(revision.number)) {
         return Ok(backup);
     }
@@ -287,6 +294,10 @@ mod tests {
 
     /// Returns the revision whose backup is chosen. Each revision is an outcome, and the revision that it restores.
     fn check(revisions: &[(&str, Option<u64>)], saved: &[u64], to: Option<u64>) -> Option<u64> {
+        choose_backup(&history_of(revisions, saved), to).ok().map(|backup| backup.revision)
+    }
+
+    fn history_of(revisions: &[(&str, Option<u64>)], saved: &[u64]) -> StackHistory {
         let mut history = StackHistory::default();
         for ((outcome, restores), number) in revisions.iter().zip(1..) {
             let revision = json!({
@@ -298,7 +309,27 @@ mod tests {
         let spec = json!({ "service": "web", "first": 1, "last": 9, "digest": "", "image": "", "data": [] });
         history.specs.push(serde_json::from_value(spec).unwrap());
         history.backups = saved.iter().map(|&revision| DeployBackup { revision, ..DeployBackup::default() }).collect();
-        choose_backup(&history, to).ok().map(|backup| backup.revision)
+        history
+    }
+
+    #[test]
+    fn the_default_is_the_data_from_before_the_first_of_consecutive_failed_deploys() {
+        let bad = ("failed", None);
+        let revisions = [("succeeded", None), bad, ("succeeded", Some(1)), bad, ("succeeded", Some(3))];
+        let chosen_index = |saved: &[u64], unresolved: [bool; 2], to: Option<u64>| {
+            let mut history = history_of(&revisions, saved);
+            for ((backup, is_unresolved), index) in history.backups.iter_mut().zip(unresolved).zip(0..) {
+                backup.is_unresolved = is_unresolved;
+                backup.began = Timestamp(index);
+            }
+            choose_backup(&history, to).ok().map(|backup| backup.began.0)
+        };
+        assert_eq!(chosen_index(&[1, 3], [true, true], None), Some(0));
+        assert_eq!(chosen_index(&[1, 3], [true, true], Some(3)), Some(1));
+        assert_eq!(chosen_index(&[1, 1], [true, true], Some(1)), Some(0));
+        // The user has rolled back after both failures, or between them.
+        assert_eq!(chosen_index(&[1, 3], [true, false], None), Some(0));
+        assert_eq!(chosen_index(&[1, 3], [false, true], None), Some(1));
     }
 
     #[test]

@@ -143,7 +143,7 @@ fn deploy_under_lease(
         _ => run.outcome(&deployed),
     };
     if deployed.as_ref().is_err_and(|failed| failed.blames_specs) {
-        saving::offer_rollback(context, &lease, &stack.name);
+        saving::offer_rollback(context, &stack.name);
     }
     apply::finish_run(context, lease, outcome_for_history, &deployed);
     deployed.map_err(|failed| *failed.error)

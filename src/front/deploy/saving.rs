@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::lease::Lease;
 use super::options::RolloutOptions;
+use super::queries::read_history;
 use super::wait::{Waiter, is_transient};
 use crate::command::context::CommandContext;
 use crate::command::error::repeatable;
@@ -67,15 +68,17 @@ pub fn save_if_needed(
     Ok(true)
 }
 
-/// Names the command that undoes a failed deploy with its data, if the deploy has made a backup.
-pub fn offer_rollback(context: &mut CommandContext, lease: &Lease, stack: &str) {
-    let Ok(Some(progress)) = lease.backup(context) else { return };
-    // The revision is 0 unless the backup is complete, and the stack had a revision.
-    let to = progress.saved.revision;
-    if to > 0 {
-        let command = format!("skep rollback --with-data --to {to} {stack}");
-        warn(context.out.json, &clean(&format!("if this deploy has harmed the data, `{command}` brings it back")));
-    }
+/// Names the command that undoes a failed deploy with its data, if it or a failed deploy before it has made a backup.
+pub fn offer_rollback(context: &mut CommandContext, stack: &str) {
+    let Ok(history) = read_history(context, stack) else { return };
+    // The revision is 0 if the stack had none.
+    let Some(backup) = history.backup_before_failures().filter(|backup| backup.revision > 0) else { return };
+    let text = format!(
+        "if a deploy has harmed the data, `skep rollback --with-data --to {} {stack}` restores that of {:.19}Z",
+        backup.revision,
+        backup.began.to_string()
+    );
+    warn(context.out.json, &clean(&text));
 }
 
 /// Asks for the backup, and waits until it has ended. Returns `None` if the swarm makes no backups. A backup has a time

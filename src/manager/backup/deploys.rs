@@ -12,7 +12,7 @@ use skep_base::types::workload::backup::coverage::Covered;
 use skep_base::types::workload::backup::deploy::{DeployBackup, DeployBackupProgress};
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::{BackupRequest, BackupState};
-use skep_base::types::workload::revision::StackHistory;
+use skep_base::types::workload::revision::{Purpose, StackHistory};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Operation, Timestamp};
 use skep_consensus::store::State;
@@ -59,6 +59,20 @@ pub fn follow(state: &State, stack: &str, progress: &mut DeployBackupProgress) -
     if is_complete { add_to_history(state, stack, &mut progress.saved) } else { Vec::new() }
 }
 
+/// Ends a series of failed deploys, because a command with this purpose has succeeded.
+pub fn resolve(history: &mut StackHistory, purpose: Purpose) {
+    let count = match purpose {
+        Purpose::Deploy => history.backups.len(),
+        // The series stays together, so that a repeated rollback chooses the same backup.
+        Purpose::Rollback(_) if history.rolled_back_at.is_none() => 1,
+        // A deploy's own rollback leaves the data as it is.
+        Purpose::Rollback(_) | Purpose::Remove | Purpose::Switch => 0,
+    };
+    for backup in history.backups.iter_mut().rev().take(count) {
+        backup.is_unresolved = false;
+    }
+}
+
 /// Returns the snapshots of a part that recent deploys have made.
 pub(super) fn spared(state: &State, part: &Part, now: Timestamp) -> BTreeSet<String> {
     let backups = records::list::<StackHistory>(state).flat_map(|history| history.backups);
@@ -101,6 +115,7 @@ fn add_to_history(state: &State, stack: &str, backup: &mut DeployBackup) -> Vec<
     let mut history = records::get::<StackHistory>(state, stack).unwrap_or_default();
     stack.clone_into(&mut history.stack);
     backup.revision = history.revisions.last().map_or(0, |newest| newest.number);
+    backup.is_unresolved = true;
 
     let mut backups = std::mem::take(&mut history.backups);
     backups.retain(|earlier| earlier.is_spared(backup.began) || history.revision(earlier.revision).is_some());
@@ -113,3 +128,23 @@ fn add_to_history(state: &State, stack: &str, backup: &mut DeployBackup) -> Vec<
 
 /// This limit leaves most of a history's record to its revisions.
 const MAX_EARLIER_SNAPSHOTS: usize = 1000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_deploy_or_a_users_rollback_ends_a_series_of_failures() {
+        let after = |purpose, rolled_back_at| {
+            let backups =
+                [1, 3].map(|revision| DeployBackup { revision, is_unresolved: true, ..DeployBackup::default() });
+            let mut history = StackHistory { backups: backups.into(), rolled_back_at, ..StackHistory::default() };
+            resolve(&mut history, purpose);
+            (history.backup_before_failures().map(|backup| backup.revision), history.backup_series(3).len())
+        };
+        assert_eq!(after(Purpose::Rollback(Some(3)), Some(Timestamp(1))), (Some(1), 2));
+        assert_eq!(after(Purpose::Switch, None), (Some(1), 2));
+        assert_eq!(after(Purpose::Rollback(Some(1)), None), (None, 2));
+        assert_eq!(after(Purpose::Deploy, None), (None, 1));
+    }
+}

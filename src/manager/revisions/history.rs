@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::services;
 use crate::allocator::networks;
+use crate::backup::deploys;
 use crate::https;
 use crate::images::names;
 use crate::orchestrator::{progress, readiness};
@@ -60,6 +61,7 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome, 
     }
     if matches!(outcome, DeployOutcome::Succeeded | DeployOutcome::Detached) {
         updated.unfinished = None;
+        deploys::resolve(&mut updated, lease.purpose);
     }
     if updated.revisions.last().is_some_and(StackRevision::is_good) {
         updated.expected_sites.clear();
@@ -358,6 +360,7 @@ pub(super) fn release_images(state: &State, stored: &StackHistory) -> Vec<Operat
 /// - the newest revision;
 /// - the newest good revision, to which a failed deploy is rolled back;
 /// - the newest revision with the outcome `Succeeded` (a good revision may also be one that nobody waited for);
+/// - the revision whose data was saved before the deploys that have failed since;
 /// - the revision `restored`, which a rollback returns to.
 fn spared_revisions(history: &StackHistory, restored: Option<u64>) -> Vec<u64> {
     let newest = history.revisions.last();
@@ -365,6 +368,7 @@ fn spared_revisions(history: &StackHistory, restored: Option<u64>) -> Vec<u64> {
     let newest_succeeded = history.revisions.iter().rfind(|revision| revision.outcome == DeployOutcome::Succeeded);
     let mut spared_numbers: Vec<u64> =
         [newest, newest_good, newest_succeeded].into_iter().flatten().map(|revision| revision.number).collect();
+    spared_numbers.extend(history.backup_before_failures().map(|backup| backup.revision));
     if let Some(restored_number) = restored {
         spared_numbers.push(restored_number);
     }

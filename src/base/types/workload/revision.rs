@@ -300,9 +300,21 @@ impl StackHistory {
         self.revisions.iter().find(|revision| revision.number == number)
     }
 
-    /// Returns the last backup that a deploy has made while revision `number` was running.
+    /// Returns the last backup that a deploy has made while revision `number` was running. Among consecutive
+    /// failed deploys, the first one counts.
     pub fn backup_of(&self, number: u64) -> Option<&DeployBackup> {
-        self.backups.iter().rfind(|backup| backup.revision == number)
+        self.backup_series(number).iter().find(|backup| backup.revision == number)
+    }
+
+    /// Returns the backups of the last run of consecutive attempts at a deploy that has saved revision `number`.
+    pub fn backup_series(&self, number: u64) -> &[DeployBackup] {
+        let mut all = self.backups.split_inclusive(|backup| !backup.is_unresolved);
+        all.rfind(|series| series.iter().any(|backup| backup.revision == number)).unwrap_or_default()
+    }
+
+    /// Returns the first backup of the deploys that have failed since the last success.
+    pub fn backup_before_failures(&self) -> Option<&DeployBackup> {
+        self.backups.rsplit(|backup| !backup.is_unresolved).next()?.first()
     }
 
     /// Returns the newest good revision from before the last deploy. Unlike [`Self::previous`], the result is the same

@@ -23,6 +23,10 @@ pub struct DeployBackup {
     pub began: Timestamp,
     /// The id of each snapshot, by the name of its volume or path.
     pub snapshots: BTreeMap<String, String>,
+    /// Whether no deploy has succeeded since, and no user's rollback before the next backup. That next backup may then
+    /// hold what a failed migration has left.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unresolved: bool,
 }
 
 /// How far the backup of a deploy has come. The stack's lease holds it.
