@@ -110,7 +110,7 @@ fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetu
     let mut restic = Restic::new(access, Some(&work_dir), is_cancelled)?;
     if matches!(order.job, Job::Trial(_)) {
         // A trial gets no shared cache, which would hide files that the repository has lost.
-        let dir = Layout::of(data_dir).root;
+        let dir = Layout::of(data_dir).trials();
         restic.use_for_trial(move || if needs_tasks_or_volumes { trial::check_room(&dir, 0) } else { Ok(()) });
     } else if is_exclusive {
         restic.share_cache();

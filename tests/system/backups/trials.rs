@@ -12,6 +12,8 @@ fn a_dump_is_loaded_and_tested_in_a_copy_that_has_the_secrets_and_no_network() {
     let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
     let m = start(&lan, Runtime::Crun, false);
     create_dumped(&m, "echo newer >/data/rows");
+    // The machine's own disk may be too full for a trial.
+    m.sh("mkdir data/shim/trials; mount -t tmpfs -o size=256m trials data/shim/trials").ok();
     try_backup(&m, "data").ok();
     assert_eq!(row(&m, "data")["trial"]["result"], "started");
     assert_eq!(m.skep("exec db.1 cat /data/rows").ok(), "milk");

@@ -75,9 +75,10 @@ pub fn sweep() -> io::Result<()> {
 pub fn check_room(dir: &Path, more_bytes: u64) -> Result<(), Fault> {
     for disk in disks::measure(&[(Content::Data, dir.to_owned())]) {
         let after = Space { free_bytes: disk.space.free_bytes.saturating_sub(more_bytes), ..disk.space };
-        if !after.has_recovered() {
-            let need = if more_bytes > 0 { format!(" for {}", binary_size(more_bytes)) } else { String::new() };
-            let why = format!("the node's disk has too little room{need}: {}", disk.space.describe());
+        let beyond_margin = Space { free_bytes: after.free_bytes.saturating_sub(MARGIN_BYTES), ..after };
+        if !after.has_recovered() && beyond_margin.is_nearly_full() {
+            let need = if more_bytes > 0 { format!(" with {} more", binary_size(more_bytes)) } else { String::new() };
+            let why = format!("the node's disk would be nearly full{need}: {}", disk.space.describe());
             return Err(Fault::new(Cause::DiskFull, why).with_hint("a trial needs room for a second copy of the data"));
         }
     }
@@ -126,6 +127,8 @@ fn kill(cgroup: Cgroup) -> io::Result<()> {
     }
 }
 
+/// The largest distance that a trial keeps from a nearly full disk.
+const MARGIN_BYTES: u64 = 512 << 20;
 /// How long a trial waits for a sweep.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
