@@ -75,6 +75,7 @@ class World:
         for server in self.servers:
             try:
                 on(server, "kill -9 $(cat /run/daemon.pid) || true; sleep 1; skep shim --stop")
+                on(server, f"cp /var/lib/skep/shim/log {server}-shim.log")
             except Failure as failure:
                 print(f"cannot stop {server}: {failure}")
 
@@ -148,12 +149,14 @@ class World:
         eventually(lambda: shell(f"curl -fsS --cacert ca.pem -o root.pem https://{OUTSIDE}:15000/roots/0"))
 
     def start_server(self, server: str) -> None:
-        """Starts a manager in the data directory of an installed node. The first one founds the swarm."""
+        """Starts a manager in the data directory of an installed node. The first one founds the swarm.
+
+        That directory is a tmpfs, so that the free space of this machine neither opens an alert nor prevents a trial.
+        """
         address = self.servers[server]
-        shell(f"""mkdir -p {server}/lib
+        shell(f"""mkdir {server}
             unshare --net --mount --uts sh -ec '
-                for dir in /run /srv; do mount -t tmpfs -o mode=755 tmpfs $dir; done
-                mount --bind {server}/lib /var/lib
+                for dir in /run /srv /var/lib; do mount -t tmpfs -o mode=755,size=4g tmpfs $dir; done
                 hostname {server}
                 echo $$ >{server}/pid
                 exec sleep infinity' >{server}.log 2>&1 &""")

@@ -12,20 +12,23 @@ import re
 import sys
 import time
 from collections.abc import Callable
-from datetime import datetime
 from typing import Any
 
 from world import DAY_S, OUTSIDE, Failure, World, eventually, on, shell
 
 # A longer step could jump over the 18 days in which a node must renew its certificate at the latest.
-STEP_DAYS = 14
-LAST_DAY = 27 * STEP_DAYS
+STEP_DAYS = 17
+LAST_DAY = 22 * STEP_DAYS
 HANG_DAY = 4 * STEP_DAYS
 UPDATE_DAY = 10 * STEP_DAYS
 # This is the first step within 30 days of the key's end.
-KEY_DAY = 24 * STEP_DAYS
+KEY_DAY = 20 * STEP_DAYS
 # The default retention keeps more backups than a year has steps.
 KEPT_BACKUPS = 5
+# Weekly checks and trials would be due at each step, and take most of its time.
+CHECKS = "0 0 1 * *"
+DAY = "%Y-%m-%d"
+MONTH = "%Y-%m"
 
 
 def require(holds: object, evidence: object) -> None:
@@ -58,12 +61,14 @@ class Year:
     def set_up(self) -> None:
         commands = f"""skep https enable --accept-terms --acme-url https://{OUTSIDE}:14000/dir --acme-ca ca.pem
             skep up
-            skep backup enable $PWD/repository --key-file recovery.key --keep last={KEPT_BACKUPS}
+            skep backup enable $PWD/repository --key-file recovery.key --keep last={KEPT_BACKUPS} --check-schedule '{CHECKS}'
+            skep backup now
+            skep backup check
             skep user add ci --role deployer --stack shop >ci.context
             skep alert add ops http://{OUTSIDE}:5000/"""
         on("m1", commands)
         self.page = eventually(lambda: self.visit(self.world.servers["m1"]))
-        eventually(lambda: self.has_backups(["last_save"]))
+        self.judge_backups()
         on("m1", "skep alert update --after 10s")
 
     def step(self, day: int) -> None:
@@ -81,11 +86,16 @@ class Year:
         if day == KEY_DAY:
             self.judge("a key is announced before it expires", self.renew_key)
 
-        self.judge("backups are made and checked", lambda: self.has_backups(["last_save", "last_check"]))
+        self.judge_backups()
         self.judge("the job runs", lambda: require(self.world.last_run_day == day, f"day {self.world.last_run_day} had its last run"))
         self.judge("certificates are renewed", self.has_certificates)
         self.judge("the site is served", self.is_served)
         self.judge("nothing else is wrong", self.has_no_other_finding)
+
+    def judge_backups(self) -> None:
+        self.judge("backups are made", lambda: self.has_done("last_save", DAY))
+        self.judge("backups are checked", lambda: self.has_done("last_check", MONTH))
+        self.judge("backups are tried", lambda: self.has_done("trial", MONTH))
 
     def judge(self, rule: str, attempt: Callable[[], object]) -> None:
         """Waits until the rule holds. The year goes on without a broken rule, so that one run shows them all."""
@@ -132,16 +142,18 @@ class Year:
         """Each certificate must outlast the next step, so that none is ever expired."""
         outlasts = f"openssl x509 -noout -enddate -checkend {(STEP_DAYS + 1) * DAY_S}"
         for server, address in self.world.servers.items():
-            shell(f"{outlasts} -in {server}/lib/skep/pki/node.crt")
+            on(server, f"{outlasts} -in /var/lib/skep/pki/node.crt")
             shell(f"openssl s_client -connect {address}:443 -servername shop.test 2>/dev/null | {outlasts}")
 
-    def has_backups(self, attempts: list[str]) -> None:
+    def has_done(self, work: str, period: str) -> None:
+        """The work must have succeeded for each part in the present day or month."""
+        present = time.strftime(period, time.gmtime(self.world.now_s()))
         parts = ask("backup ls")["parts"]
         require({part["name"] for part in parts} == {"swarm", "shop_data"}, parts)
         for part in parts:
             require(not part["running"] and not part["problems"], part)
-            for attempt in attempts:
-                require(part[attempt] and self.is_recent(part[attempt]["ended"]), part)
+            require(part.get(work) and part[work]["ended"].startswith(present), part)
+            require(work != "trial" or part[work]["result"] == "restored", part)
 
     def keeps_few_backups(self) -> None:
         copies = ask("backup ls shop_data")["copies"]
@@ -158,9 +170,6 @@ class Year:
 
     def alerts(self) -> list[Any]:
         return [alert for message in self.world.messages for alert in message["alerts"]]
-
-    def is_recent(self, timestamp: str) -> bool:
-        return self.world.now_s() - datetime.fromisoformat(timestamp.replace("Z", "+00:00")).timestamp() < DAY_S
 
 
 def main() -> int:
