@@ -17,7 +17,7 @@ fn a_paused_site_shows_its_page_is_only_a_notice_and_fails_no_deploy() {
             "image": "host",
             "command": ["/usr/bin/python3", "-c", include_str!("login.py")],
             "environment": { "VERSION": page },
-            "labels": { "skep.route": "host=shop.lan,port=80,error-page=sorry" },
+            "labels": { "skep.route": "host=shop.lan,host=www.shop.lan,port=80,error-page=sorry" },
             "deploy": { "update_config": { "monitor": "1s" } },
         });
         let project =
@@ -34,7 +34,13 @@ fn a_paused_site_shows_its_page_is_only_a_notice_and_fails_no_deploy() {
         m.skep(&format!("route {verb} shpo.lan")).refused_with_hint(3, &["no route has this host"]);
     }
 
-    m.skep(&format!("route pause shop.lan --allow {}", m.address)).ok();
+    let said = m.skep("route pause shop.lan www.shop.lan 2>&1").ok();
+    assert!(said.contains("www.shop.lan is paused for everybody") && !said.contains("stays open"), "{said}");
+    m.skep("route resume shop.lan www.shop.lan").ok();
+
+    let said = m.skep(&format!("route pause shop.lan --allow {} 2>&1", m.address)).ok();
+    assert!(said.contains("www.shop.lan leads to the same service, and stays open"), "{said}");
+    assert!(said.contains(&format!("shop.lan is paused, except for {}", m.address)), "{said}");
     let answer = curl.get("-i https://shop.lan").to_lowercase();
     assert!(answer.contains(" 503") && answer.contains("retry-after") && answer.ends_with("back soon"), "{answer}");
     assert!(m.sh(&format!("{} https://shop.lan", curl.command)).ok().starts_with("the page"));

@@ -47,18 +47,18 @@ pub enum RouteCommand {
     Logs(logs::LogsArgs),
     /// Answer a host's visitors with a maintenance page and 503, while its tasks go on running
     Pause {
-        /// The host, as its routes name it
-        #[arg(value_parser = pause::host)]
-        host: String,
+        /// The hosts, as their routes name them
+        #[arg(value_name = "HOST", required = true, value_parser = pause::host)]
+        hosts: Vec<String>,
         /// An address or a network that still gets the site; may be repeated, and replaces the list
         #[arg(long, value_name = "CIDR")]
         allow: Vec<Cidr>,
     },
     /// Serve a paused host again
     Resume {
-        /// The host, as its routes name it
-        #[arg(value_parser = pause::host)]
-        host: String,
+        /// The hosts, as their routes name them
+        #[arg(value_name = "HOST", required = true, value_parser = pause::host)]
+        hosts: Vec<String>,
     },
 }
 
@@ -73,8 +73,10 @@ pub fn https(context: &mut CommandContext, command: &HttpsCommand) -> Ended {
 pub fn route(context: &mut CommandContext, command: &RouteCommand) -> Ended {
     match command {
         RouteCommand::Ls(args) => routes::list(context, args).map_err(cannot("list", "routes")),
-        RouteCommand::Pause { host, allow } => pause::pause(context, host, allow).map_err(cannot("pause", host)),
-        RouteCommand::Resume { host } => pause::resume(context, host).map_err(cannot("resume", host)),
+        RouteCommand::Pause { hosts, allow } => {
+            pause::pause(context, hosts, allow).map_err(cannot("pause", &hosts.join(", ")))
+        }
+        RouteCommand::Resume { hosts } => pause::resume(context, hosts).map_err(cannot("resume", &hosts.join(", "))),
         RouteCommand::Logs(args) => logs::run(context, args).map_err(cannot("read", "the access log")),
     }
 }

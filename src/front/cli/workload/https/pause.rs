@@ -1,8 +1,9 @@
 //! `skep route pause` and `skep route resume`. Both return when the entry nodes follow, and can be repeated.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::command::context::CommandContext;
 use crate::command::error::repeatable;
@@ -13,6 +14,7 @@ use skep_base::types::api::Filter;
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::maintenance::{LEVEL, Pause};
+use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::https::{Cidr, route};
 use skep_base::types::{Code, Revision};
 
@@ -25,30 +27,70 @@ pub fn host(text: &str) -> Result<String, String> {
     route::syntax::host(name)
 }
 
-pub fn pause(context: &mut CommandContext, host: &str, allowed: &[Cidr]) -> Ended {
+pub fn pause(context: &mut CommandContext, hosts: &[String], allowed: &[Cidr]) -> Ended {
     check_level(context)?;
-    let pause = Pause { host: host.to_owned(), allowed: allowed.to_vec() };
-    let written = context.client.put_record(&pause, None, context.timeout).map_err(repeatable)?;
-    await_entry_nodes(context, written.revision)?;
+    let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
+    hosts.iter().try_for_each(|host| check_host(&routes, host))?;
+    let mut last_revision = None;
+    for host in hosts {
+        let pause = Pause { host: host.clone(), allowed: allowed.to_vec() };
+        last_revision = Some(context.client.put_record(&pause, None, context.timeout).map_err(repeatable)?.revision);
+    }
+    if let Some(revision) = last_revision {
+        await_entry_nodes(context, revision)?;
+    }
+    for host in open_hosts(&routes, hosts) {
+        warn(context.out.json, &format!("{host} leads to the same service, and stays open; name it too to pause it"));
+    }
     let is_paused = true;
-    show(context, host, is_paused)
+    show(context, hosts, is_paused, allowed)
 }
 
-pub fn resume(context: &mut CommandContext, host: &str) -> Ended {
+pub fn resume(context: &mut CommandContext, hosts: &[String]) -> Ended {
     check_level(context)?;
-    match context.client.remove_record::<Pause>(host, None, context.timeout) {
-        Err(error) if error.status().code == Code::NotFound => {
-            // A mistyped host must not look resumed.
-            let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
-            if !routes.iter().any(|route| route.address.split('/').next() == Some(host)) {
-                let failure = Failure::refused(Code::NotFound, "no route has this host");
-                return Err(failure.with_hint("`skep route ls` lists them"));
-            }
+    let mut last_revision = None;
+    let mut not_paused = Vec::new();
+    for host in hosts {
+        match context.client.remove_record::<Pause>(host.as_str(), None, context.timeout) {
+            Err(error) if error.status().code == Code::NotFound => not_paused.push(host.as_str()),
+            removed => last_revision = Some(removed.map_err(repeatable)?.revision),
         }
-        removed => await_entry_nodes(context, removed.map_err(repeatable)?.revision)?,
+    }
+    if let Some(revision) = last_revision {
+        await_entry_nodes(context, revision)?;
+    }
+    // A mistyped host must not look resumed.
+    for host in not_paused {
+        let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
+        check_host(&routes, host).inspect_err(|_| {
+            if last_revision.is_some() {
+                warn(context.out.json, "the named hosts that were paused are open again");
+            }
+        })?;
     }
     let is_paused = false;
-    show(context, host, is_paused)
+    show(context, hosts, is_paused, &[])
+}
+
+fn check_host(routes: &[RouteStatus], host: &str) -> Result<(), Failure> {
+    if routes.iter().any(|route| host_of(route) == host) {
+        return Ok(());
+    }
+    let why = format!("no route has this host: {host}");
+    Err(Failure::refused(Code::NotFound, why).with_hint("`skep route ls` lists them"))
+}
+
+/// Returns the other hosts at which visitors still reach the services of `hosts`.
+fn open_hosts<'a>(routes: &'a [RouteStatus], hosts: &[String]) -> BTreeSet<&'a str> {
+    let (named, mut others): (Vec<&RouteStatus>, Vec<&RouteStatus>) =
+        routes.iter().partition(|route| hosts.iter().any(|host| host == host_of(route)));
+    others.retain(|route| route.redirect.is_none() && !route.is_paused());
+    others.retain(|route| named.iter().any(|own| own.service_id == route.service_id));
+    others.into_iter().map(host_of).collect()
+}
+
+fn host_of(route: &RouteStatus) -> &str {
+    route.address.split('/').next().unwrap_or_default()
 }
 
 fn check_level(context: &mut CommandContext) -> Result<(), Failure> {
@@ -81,11 +123,22 @@ fn await_entry_nodes(context: &mut CommandContext, revision: Revision) -> Result
     }
 }
 
-fn show(context: &mut CommandContext, host: &str, is_paused: bool) -> Ended {
+fn show(context: &mut CommandContext, hosts: &[String], is_paused: bool, allowed: &[Cidr]) -> Ended {
+    let allowed: Vec<String> = allowed.iter().map(ToString::to_string).collect();
     if context.out.json {
-        context.out.document(&json!({ "host": host, "paused": is_paused }))?;
+        let mut all: Vec<Value> =
+            hosts.iter().map(|host| json!({ "host": host, "paused": is_paused, "allowed": allowed })).collect();
+        let document = if all.len() == 1 { all.remove(0) } else { Value::Array(all) };
+        context.out.document(&document)?;
     } else {
-        context.out.line(&format!("{host} is {}", if is_paused { "paused" } else { "not paused" }))?;
+        let state = match (is_paused, allowed.is_empty()) {
+            (false, _) => "not paused".to_owned(),
+            (true, true) => "paused for everybody".to_owned(),
+            (true, false) => format!("paused, except for {}", allowed.join(", ")),
+        };
+        for host in hosts {
+            context.out.line(&format!("{host} is {state}"))?;
+        }
     }
     context.out.flush().and(DONE)
 }
