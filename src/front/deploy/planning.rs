@@ -14,6 +14,7 @@ use crate::stack::{
     Action, Condition, DeployOptions, DeployPlan, Loss, LossKind, ProjectInputs, Stack, Step, name_list,
 };
 use skep_base::types::workload::inputs::DeployInputs;
+use skep_base::types::workload::one_off::is_run_only;
 use skep_base::types::workload::revision::StackHistory;
 use skep_base::types::{Code, Kind};
 use skep_transport::client::ClientError;
@@ -61,7 +62,9 @@ pub fn make_plan(
     warn_of_unpinned_volumes(json, &plan);
     warn_of_firewall(context, stack, &plan);
 
-    if options.is_detached && !options.is_dry_run && needs_waits_for_dependencies(&plan) {
+    // `skep service run` writes a tool without tasks, so there is nothing to wait for.
+    let is_tool = stack.specs_mut().all(|spec| is_run_only(spec));
+    if options.is_detached && !is_tool && !options.is_dry_run && needs_waits_for_dependencies(&plan) {
         warn(json, "with --detach, depends_on only orders the writes, and a failed service stops nothing");
     }
     Ok(plan)

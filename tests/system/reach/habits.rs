@@ -34,7 +34,9 @@ fn copies_stay_in_the_container(client: &Host, home: &Host) {
 
 fn a_tool_runs_attached_and_detached(client: &Host, home: &Host) {
     let run = format!("service run --stack staging --node {}", home.name);
-    assert_eq!(client.skep(&format!("{run} seed")).ok(), "seeded");
+    let ended = client.skep(&format!("{run} --rm seed"));
+    assert!(!ended.stderr.contains("--detach"), "{}", ended.stderr);
+    assert_eq!(ended.ok(), "seeded");
     let id = client.skep(&format!("{run} --detach seed sh -c 'echo begun; exec sleep 1006'")).ok();
     client.until(&format!("skep task logs {id} | grep begun"));
     home.until_eq(1, || home.processes("sleep 1006"));
@@ -46,6 +48,12 @@ fn a_tool_runs_attached_and_detached(client: &Host, home: &Host) {
 const FILE: &str = "
 name: shop
 services:
-  web: {image: box, command: sleep 1000, user: '1234', stop_signal: KILL, deploy: {mode: global}}
-  seed: {image: box, command: echo seeded, stop_signal: KILL, profiles: [tools]}
+  web:
+    image: box
+    command: sleep 1000
+    user: '1234'
+    stop_signal: KILL
+    healthcheck: {test: 'true', interval: 1s}
+    deploy: {mode: global}
+  seed: {image: box, command: echo seeded, stop_signal: KILL, profiles: [tools], depends_on: {web: {condition: service_healthy}}}
 ";
