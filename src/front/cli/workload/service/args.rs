@@ -82,7 +82,7 @@ pub enum ServiceCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Run a command in a new task of a service, and remove that task
+    /// Run a command in a temporary task of a service as it is deployed; changed files need `skep up`
     Run(Box<OneOffArgs>),
     /// Print the output of a service's tasks, in time order
     Logs {
