@@ -34,6 +34,12 @@ pub fn hint_for_command(arguments: &[OsString]) -> Option<&'static str> {
         ["config"] | ["config", "-q" | "--quiet" | "--services", ..] => {
             Some("`skep stack config --compose` prints a Compose project")
         }
+        ["down", first, ..] if !first.starts_with('-') => {
+            Some("`skep down` stops the whole project, and `skep stop SERVICE` stops one service")
+        }
+        ["ps", ..] if words.windows(2).any(|pair| pair[0] == "-f" && !pair[1].contains('=')) => {
+            Some("here -f means --filter; name a Compose file with -c, as in `skep ps -c FILE`")
+        }
         ["stop" | "start"] => Some("`skep down` stops the whole project, and `skep stack start` starts it"),
         _ => None,
     }
@@ -79,7 +85,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     (
         "",
         "-f --file -c --compose-file",
-        "write it after the command, as in `skep up --compose-file FILE`, or set COMPOSE_FILE",
+        "name the file with -c after the command, as in `skep up -c FILE`, or set COMPOSE_FILE",
     ),
     (
         "",
@@ -145,6 +151,9 @@ mod tests {
     #[test]
     fn only_a_line_of_compose_gets_a_hint() {
         assert!(["run web sh", "run --rm web", "config", "stop"].iter().all(|line| check(line).is_some()));
+        assert!(check("down web").unwrap().contains("skep stop SERVICE"));
+        assert!(check("ps -f compose.yaml").unwrap().contains("skep ps -c FILE"));
+        assert_eq!(check("ps -f state=asleep"), None);
         assert!(["frob", "node pull", "run --frob", "status --scale"].iter().all(|line| check(line).is_none()));
     }
 }
