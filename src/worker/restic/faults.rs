@@ -153,7 +153,7 @@ pub fn explain(cause: Cause, errors: &str, location: &Location, part: &Part) -> 
             format!("{place} is locked: {said}"),
             Some(
                 "the lock ends with its restic; skep removes a dead one's after 30 minutes at the latest, and `restic unlock` on its machine at once; \
-                 if that machine is off for good, run `restic unlock --remove-all` as \"Limits and locks\" in the guide to backups shows",
+                 if that machine is off for good, run `restic unlock --remove-all` (docs/reference/volumes.md, \"Repositories and credentials\")",
             ),
         ),
         _ if said.contains("MakeBucket: Access Denied") => (
