@@ -251,7 +251,13 @@ impl Installation {
             warn(self.json, warning);
         }
         if warnings.is_empty() && self.firewall.is_none() && (args.open_firewall.is_some() || args.https) {
-            progress(self.json, "found no firewall on this machine that closes skep's ports");
+            let doubts = if args.https { super::firewall::closed_to_strangers() } else { Vec::new() };
+            for doubt in &doubts {
+                progress(self.json, doubt);
+            }
+            if doubts.is_empty() {
+                progress(self.json, "found no firewall on this machine that closes skep's ports");
+            }
         }
     }
 

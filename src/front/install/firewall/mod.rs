@@ -199,6 +199,15 @@ pub fn closed_by_plain_rules(purpose: Purpose, flags: &Flags, further: &[Source]
     chains.iter().map(|closed| format!("{}; {occasion} {}", closed.text, closed.remedy(as_root))).collect()
 }
 
+/// Returns a sentence for each chain that seems to admit only chosen senders to the sites.
+pub fn closed_to_strangers() -> Vec<String> {
+    let chains = input::closed_to_strangers(&[80, 443].map(Opening::tcp));
+    let describe = |closed: &input::ClosedPorts| {
+        format!("{} except as its rules allow; if visitors get no site, {}", closed.text, closed.remedy(as_root))
+    };
+    chains.iter().map(describe).collect()
+}
+
 /// Returns the private subnets of the addresses `own`.
 fn neighbours(own: &[IpAddr]) -> impl Iterator<Item = Source> {
     let subnets = skep_node::addresses().unwrap_or_default().into_iter();

@@ -109,6 +109,12 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_for_a_vpn_admits_no_stranger() {
+        let table = parse(&format!("-A INPUT -i tailscale0 -j ACCEPT\n{ONLY_SSH}")).for_strangers();
+        assert_eq!(table.closed(INPUT, &[22, 443].map(Opening::tcp)), [Opening::tcp(443)]);
+    }
+
+    #[test]
     fn jumps_are_followed_until_ufw_decides() {
         let ufw = "-A INPUT -j ufw-before-input\n-A ufw-before-input -j ufw-user-input";
         assert_eq!(check(&["-P INPUT DROP", ufw]), "");

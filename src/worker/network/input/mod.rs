@@ -20,6 +20,7 @@ mod table;
 
 pub use table::Opening;
 
+use self::table::Table;
 use skep_base::sys::child::find_program;
 
 /// An input chain that refuses some of the ports that were asked about.
@@ -43,8 +44,17 @@ impl ClosedPorts {
 
 /// Returns the chains that close any of the `wanted` ports. Without root it finds none.
 pub fn closed_ports(wanted: &[Opening]) -> Vec<ClosedPorts> {
+    find_closed(wanted, |table| table)
+}
+
+/// As [`closed_ports`], for a sender whom no rule names. This is a guess, so it must raise no alarm.
+pub fn closed_to_strangers(wanted: &[Opening]) -> Vec<ClosedPorts> {
+    find_closed(wanted, Table::for_strangers)
+}
+
+fn find_closed(wanted: &[Opening], select_rules: fn(Table) -> Table) -> Vec<ClosedPorts> {
     let mut found = Vec::new();
-    let of_iptables = iptables::read();
+    let of_iptables = iptables::read().map(select_rules);
     let closed = of_iptables.as_ref().map(|table| table.closed(iptables::INPUT, wanted)).unwrap_or_default();
     if !closed.is_empty() {
         let mut commands: Vec<String> = closed.iter().map(iptables::command).collect();
@@ -61,7 +71,7 @@ pub fn closed_ports(wanted: &[Opening]) -> Vec<ClosedPorts> {
         if of_iptables.is_some() && chain.table == "ip filter" && chain.name == iptables::INPUT {
             continue;
         }
-        let closed = chain.read_table().closed(&chain.name, wanted);
+        let closed = select_rules(chain.read_table()).closed(&chain.name, wanted);
         if !closed.is_empty() {
             found.push(ClosedPorts {
                 text: format!("the chain `{}` of the nft table `{}` closes {}", chain.name, chain.table, list(&closed)),

@@ -75,6 +75,14 @@ impl Table {
         wanted.iter().filter(is_closed).cloned().collect()
     }
 
+    /// Removes the rules that may admit only some senders, such as those of a VPN.
+    pub fn for_strangers(mut self) -> Self {
+        for chain in self.0.values_mut() {
+            chain.rules.retain(|rule| !rule.conditions.iter().any(|condition| matches!(condition, Condition::Unknown)));
+        }
+        self
+    }
+
     /// Returns the best that can happen to the packet in a chain.
     fn follow(&self, name: &str, opening: &Opening, depth: usize) -> Outcome {
         let Some(chain) = self.0.get(name) else { return Outcome::MayBeAccepted };
