@@ -216,6 +216,12 @@ fn check_command(grammar: &clap::Command, line: &str) -> Result<(), String> {
             if option.get_action().takes_values() {
                 words.next();
             }
+        } else if let Some(option) =
+            current.get_arguments().find(|option| option.get_short().is_some_and(|short| word == format!("-{short}")))
+        {
+            if option.get_action().takes_values() {
+                words.next();
+            }
         } else if current.has_subcommands() {
             // These stand for kinds that have all of each other's commands.
             let word = if word == "{kind}" { "config" } else { word };
