@@ -88,6 +88,20 @@ fn a_migration_that_a_rollback_has_written_runs_with_the_next_change_of_its_depe
 
 #[test]
 #[ignore = "slow"]
+fn a_deploy_keeps_its_lease_although_each_login_takes_longer_than_a_renewal_may() {
+    let Some((_lan, m)) = manager("") else { return };
+    m.write("ssh", "#!/bin/sh\nsleep 4\nexec skep dial-stdio\n");
+    // The second service is written after the job, which outlasts a lease.
+    let job = "image: host, command: sleep 14".to_owned();
+    let web = format!("{}, depends_on: {{job: {{condition: service_completed_successfully}}}}", sleeper(1000));
+    write_project(&m, &[("job", job), ("web", web)], "");
+    m.sh("chmod +x ssh; PATH=$PWD:$PATH skep --socket ssh://m up").ok();
+    assert_eq!(m.processes("sleep 1000"), 1);
+    assert_eq!(outcomes(&m), "succeeded");
+}
+
+#[test]
+#[ignore = "slow"]
 fn deploys_take_turns_and_one_that_is_ended_or_suspended_blocks_nobody() {
     run_alone();
     let Some((_lan, m)) = manager("") else { return };

@@ -2,6 +2,9 @@
 //!
 //! Each connection is one `ssh` process. They share one login through a control master, so only the first may ask for a
 //! password. The others are in process groups of their own, and so outlive a Ctrl-C that skep passes on to a task.
+//!
+//! A login to a busy machine can take longer than any one request may. So it outlives the attempt that began it, and a
+//! retry goes on waiting for it.
 
 use std::io::{self, Read as _};
 use std::os::fd::OwnedFd;
@@ -10,7 +13,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -19,6 +22,7 @@ use rustix::net::{RecvFlags, recv};
 use super::ssh_user::{SSH_FAILED, SshStage, SshUser, last_lines};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::error::describe;
+use skep_base::sys::mutex::lock;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::sys::{child, thread};
 use skep_base::types::{Code, Status};
@@ -34,6 +38,7 @@ pub struct SshTarget {
     /// Whose `ssh` has made the first connection.
     user: Arc<OnceLock<SshUser>>,
     has_connect_timeout: bool,
+    unfinished: Arc<UnfinishedLogins>,
 }
 
 impl SshTarget {
@@ -59,7 +64,14 @@ impl SshTarget {
             Some(port) if is_word(user, "@") && is_host => {
                 let socket = if path == "/" { String::new() } else { path.to_owned() };
                 let destination = destination.replace(['[', ']'], "");
-                Ok(Self { destination, port, socket, user: Arc::default(), has_connect_timeout: false })
+                Ok(Self {
+                    destination,
+                    port,
+                    socket,
+                    user: Arc::default(),
+                    has_connect_timeout: false,
+                    unfinished: Arc::default(),
+                })
             }
             // The text is not repeated, because it may hold a password.
             _ => Err(Status::new(Code::InvalidArgument, "the socket is not ssh://[USER@]HOST[:PORT][/SOCKET]")
@@ -106,10 +118,13 @@ impl SshTarget {
     }
 
     fn attempt(&self, user: &SshUser, is_quiet: bool, deadline: Option<Instant>) -> Attempt {
-        let (socket, mut ssh) = self.spawn(user, is_quiet, deadline.is_none()).map_err(|error| {
-            let status = Status::new(Code::Unavailable, format!("cannot run ssh: {}", describe(&error)));
-            (SshStage::Connection, status.with_hint("install OpenSSH's client"))
-        })?;
+        let Login { socket, mut ssh, began } = match self.unfinished.resume() {
+            Some(login) => login,
+            None => self.spawn(user, is_quiet, deadline.is_none()).map_err(|error| {
+                let status = Status::new(Code::Unavailable, format!("cannot run ssh: {}", describe(&error)));
+                (SshStage::Connection, status.with_hint("install OpenSSH's client"))
+            })?,
+        };
         let timeout = deadline.and_then(|deadline| Timespec::try_from(deadline.since(monotonic())).ok());
         let is_ready = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&socket, PollFlags::IN)], timeout.as_ref()));
         let mut first = [0; 200];
@@ -132,13 +147,18 @@ impl SshTarget {
             });
             return Ok(socket);
         }
+        // Until the first connection, the next attempt may be that of another user.
+        if is_ready == Ok(0) && self.user.get().is_some() && monotonic() < began + LONGEST_LOGIN {
+            self.unfinished.keep(Login { socket, ssh, began });
+            return Err(self.explain(None, ""));
+        }
         if is_ready != Ok(1) {
             let _ = ssh.kill();
         }
         Err(self.failure(ssh))
     }
 
-    fn spawn(&self, user: &SshUser, is_quiet: bool, may_ask: bool) -> io::Result<(UnixStream, Child)> {
+    fn spawn(&self, user: &SshUser, is_quiet: bool, may_ask: bool) -> io::Result<Login> {
         let mut command = user.command();
         if is_quiet {
             command.args(SshUser::QUIET);
@@ -156,7 +176,7 @@ impl SshTarget {
         }
         let (ours, theirs) = UnixStream::pair()?;
         command.stdin(OwnedFd::from(theirs.try_clone()?)).stdout(OwnedFd::from(theirs)).stderr(Stdio::piped());
-        Ok((ours, command.spawn()?))
+        Ok(Login { socket: ours, ssh: command.spawn()?, began: monotonic() })
     }
 
     /// What `ssh` or the other machine's skep has said.
@@ -167,9 +187,13 @@ impl SshTarget {
             // A control master may keep the pipe open, which ends the read with an error.
             let _ = stderr.take(64 << 10).read_to_end(&mut bytes);
         }
-        let text = String::from_utf8_lossy(&bytes);
+        self.explain(code, &String::from_utf8_lossy(&bytes))
+    }
+
+    /// Makes an error of the exit code and the messages of `ssh`.
+    fn explain(&self, code: Option<i32>, text: &str) -> (SshStage, Status) {
         let line = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
-        let said = last_lines(&text);
+        let said = last_lines(text);
         let why = line("skep: ").unwrap_or(if said.is_empty() { "no answer in time" } else { &said });
         let destination = &self.destination;
         let hint = match (code, line("hint: ")) {
@@ -187,6 +211,49 @@ impl SshTarget {
 }
 
 type Attempt = Result<UnixStream, (SshStage, Status)>;
+
+/// An `ssh` through which the node has sent nothing yet.
+#[derive(Debug)]
+struct Login {
+    socket: UnixStream,
+    ssh: Child,
+    began: Instant,
+}
+
+impl Login {
+    fn end(mut self) {
+        let _ = self.ssh.kill();
+        let _ = self.ssh.wait();
+    }
+}
+
+/// The logins whose attempts have timed out, each with the time of that. There is at most one for each thread.
+#[derive(Debug, Default)]
+struct UnfinishedLogins(Mutex<Vec<(Login, Instant)>>);
+
+impl UnfinishedLogins {
+    fn keep(&self, login: Login) {
+        lock(&self.0).push((login, monotonic()));
+    }
+
+    fn resume(&self) -> Option<Login> {
+        loop {
+            let (login, left_at) = lock(&self.0).pop()?;
+            if monotonic() < left_at + RESUME_WITHIN {
+                return Some(login);
+            }
+            login.end();
+        }
+    }
+}
+
+impl Drop for UnfinishedLogins {
+    fn drop(&mut self) {
+        for (login, _) in lock(&self.0).drain(..) {
+            login.end();
+        }
+    }
+}
 
 impl SshUser {
     /// Makes `ssh` use a control master, which keeps the login for `idle_s` after its last use.
@@ -223,6 +290,10 @@ fn control_dir(user: &SshUser) -> Option<PathBuf> {
 }
 
 const SETTINGS_PATIENCE: Duration = Duration::from_secs(5);
+/// After this time a login is taken to hang, and a retry begins a new one.
+const LONGEST_LOGIN: Duration = Duration::from_secs(30);
+/// A login that was left alone for longer may hold an outdated hello, or lead to a daemon that has ended.
+const RESUME_WITHIN: Duration = Duration::from_secs(3);
 const RETRY_SPAN: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A socket's path has 107 bytes on Linux and 103 on macOS.
