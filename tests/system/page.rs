@@ -45,18 +45,29 @@ pub struct Block {
 impl Block {
     /// `shell` runs a script with both streams in one, as on a terminal.
     pub fn run(&self, patience: Duration, shell: impl Fn(&str) -> Ended) {
+        if let Some(difference) = self.compare(patience, shell) {
+            panic!("{difference}");
+        }
+    }
+
+    /// Runs the block, and returns how its output differs from the page's, so that a long test can report all such blocks at
+    /// its end. Another exit code ends the test at once, because the later blocks depend on this one.
+    #[must_use]
+    pub fn compare(&self, patience: Duration, shell: impl Fn(&str) -> Ended) -> Option<String> {
         let deadline = Instant::now() + patience;
         print!("{}", self.script);
         loop {
             let Ended { code, stdout, .. } = shell(&self.script);
             if code == Some(self.code) && self.output.as_ref().is_none_or(|shown| matches(shown, &stdout)) {
                 println!("{stdout}");
-                break;
+                return None;
             }
-            assert!(
-                self.is_repeated && Instant::now() < deadline,
-                "unlike the page, it exited with {code:?} after:\n{stdout}"
-            );
+            if !self.is_repeated || Instant::now() >= deadline {
+                assert!(code == Some(self.code), "unlike the page, it exited with {code:?} after:\n{stdout}");
+                let difference = format!("unlike the page, it printed:\n{stdout}");
+                println!("{difference}");
+                return Some(format!("{}{difference}", self.script));
+            }
             std::thread::sleep(Duration::from_secs(1));
         }
     }

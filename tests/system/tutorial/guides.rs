@@ -19,7 +19,7 @@ fn every_command_of_the_guides_prints_what_its_page_shows() {
     let Some(reader) = Reader::prepare(&lan, Duration::from_secs(86_400)) else { return };
     let Some(_receiver) = Receiver::start(&lan) else { return };
     let (first_steps, _) = PAGE.split_once("\n## 4. ").unwrap();
-    follow(&lan, &reader, first_steps);
+    let mut differences = follow(&lan, &reader, first_steps);
     for host in &reader.machines {
         simulate_reboots(host);
     }
@@ -28,10 +28,11 @@ fn every_command_of_the_guides_prints_what_its_page_shows() {
     }
     for path in pages() {
         println!("== {}", path.display());
-        follow(&lan, &reader, &fs::read_to_string(&path).unwrap());
+        differences.extend(follow(&lan, &reader, &fs::read_to_string(&path).unwrap()));
         // The tutorial has added this note.
         reader.laptop.until_eq(true, || reader.run("curl -sSm 10 https://$SITE").stdout.contains("Buy milk"));
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[test]
@@ -44,8 +45,9 @@ fn every_block_of_the_guides_is_understood() {
     }
 }
 
-/// Does what a page says.
-fn follow(lan: &Lan, reader: &Reader<'_>, page: &str) {
+/// Does what a page says, and returns the blocks whose output differs.
+fn follow(lan: &Lan, reader: &Reader<'_>, page: &str) -> Vec<String> {
+    let mut differences = Vec::new();
     let mut lost = None;
     for step in parse(page) {
         match step {
@@ -54,13 +56,14 @@ fn follow(lan: &Lan, reader: &Reader<'_>, page: &str) {
             Step::Run(block) if block.is_skipped => {}
             Step::Run(block) => {
                 let load = block.has_load.then(|| reader.load());
-                block.run(PATIENCE, |script| reader.run(script));
+                differences.extend(block.compare(PATIENCE, |script| reader.run(script)));
                 if let Some(load) = load {
                     load.check(&block.script);
                 }
             }
         }
     }
+    differences
 }
 
 /// Returns the paths of the pages to run.

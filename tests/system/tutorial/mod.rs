@@ -30,6 +30,7 @@ fn every_command_prints_what_the_page_shows() {
     let Some(receiver) = Receiver::start(&lan) else { return };
     let mut lost = None;
     let mut messages = 0;
+    let mut differences = Vec::new();
     for step in parse(PAGE) {
         match step {
             Step::Save { .. } => {}
@@ -37,7 +38,7 @@ fn every_command_prints_what_the_page_shows() {
             Step::Run(block) if block.is_skipped => {}
             Step::Run(block) => {
                 let load = block.has_load.then(|| reader.load());
-                block.run(PATIENCE, |script| reader.run(script));
+                differences.extend(block.compare(PATIENCE, |script| reader.run(script)));
                 load.inspect(|load| load.check(&block.script));
                 messages += usize::from(block.has_message);
                 lan.outside.until_eq(messages, || alerts_of_nodes(&receiver).len());
@@ -49,6 +50,7 @@ fn every_command_prints_what_the_page_shows() {
     for host in &reader.machines {
         assert_eq!(host.sh("ls -A /var/lib/skep; ! pgrep -a 'postgres|python3|haproxy'").ok(), "");
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[test]
