@@ -97,6 +97,7 @@ const MOVED: &[(&str, &str)] = &[
     ("worker::network::proxy", "shim::proxy"),
     ("worker::network::proxy::run", "shim::proxy::run"),
     ("worker::network::resolver", "shim::proxy::resolver"),
+    ("worker::restic::repository::unlock", "restic::repository"),
     ("worker::shim::client", "shim::executor"),
 ];
 

@@ -3,8 +3,11 @@
 //! A backup, a removal and `id_with_write_test` need a lock in the repository. A restore takes a lock if it can get
 //! one. All other commands run without a lock.
 
+mod streams;
+mod unlock;
+
 use std::ffi::OsString;
-use std::io::{self, Read, Write};
+use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -12,14 +15,12 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::contents::{self, Contents, is_id};
-use super::faults::{self, FaultError};
-use super::locks::{self, Lock};
+use super::faults;
 use super::program::Restic;
-use super::run::{self, Activity, Call, Ended, Kind, PipeThread, cannot_run};
+use super::run::{self, Activity, Call, Ended, Kind, cannot_run};
 use super::{render, scratch};
 use skep_base::sys::error::describe;
-use skep_base::sys::mutex::lock;
-use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::sys::time::monotonic;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{Cause, Fault};
@@ -67,25 +68,6 @@ impl Restic {
         let password =
             self.access.passwords.get(part).ok_or_else(|| other(format!("the job has no key for {part}")))?;
         Ok(Repository { restic: self, part: part.clone(), password })
-    }
-
-    /// If the job was cancelled, removes the locks that its stopped runs of restic have left behind.
-    ///
-    /// Only this node can remove such a lock before it is 30 minutes old. But a move cancels a backup, and the part's
-    /// next job then runs on another node.
-    pub fn unlock_after_cancellation(mut self) {
-        if !(self.is_cancelled)() {
-            return;
-        }
-        self.is_cancelled = Box::new(|| false);
-        let deadline = monotonic() + UNLOCK_TIMEOUT;
-        let parts = std::mem::take(&mut *lock(&self.interrupted_parts));
-        for part in parts {
-            let result = self.repository(&part).and_then(|repository| repository.remove_own_locks(deadline));
-            if let Err(fault) = result {
-                warn!("a lock of the cancelled job may stay in {part}: {}", fault.message);
-            }
-        }
     }
 }
 
@@ -228,20 +210,6 @@ impl Repository<'_> {
         if lacks_only_deleted_files { summary(&ended, name) } else { Err(self.fault(&ended)) }
     }
 
-    /// Saves `input` as a file with this name. No snapshot is made if the input is empty or ends with an error.
-    ///
-    /// If a read of `input` fails with a [`FaultError`], the fault inside it is returned. Reads of `input` must not
-    /// keep blocking after the job is cancelled.
-    pub fn backup_from(
-        &self,
-        name: &str,
-        input: impl Read + Send,
-        options: &SnapshotOptions,
-        progress: OnProgress<'_>,
-    ) -> Result<Summary, Fault> {
-        self.feed(backup_call(options), name, input, progress)
-    }
-
     /// Writes the marker that makes a copy good.
     pub fn mark(&self, copy: &GoodCopy) -> Result<(), Fault> {
         let mut call = backup_call(&SnapshotOptions { lineage: copy.lineage.clone(), ..SnapshotOptions::default() });
@@ -300,29 +268,6 @@ impl Repository<'_> {
         if ended.errors.contains("ignoring error") { Err(self.fault(&ended)) } else { Ok(()) }
     }
 
-    /// Writes the contents of a copy that is a single file, such as a dump, to `output`. After an error, `output` may
-    /// hold an incomplete file. Writes to `output` must not keep blocking after the job is cancelled.
-    pub fn dump(&self, copy: &GoodCopy, output: impl Write + Send, progress: OnProgress<'_>) -> Result<(), Fault> {
-        let path = format!("/{}", checked_root(copy)?);
-        let arguments = words(&["dump", checked_id(&copy.snapshot)?, &path]);
-        let mut report = |activity: &Activity| progress(activity.written_bytes.min(copy.size_bytes), copy.size_bytes);
-
-        // This thread runs restic, which writes into a pipe. A second thread copies from the pipe to `output`.
-        let (reader, writer) = io::pipe().map_err(cannot_run)?;
-        let pipe_thread = &PipeThread::default();
-        let copy_output = move || copy_from_restic(reader, output, pipe_thread);
-        let run_restic = move || {
-            let call = Call { arguments, output: Some(&writer), pipe_thread: Some(pipe_thread), ..Call::default() };
-            self.read(call, &mut report)
-        };
-        let (copy_result, restic_result) = run_concurrently(copy_output, run_restic)?;
-
-        // Report an error of `output` first, because such an error also stops restic.
-        copy_result.map_err(|error| fault_of(error, "cannot pass the backup on"))?;
-        restic_result?;
-        Ok(())
-    }
-
     /// Removes the snapshots with these ids. Their data stays in the repository until [`Self::prune`].
     pub fn forget(&self, ids: &[String]) -> Result<(), Fault> {
         for batch in ids.chunks(FORGOTTEN_AT_ONCE) {
@@ -371,43 +316,6 @@ impl Repository<'_> {
         self.succeed(&call, &mut |activity| progress(activity.read_bytes, 0)).map(drop)
     }
 
-    /// Runs a backup that passes `input` to restic's standard input.
-    ///
-    /// When its input ends, restic saves whatever it has received, because it cannot tell whether the input is complete
-    /// (restic's `doc/040_backup.rst`, "Reading data from stdin"). So if reading `input` fails, the pipe is kept open
-    /// until restic has been stopped.
-    fn feed(
-        &self,
-        mut call: Call<'_>,
-        name: &str,
-        input: impl Read + Send,
-        progress: OnProgress<'_>,
-    ) -> Result<Summary, Fault> {
-        call.arguments.extend(words(&["--stdin", &format!("--stdin-filename={name}")]));
-
-        // This thread runs restic, which reads from a pipe. A second thread copies `input` into the pipe.
-        let (reader, writer) = io::pipe().map_err(cannot_run)?;
-        let pipe_thread = &PipeThread::default();
-        let copy_input = move || copy_to_restic(input, writer, pipe_thread);
-        let run_restic = move || {
-            let call = Call { input: Some(&reader), pipe_thread: Some(pipe_thread), ..call };
-            let restic_result = self.succeed(&call, &mut |activity| report(activity, progress));
-            let input_failed_first = pipe_thread.has_failed.load(SeqCst);
-            (restic_result, input_failed_first)
-        };
-        let (copy_result, (restic_result, input_failed_first)) = run_concurrently(copy_input, run_restic)?;
-
-        // Report the input's fault, unless restic had already failed before the input did.
-        let restic_failed_first = restic_result.is_err() && !input_failed_first;
-        if let Err(input_failure) = copy_result
-            && !restic_failed_first
-        {
-            return Err(input_failure.fault);
-        }
-        let ended = restic_result?;
-        summary(&ended, name)
-    }
-
     /// Runs a restic command that reads a snapshot. The command takes a lock, so that no prune removes the data
     /// meanwhile. If restic cannot get the lock and has written no output yet, the command is run again with
     /// `--no-lock`.
@@ -449,62 +357,6 @@ impl Repository<'_> {
             return run::run(self.restic, &self.part, self.password, call, progress);
         }
         Ok(ended)
-    }
-
-    /// Removes the locks of dead restic processes, if that is safe. Returns whether another attempt to lock the
-    /// repository may succeed.
-    fn clear_stale_locks(&self, deadline: Option<Instant>) -> Result<bool, Fault> {
-        match self.read_locks(deadline)? {
-            Some(locks) if !locks.is_empty() => self.unlock_if_safe(&locks, deadline),
-            // The lock that was in the way may be gone.
-            _ => Ok(true),
-        }
-    }
-
-    /// Removes the locks that this node's restic has left behind. Fails if one of them may stay.
-    fn remove_own_locks(&self, deadline: Instant) -> Result<(), Fault> {
-        // After a move, the new node already runs a job in this repository, and its locks come and go. Once the
-        // deadline has passed, reading fails.
-        let locks = loop {
-            if let Some(locks) = self.read_locks(Some(deadline))? {
-                break locks;
-            }
-        };
-        let hostname = locks::hostname();
-        let has_own_lock = locks.iter().any(|lock| lock.hostname == hostname && self.has_run(lock.pid));
-        if has_own_lock && !self.unlock_if_safe(&locks, Some(deadline))? {
-            return Err(other(format!("another process on a machine named {hostname} may hold a lock")));
-        }
-        Ok(())
-    }
-
-    /// Reads all locks of the repository. Returns `None` if a listed lock is gone or unreadable, which means that its
-    /// owner has just renewed or removed it.
-    fn read_locks(&self, deadline: Option<Instant>) -> Result<Option<Vec<Lock>>, Fault> {
-        let read_lock = |id: &str| {
-            let arguments = words(&["cat", "lock", id, "--no-lock"]);
-            let call = Call { arguments, forbids_retries: true, deadline, ..Call::default() };
-            let ended = self.succeed(&call, &mut |_| {}).ok()?;
-            serde_json::from_slice(&ended.output).ok()
-        };
-        let call = Call { arguments: words(&["list", "locks", "--no-lock"]), deadline, ..Call::default() };
-        let lock_list = self.succeed(&call, &mut |_| {})?.output;
-        Ok(String::from_utf8_lossy(&lock_list).lines().filter(|line| is_id(line)).map(read_lock).collect())
-    }
-
-    /// Runs `restic unlock` if that is useful and safe for these locks. Returns whether it has run.
-    fn unlock_if_safe(&self, locks: &[Lock], deadline: Option<Instant>) -> Result<bool, Fault> {
-        let is_own_and_gone = |pid| self.has_run(pid) && locks::is_unused(pid);
-        if !locks::may_unlock(locks, &locks::hostname(), wall_ms().cast_signed(), is_own_and_gone) {
-            return Ok(false);
-        }
-        self.succeed(&Call { arguments: words(&["unlock"]), deadline, ..Call::default() }, &mut |_| {})?;
-        Ok(true)
-    }
-
-    /// Whether this node has run a restic with this pid that may have left a lock in the repository.
-    fn has_run(&self, pid: u32) -> bool {
-        self.restic.scratch.run_note(&self.part, pid).is_some_and(|note| note.exists())
     }
 
     /// Returns the fault of a run that has failed.
@@ -578,103 +430,6 @@ fn check_exists(path: &Path) -> Result<(), Fault> {
     }
 }
 
-/// Copies restic's standard output from `pipe` to `output`, until restic has ended.
-fn copy_from_restic(mut pipe: io::PipeReader, mut output: impl Write, pipe_thread: &PipeThread) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    loop {
-        let byte_count = read_some(&mut pipe, &mut buffer)?;
-        if byte_count == 0 {
-            return output.flush();
-        }
-        pipe_thread.has_data.store(true, SeqCst);
-
-        let write_result = without_stall_detection(pipe_thread, || output.write_all(&buffer[..byte_count]));
-        if let Err(write_error) = write_result {
-            // This flag stops restic.
-            pipe_thread.has_failed.store(true, SeqCst);
-            // Read and discard restic's remaining output. Closing the pipe would kill restic before it has removed its
-            // lock.
-            io::copy(&mut pipe, &mut io::sink())?;
-            return Err(write_error);
-        }
-    }
-}
-
-/// Why the input of a backup could not be read.
-struct InputFailure {
-    fault: Fault,
-    /// restic's standard input. It must stay open until restic has been stopped, or restic would save a partial input.
-    _open_pipe: io::PipeWriter,
-}
-
-/// Copies `input` into `pipe`, which is restic's standard input. Fails if `input` is empty or cannot be read.
-fn copy_to_restic(
-    mut input: impl Read,
-    mut pipe: io::PipeWriter,
-    pipe_thread: &PipeThread,
-) -> Result<(), InputFailure> {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    let mut has_copied_bytes = false;
-    let fault = loop {
-        let byte_count = match without_stall_detection(pipe_thread, || read_some(&mut input, &mut buffer)) {
-            Ok(0) if has_copied_bytes => return Ok(()),
-            Ok(0) => break Fault::new(Cause::DumpFailed, "the dump is empty"),
-            Ok(byte_count) => byte_count,
-            Err(error) => break fault_of(error, "cannot read the dump"),
-        };
-        if pipe.write_all(&buffer[..byte_count]).is_err() {
-            // A failed write means that restic has ended. The caller reports restic's own error.
-            return Ok(());
-        }
-        has_copied_bytes = true;
-    };
-    // This flag stops restic.
-    pipe_thread.has_failed.store(true, SeqCst);
-    Err(InputFailure { fault, _open_pipe: pipe })
-}
-
-/// Runs `background` on a new thread, while the calling thread runs `foreground`. Returns both results.
-fn run_concurrently<A: Send, B>(
-    background: impl FnOnce() -> A + Send,
-    foreground: impl FnOnce() -> B,
-) -> Result<(A, B), Fault> {
-    std::thread::scope(|scope| {
-        let builder = std::thread::Builder::new().name("restic-pipe".to_owned());
-        let thread = builder.spawn_scoped(scope, background).map_err(cannot_run)?;
-        let foreground_result = foreground();
-        let background_result = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Ok((background_result, foreground_result))
-    })
-}
-
-/// Runs `work` with `is_awaited` set. While that flag is set, restic is not treated as stalled, because it may just be
-/// waiting for `work`.
-fn without_stall_detection<T>(pipe_thread: &PipeThread, work: impl FnOnce() -> T) -> T {
-    pipe_thread.is_awaited.store(true, SeqCst);
-    let result = work();
-    pipe_thread.is_awaited.store(false, SeqCst);
-    result
-}
-
-/// Reads once, and repeats the read if a signal has interrupted it.
-fn read_some(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
-    loop {
-        match input.read(buffer) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            result => return result,
-        }
-    }
-}
-
-/// Returns the fault that an I/O error wraps, or else a new fault that describes the error.
-fn fault_of(error: io::Error, attempt: &str) -> Fault {
-    let cause = if error.kind() == io::ErrorKind::StorageFull { Cause::DiskFull } else { Cause::DumpFailed };
-    match error.downcast::<FaultError>() {
-        Ok(FaultError(fault)) => fault,
-        Err(error) => Fault::new(cause, format!("{attempt}: {}", describe(&error))),
-    }
-}
-
 /// Returns `id` if it is a valid snapshot id. Ids come from the repository or from a client, so they are checked before
 /// restic could interpret one as a flag or a path.
 fn checked_id(id: &str) -> Result<&str, Fault> {
@@ -704,9 +459,6 @@ fn unreadable() -> Fault {
     other("restic's output cannot be read".to_owned())
 }
 
-const BUFFER_BYTES: usize = 1 << 16;
-/// How long a cancelled job may take to remove its locks. The node's next job waits meanwhile.
-const UNLOCK_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a job waits for another job that is creating a repository.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The largest number of snapshots that one `restic forget` removes. Their ids must fit on its command line.
