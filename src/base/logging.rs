@@ -99,6 +99,7 @@ const MOVED: &[(&str, &str)] = &[
     ("worker::network::resolver", "shim::proxy::resolver"),
     ("worker::restic::repository::unlock", "restic::repository"),
     ("worker::shim::client", "shim::executor"),
+    ("worker::tasks::run::connection", "tasks::run"),
 ];
 
 #[cfg(test)]

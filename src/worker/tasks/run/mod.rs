@@ -1,4 +1,7 @@
-//! The threads `tasks` and `logs`: the connection, the executors and the clock around the machine.
+//! The thread `tasks`: the executors and the clock around the machine.
+
+mod connection;
+mod logs;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +15,6 @@ use super::admission::Admission;
 use super::announced::Announced;
 use super::devices::Devices;
 use super::entry::EntryThread;
-use super::lease::LeaseRequest;
 use super::machine::{Effect, Machine, PullKey};
 use super::meters::Meters;
 use super::pulls::Pulls;
@@ -27,17 +29,17 @@ use crate::linux::freezer::Freezer;
 use crate::oci::runtime;
 use crate::shim::ManagerAccess;
 use crate::shim::layout::Layout;
+use logs::{LogAnswer, LogRead, spawn_log_reader};
 use skep_base::image::space::is_low_on_space;
-use skep_base::sys::backoff::{self, Backoff};
-use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::metrics::Metrics;
 use skep_base::sys::mutex::lock;
-use skep_base::sys::queue::{Full, Receiver, Sender, bounded};
+use skep_base::sys::queue::{Receiver, Sender};
 use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::sys::wake::Wake;
 use skep_base::template::NodeFields;
 use skep_base::types::object::{NodeDescription, Sensitive, TaskState, TaskStatus};
+use skep_base::types::workload::DOCKER_EXECUTOR;
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::facts::NodeFacts;
 use skep_base::types::workload::https::entry::EntryReport;
@@ -45,10 +47,9 @@ use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::pull::PullState;
 use skep_base::types::workload::spare::MissingSpares;
 use skep_base::types::workload::status::DetailedStatus;
-use skep_base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
-use skep_base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, log_details};
-use skep_base::types::{Code, Lineage, ObjectId, Status};
-use skep_transport::client::{AssignmentStream, Client, ClientError};
+use skep_base::types::workload::wire::ShutdownState;
+use skep_base::types::{Lineage, ObjectId, Status};
+use skep_transport::client::{AssignmentStream, Client};
 
 /// The way to the manager that serves this node now.
 pub trait Connector: Send {
@@ -298,17 +299,6 @@ struct Link {
     spare_report: Option<MissingSpares>,
 }
 
-struct LogRead {
-    link: u64,
-    request: u64,
-    tasks: Vec<(ObjectId, LogPosition, Holder)>,
-}
-
-/// The executor that has a task, if one does.
-type Holder = Option<Arc<dyn Executor>>;
-/// With the number of the connection that asked.
-type LogAnswer = (u64, NodeCall);
-
 impl Runner {
     fn run(mut self) {
         let mut is_readable = false;
@@ -536,209 +526,15 @@ impl Runner {
         }
     }
 
-    fn receive(&mut self) -> Result<(), Status> {
-        let Some(link) = &mut self.link else { return Ok(()) };
-        let records = link.stream.receive().map_err(ClientError::into_status)?;
-        if let Some((request, is_granted)) = link.stream.take_lease_answer() {
-            self.machine.lease_answered(request, is_granted);
-        }
-        for record in records {
-            match record {
-                Assignment::HeartbeatPeriod { period_ms } => {
-                    self.period = Duration::from_millis(period_ms).min(DEFAULT_PERIOD);
-                    self.connector.set_heartbeat(self.period);
-                    self.pause = Duration::ZERO;
-                    if let Some(link) = &mut self.link {
-                        link.heartbeat_at = Instant::default();
-                    }
-                }
-                Assignment::ReadLogs { request, tasks } => self.read_logs(request, tasks)?,
-                Assignment::Devices(wanted) => self.shared.lock().devices.watch(wanted, self.helpers()),
-                Assignment::NodeList(json) => self.admission.follow(&json, self.helpers()),
-                Assignment::OpenStream { ticket } => {
-                    self.streams.open(ticket, self.helpers(), self.recorder.trends.clone())
-                }
-                Assignment::ReadUsage { request } => {
-                    self.streams.read_usage(self.links, request, self.machine.running().collect(), self.helpers());
-                }
-                record => self.machine.assignment(record).map_err(|_| unavailable("the manager is behind"))?,
-            }
-        }
-        Ok(())
-    }
-
     /// All of skep's executors share one shim.
     fn helpers(&self) -> Option<Helpers> {
         self.executors.iter().find_map(|(executor, _)| executor.helpers())
     }
-
-    fn read_logs(&mut self, request: u64, tasks: Vec<(ObjectId, LogPosition)>) -> Result<(), Status> {
-        let is_own_probe = tasks == Instance::probe(Some(self.connector.instance()));
-        let tasks = if is_own_probe { Vec::new() } else { tasks };
-        for (id, from) in &tasks {
-            self.machine.followers.read(uptime(), *id, *from);
-        }
-        let with_executor =
-            |(id, from)| (id, from, self.machine.holder(id).map(|holder| self.executors[holder].0.clone()));
-        let read = LogRead { link: self.links, request, tasks: tasks.into_iter().map(with_executor).collect() };
-        // A probe names no task of this node, and must not wait behind a slow read.
-        let result = if read.tasks.iter().all(|(.., holder)| holder.is_none()) {
-            read_pages(&read)
-        } else if let Err(Full(_)) = self.log_reads.try_send(read) {
-            Err(Status::new(Code::Internal, "too many of its logs are being read"))
-        } else {
-            return Ok(());
-        };
-        let Some(link) = &mut self.link else { return Ok(()) };
-        link.stream.call(&NodeCall::Logs { request, result }).map_err(ClientError::into_status)
-    }
-
-    fn send(&mut self) -> Result<(), Status> {
-        let Some(link) = &mut self.link else { return Ok(()) };
-        let now = monotonic();
-        if now >= link.heartbeat_at {
-            if self.connector.target().is_some_and(|target| target != link.target) {
-                return Err(unavailable("the node has another manager or certificate"));
-            }
-            if now.since(link.stream.heard()) > (3 * self.period).max(SHORTEST_SILENCE) {
-                return Err(unavailable("the manager has stopped responding"));
-            }
-            link.heartbeat_at = now + self.period / 2;
-            link.stream.call(&NodeCall::Heartbeat).map_err(ClientError::into_status)?;
-            // The certificate, the roots or the managers may have changed.
-            let access = self.connector.manager_access(link.lineage).encode();
-            if self.manager_access.as_deref() != Some(&access) {
-                let access = self.manager_access.insert(Arc::new(access));
-                for (_, reporter) in &self.executors {
-                    reporter.manager_access.set(access);
-                }
-            }
-        }
-        match self.machine.take_lease_request(uptime()) {
-            Some(LeaseRequest::Grant(request)) => link.stream.request_lease(request),
-            Some(LeaseRequest::Confirm(request)) => link.stream.confirm(request),
-            None => Ok(()),
-        }
-        .map_err(ClientError::into_status)?;
-        while link.stream.can_report()
-            && let Some(statuses) = self.machine.take_report(uptime())
-        {
-            link.stream.report(statuses).map_err(ClientError::into_status)?;
-        }
-        if link.stream.take_record_refusal() {
-            link.entry_report = None;
-            link.spare_report = None;
-        }
-        let report = lock(&self.shared.entry).report();
-        if link.stream.can_report_record() && report != link.entry_report {
-            report.iter().try_for_each(|report| link.stream.report_record(report)).map_err(ClientError::into_status)?;
-            link.entry_report = report;
-        }
-        let report = self.spares.report();
-        if link.stream.can_report_record() && report != link.spare_report {
-            if let Some(report) = &report {
-                link.stream.report_record(report).map_err(ClientError::into_status)?;
-            }
-            link.spare_report = report;
-        }
-        while let Some((asked_on, answer)) = self.log_answers.try_recv().or_else(|| self.streams.take_answer()) {
-            if let NodeCall::Logs { result: Ok(pages), .. } = &answer {
-                for page in pages.iter().filter(|(_, page)| !page.more) {
-                    self.machine.followers.caught_up(uptime(), page.0);
-                }
-            }
-            if asked_on == self.links {
-                link.stream.call(&answer).map_err(ClientError::into_status)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn connect_if_due(&mut self) {
-        if self.link.is_some() || monotonic() < self.connect_at {
-            return;
-        }
-        let Some(target) = self.connector.target() else {
-            self.machine.disconnected(uptime());
-            self.connect_at = monotonic() + FIRST_PAUSE;
-            return;
-        };
-        let open = |client: Client| {
-            self.streams.set_manager(client.dialer());
-            let lineage = client.hello().lineage;
-            let stream = AssignmentStream::open(client, Some(self.connector.instance()));
-            stream.map(|stream| (stream, lineage)).map_err(ClientError::into_status)
-        };
-        match self.connector.connect().and_then(open) {
-            Ok((stream, lineage)) => {
-                self.machine.connected();
-                self.links += 1;
-                self.link = Some(Link {
-                    stream,
-                    target,
-                    lineage,
-                    heartbeat_at: monotonic() + self.period / 2,
-                    entry_report: None,
-                    spare_report: None,
-                });
-            }
-            Err(status) => self.disconnect(&status),
-        }
-    }
-
-    /// The agent's session has the same trouble, and tells people of it.
-    fn disconnect(&mut self, why: &Status) {
-        debug!("no stream of assignments: {why}");
-        self.link = None;
-        self.machine.disconnected(uptime());
-        self.pause = Backoff::new(FIRST_PAUSE, self.period / 2).after(self.pause);
-        self.connect_at = monotonic() + backoff::jitter(self.pause, &mut OsEntropy);
-    }
-}
-
-/// The thread ends when the sender is dropped.
-fn spawn_log_reader(wake: Wake, metrics: &Metrics) -> io::Result<(Sender<LogRead>, Receiver<LogAnswer>)> {
-    let (reads, inbox) = bounded::<LogRead>(LOG_READS, metrics.queue("log_reads"));
-    let (answers, outbox) = bounded(LOG_READS, metrics.queue("log_answers"));
-    thread::spawn("logs", move || {
-        while let Some(read) = inbox.recv() {
-            // An answer without room is dropped, and its reader hears that the node did not answer.
-            let _ = answers.try_send((read.link, NodeCall::Logs { request: read.request, result: read_pages(&read) }));
-            wake.wake();
-        }
-    })?;
-    Ok((reads, outbox))
-}
-
-fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
-    let share = (LOG_ANSWER_BYTES / read.tasks.len().max(1)).max(SMALLEST_PAGE_BYTES);
-    let mut pages = Vec::new();
-    let mut bytes = 0;
-    for (id, from, executor) in &read.tasks {
-        let page =
-            executor.as_ref().map_or_else(|| Ok(LogPage::default()), |executor| executor.logs(*id, *from, share));
-        let page =
-            page.map_err(|error| Status::new(Code::Internal, format!("the log of task {id} cannot be read: {error}")))?;
-        bytes += skep_base::codec::envelope::encoded_len(&page);
-        pages.push((*id, page.with_read_at_ns((wall_ms() + 1).saturating_mul(1_000_000))));
-        if bytes >= LOG_ANSWER_BYTES {
-            break;
-        }
-    }
-    Ok(log_details::attach(pages))
-}
-
-fn unavailable(why: &str) -> Status {
-    Status::new(Code::Unavailable, why)
 }
 
 /// What a node with tasks assumes until a manager has told it the period.
 const ASSUMED_PERIOD: Duration = Duration::from_millis(500);
 /// Also the longest: a manager closes a connection that is silent for a minute.
 const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
-const SHORTEST_SILENCE: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const ATTACH_PATIENCE: Duration = Duration::from_secs(2);
 const SHUTDOWN_TICK: Duration = Duration::from_millis(100);
-const LOG_READS: usize = 64;
-const SMALLEST_PAGE_BYTES: usize = 4 << 10;
