@@ -84,7 +84,8 @@ fn a_small_change_is_pushed(host: &Host, builder: &str) {
     let note = format!("echo $1 >>{}/verbs", host.path().display());
     // With the file `fatal`, skep is killed when it has made all its tags.
     let fatal = format!("[ $1 = push -a -e {}/fatal ] && exec kill -KILL $PPID", host.path().display());
-    host.write("noting", format!("#!/bin/sh\n{note}\n{far}\n{fatal}\nexec {builder} \"$@\"\n"));
+    let record = format!("[ $1 = push ] && exec >{}/pushed", host.path().display());
+    host.write("noting", format!("#!/bin/sh\n{note}\n{far}\n{fatal}\n{record}\nexec {builder} \"$@\"\n"));
     host.sh("chmod +x noting; cp $(command -v busybox) app; head -c 40M /dev/urandom >app/large").ok();
 
     let run = |version: &str, flags: &str| {
@@ -95,17 +96,17 @@ fn a_small_change_is_pushed(host: &Host, builder: &str) {
     // Returns the digest of the image, and the commands that have read it from the engine.
     let up = |version: &str, flags: &str| {
         let report = run(version, flags).json();
-        (report["images"][0]["digest"].clone(), host.sh("sed -En '/^(push|save)$/p' verbs | uniq").ok())
+        (report["images"][0]["digest"].clone(), host.sh("sed -En '/^(push|save)$/p' verbs | sort -u").ok())
     };
     let running_version = || host.skep("exec app_web /busybox cat /version").ok();
-    assert_eq!(up("1", "").1, "save");
-    // Docker's classic store would have to compress the large layer, so it saves that layer three times.
+    // Docker also pushes the image that it saves, so that the next push skips the large layer.
+    assert_eq!(up("1", "").1, if builder == "docker" { "push\nsave" } else { "save" });
     let info = host.sh(&format!("{builder} info")).ok();
     let is_classic = builder == "docker" && !info.contains("io.containerd.snapshotter");
-    if is_classic {
-        assert_eq!([up("1a", "--dry-run").1, up("1b", "--dry-run").1], ["save", "save"]);
-    }
     assert_eq!((up("2", "").1, running_version()), ("push".to_owned(), "2".to_owned()));
+    if is_classic {
+        assert_eq!(host.sh("grep -c 'Layer already exists' pushed").ok(), "1");
+    }
 
     // The engine has pushed this layer before, but the managers lack it.
     let (unsent_digest, _) = up("3", "--dry-run");

@@ -3,10 +3,8 @@
 //! The checks come first, so that a mistake shows before a long build. The lease is taken afterwards, so that a long
 //! build blocks no other deploy.
 
-use serde_json::Value;
-
 use super::git;
-use super::images::build::{self, BuildOptions};
+use super::images::build::{self, BuildOptions, Provided};
 use super::observer::with_warnings;
 use super::options::RolloutOptions;
 use super::project::files::FileOptions;
@@ -49,8 +47,8 @@ pub struct Prepared {
     pub stack: Stack,
     /// The commit that the files were read from, if they are in a Git repository.
     pub commit: Option<GitCommit>,
-    /// A JSON object for each image that the project builds.
-    pub images: Vec<Value>,
+    /// The images that the project builds.
+    pub images: Provided,
     /// The progress of each service so far.
     pub board: Board,
     /// The harmless warnings about the files. They have not been printed.
@@ -98,7 +96,7 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
 
     let (images, board) = build_and_push(&mut context, &mut stack, &options.build, is_quiet)?;
     if let Some(inputs) = &mut stack.inputs {
-        inputs.recorded.has_built = !options.build.no_build && !images.is_empty();
+        inputs.recorded.has_built = !options.build.no_build && !images.rows.is_empty();
     }
     if options.pins_pushed_images {
         pin_pushed(&mut context, &mut stack)?;
@@ -124,14 +122,13 @@ fn convert_to_stack(
     Ok(stack)
 }
 
-/// Builds and pushes the stack's images. Returns a JSON object for each image, and the board that shows the progress of
-/// each service.
+/// Builds and pushes the stack's images. Returns them, and the board that shows the progress of each service.
 fn build_and_push(
     context: &mut CommandContext,
     stack: &mut Stack,
     options: &BuildOptions,
     is_quiet: bool,
-) -> Result<(Vec<Value>, Board), Failure> {
+) -> Result<(Provided, Board), Failure> {
     heartbeat::set_activity("looking for the images and their builder");
     let verbosity = if is_quiet {
         Verbosity::Quiet

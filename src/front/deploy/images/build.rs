@@ -9,6 +9,7 @@ use super::push::{PushedName, Pusher};
 use crate::command::context::CommandContext;
 use crate::command::error::cannot;
 use crate::command::exit::Failure;
+use crate::command::heartbeat;
 use crate::command::output::{tell, tell_json, warn};
 use crate::command::progress::Board;
 use crate::deploy::queries::{read_history, services_of, swarm};
@@ -39,6 +40,27 @@ pub struct BuildOptions {
     pub is_verbose: bool,
 }
 
+/// The images that a stack has got. Dropping this cancels what the engine still does for the next deploy.
+pub struct Provided {
+    /// A JSON object for each image.
+    pub rows: Vec<Value>,
+    busy_builder: Option<Builder>,
+}
+
+impl Provided {
+    fn new(rows: Vec<Value>, builder: Option<Builder>) -> Self {
+        Self { rows, busy_builder: builder.filter(|builder| builder.priming.is_running()) }
+    }
+
+    /// Waits until the engine is ready for the next deploy. Call this after a deploy has succeeded.
+    pub fn finish(self) {
+        if let Some(builder) = self.busy_builder {
+            heartbeat::set_activity("deployed; Docker compresses the new layers to speed up the next deploy");
+            builder.priming.wait();
+        }
+    }
+}
+
 /// The images of a stack that have the same `build`, and are therefore built once.
 struct BuildGroup {
     images: Vec<BuiltImage>,
@@ -51,13 +73,12 @@ struct BuildGroup {
 }
 
 /// Gives an image to each service of `stack` that has `build`, and puts the image's digest into the service's spec.
-/// Returns a JSON object for each image.
 pub fn provide(
     context: &mut CommandContext,
     stack: &mut Stack,
     options: &BuildOptions,
     board: &mut Board,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Provided, Failure> {
     if options.no_build {
         reuse_images(context, stack, options, board)
     } else {
@@ -65,17 +86,17 @@ pub fn provide(
     }
 }
 
-/// Builds and pushes the images of `stack`, and returns a JSON object for each image. All images are built before the
-/// first is pushed, so a build that fails changes nothing.
+/// Builds and pushes the images of `stack`. All images are built before the first is pushed, so a build that fails
+/// changes nothing.
 fn build_and_push(
     context: &mut CommandContext,
     stack: &mut Stack,
     options: &BuildOptions,
     board: &mut Board,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Provided, Failure> {
     let mut groups = group_by_build(context, stack)?;
     if groups.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Provided::new(Vec::new(), None));
     }
     choose_platforms(context, stack, &mut groups)?;
     let builder = build_all(&mut groups, &stack.name, options, board, context.out.json)?;
@@ -85,17 +106,17 @@ fn build_and_push(
         let group_rows = group.push(context, stack, &builder, options, board)?;
         rows.extend(group_rows);
     }
-    Ok(rows)
+    Ok(Provided::new(rows, Some(builder)))
 }
 
-/// Handles `--no-build`, and returns a JSON object for each image. An image that was never pushed is taken from the
-/// engine on this machine, and is pushed now. For any other image, one of its pushed versions is used.
+/// Handles `--no-build`. An image that was never pushed is taken from the engine on this machine, and is pushed now.
+/// For any other image, one of its pushed versions is used.
 fn reuse_images(
     context: &mut CommandContext,
     stack: &mut Stack,
     options: &BuildOptions,
     board: &mut Board,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Provided, Failure> {
     let mut groups = group_each_alone(context, stack)?;
     // There is a builder whenever at least one image was never pushed.
     let builder = take_existing_images(&mut groups, options)?;
@@ -109,7 +130,7 @@ fn reuse_images(
         };
         rows.extend(group_rows);
     }
-    Ok(rows)
+    Ok(Provided::new(rows, builder))
 }
 
 /// Builds the images of all `groups` in order, and returns the builder whose engine now holds those images.

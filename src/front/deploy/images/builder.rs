@@ -14,6 +14,7 @@ use std::process::{ChildStdout, Command, Output, Stdio};
 
 use serde_json::Value;
 
+use super::priming::Priming;
 use super::tags::{TemporaryTags, cache_directory};
 use crate::command::exit::Failure;
 use crate::stack::{Build, BuildOption, BuildSecret, Dockerfile};
@@ -24,7 +25,8 @@ use skep_base::sys::thread;
 use skep_base::types::Code;
 use skep_base::types::object::Sensitive;
 
-/// The program that builds images. Dropping it removes its temporary tags, and those that killed runs have left.
+/// The program that builds images. Dropping it cancels its priming, and removes its temporary tags and those that
+/// killed runs have left.
 pub struct Builder {
     program: String,
     /// Whether the commands run with `DOCKER_BUILDKIT=1`. Docker 20.10 needs that variable to use BuildKit. Later
@@ -33,6 +35,7 @@ pub struct Builder {
     /// The flags that `build --help` lists.
     flags: BTreeSet<String>,
     pub temporary_tags: TemporaryTags,
+    pub priming: Priming,
 }
 
 /// An image in the local engine.
@@ -95,6 +98,7 @@ impl Builder {
             asks_for_buildkit: false,
             flags: BTreeSet::new(),
             temporary_tags: TemporaryTags::default(),
+            priming: Priming::default(),
         };
         // `version` fails if the program cannot reach its engine.
         builder.output_of(&["version"])?;
@@ -362,6 +366,8 @@ impl LocalImage {
 
 impl Drop for Builder {
     fn drop(&mut self) {
+        // A push that ended after the removal of its tag would leave a reference to its digest in the engine.
+        self.priming.cancel();
         self.temporary_tags.remove_all(&mut |tags| {
             let mut arguments = vec!["rmi"];
             arguments.extend(tags.iter().map(String::as_str));

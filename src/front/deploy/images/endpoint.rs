@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -26,6 +27,10 @@ pub struct Endpoint {
     listener: TcpListener,
     pub port: u16,
     pub state: Mutex<State>,
+    /// Whether the registry claims to have every blob, and keeps no upload.
+    pub discards: bool,
+    /// Another thread sets this to make [`Self::serve`] fail.
+    pub is_cancelled: Arc<AtomicBool>,
 }
 
 /// What the registry tells the engine, and what it has got.
@@ -52,7 +57,7 @@ impl Endpoint {
         let listener = bind(preferred_port).or_else(|_| bind(0))?;
         listener.set_nonblocking(true)?;
         let port = listener.local_addr()?.port();
-        Ok(Self { listener, port, state: Mutex::default() })
+        Ok(Self { listener, port, state: Mutex::default(), discards: false, is_cancelled: Arc::default() })
     }
 
     /// Runs `command`, and answers requests until it ends. Fails if the command or a request fails, or if the engine
@@ -66,6 +71,7 @@ impl Endpoint {
         let result = self.serve_until(patience, &mut || match child.try_wait()? {
             Some(status) if status.success() => Ok(true),
             Some(status) => Err(io::Error::other(status.to_string())),
+            None if self.is_cancelled.load(Ordering::Relaxed) => Err(io::ErrorKind::Interrupted.into()),
             None => Ok(false),
         });
         // These fail only if the command has ended already.
@@ -158,6 +164,7 @@ impl Endpoint {
         let response = match (request.method.as_str(), &parts[..]) {
             ("GET", ["v1", "_ping" | "search"]) => return Ok((Response::new(200), r#"{"results":[]}"#)),
             ("GET", ["v2"]) => Response::new(200),
+            (_, ["v2", REPOSITORY, "blobs", name, ..]) if self.discards => discard(request, name, &mut body)?,
             ("HEAD", ["v2", REPOSITORY, "blobs", digest]) => lock(&self.state).answer_for_blob(request, digest),
             ("POST", ["v2", REPOSITORY, "blobs", "uploads"]) => lock(&self.state).start_upload()?,
             ("PATCH" | "PUT", ["v2", REPOSITORY, "blobs", "uploads", _]) => self.continue_upload(request, &mut body)?,
@@ -224,6 +231,20 @@ impl State {
     }
 }
 
+/// Answers a request for a blob as a registry that has every blob, and keeps no upload. `name` follows `blobs/` in the path.
+fn discard(request: &Request, name: &str, body: &mut dyn io::Read) -> io::Result<Response> {
+    io::copy(body, &mut io::sink())?;
+    // The engine only copies the sizes into its manifest, which nobody reads.
+    Ok(match request.method.as_str() {
+        "HEAD" => Response::new(200).with("Content-Length", 1).with(DIGEST_HEADER, name),
+        "POST" | "PATCH" => {
+            Response::new(202).with("Location", format!("/v2/{REPOSITORY}/blobs/uploads/0")).with("Range", "0-0")
+        }
+        "PUT" => Response::new(201),
+        _ => Response::new(404),
+    })
+}
+
 /// Returns the user who owns the other end of a connection on the loopback, from sock_diag(7).
 #[cfg(node)]
 fn peer_user(stream: &TcpStream) -> Option<u32> {
@@ -256,6 +277,8 @@ fn peer_user(_: &TcpStream) -> Option<u32> {
 
 /// The one repository of the registry.
 pub const REPOSITORY: &str = "skep";
+/// A push may wait for a credential helper that prompts, or behind other pushes. `save` waits for neither.
+pub const PUSH_PATIENCE: Duration = Duration::from_secs(60);
 const DIGEST_HEADER: &str = "Docker-Content-Digest";
 /// The first byte of a TLS connection (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;

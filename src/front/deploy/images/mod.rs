@@ -9,9 +9,10 @@
 //! | `resolve` | decides which tags of a stack are resolved, and reads what the new images declare |
 //! | `upload` | sends the blobs of an image to the managers |
 //! | `tags` | lists the temporary tags of a run, and finds those that a killed run has left |
+//! | `endpoint` | a registry on the loopback, to which the engine pushes |
+//! | `priming` | has Docker push a saved image in the background, so that its next push is fast |
 //! | `builder` | runs `docker` or `podman` |
 //! | `cost` | estimates whether a push reads an image faster than `save` |
-//! | `endpoint` | a registry on the loopback, to which the engine pushes |
 //! | `receive` | gets only the new layers of an image from the engine, where that is possible and pays |
 //! | `push` | brings one built image to the managers, unless they have it |
 //! | `build` | decides which images are built and for which platforms, and builds and pushes them |
@@ -22,6 +23,7 @@ mod cost;
 pub mod credentials;
 mod endpoint;
 pub mod pin;
+mod priming;
 mod push;
 mod receive;
 pub mod resolve;

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::builder::{Builder, LocalImage};
-use super::cost::{Waits, waits_after};
 use super::receive::Receiver;
 use super::tags::cache_directory;
 use super::upload::{offer, send};
@@ -64,8 +63,6 @@ struct PushCache {
     /// The port to which the engine has last pushed the image, or 0.
     #[serde(default)]
     port: u16,
-    #[serde(default)]
-    waits: Waits,
 }
 
 /// The images of one build, as they were read from the engine.
@@ -139,12 +136,10 @@ impl Pusher<'_> {
         let mut cache = PushCache::default();
         let mut versions = vec![];
         let mut fingerprints = vec![];
-        let waits = &last_cache.waits;
-        let mut receiver = Receiver { builder: self.builder, known: skipped, waits, port: last_cache.port };
+        let mut receiver =
+            Receiver { builder: self.builder, known: skipped, is_dry_run: self.is_dry_run, port: last_cache.port };
         for image in images {
-            let received = receiver.receive(image, &mut saved);
-            cache.waits.extend(waits_after(image, received.is_some(), waits));
-            let Built { version, fingerprint, layers } = match received {
+            let Built { version, fingerprint, layers } = match receiver.receive(image, &mut saved) {
                 Some(built) => built,
                 None => self.builder.save(&image.tag, |archive| saved.add_built(archive, skipped))?,
             };

@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use super::builder::{Builder, LocalImage};
-use super::cost::{Waits, is_push_faster};
-use super::endpoint::{Endpoint, REPOSITORY};
+use super::cost::{PUSH_OVERHEAD_BYTES, is_push_faster};
+use super::endpoint::{Endpoint, PUSH_PATIENCE, REPOSITORY};
 use skep_base::image::digest::Digest;
 use skep_base::image::saved::{Built, KnownLayers, Saved};
 use skep_base::sys::error::describe;
@@ -21,9 +21,9 @@ pub struct Receiver<'a> {
     pub builder: &'a Builder,
     /// The layers that the managers have.
     pub known: &'a KnownLayers,
-    pub waits: &'a Waits,
-    /// The port of the last endpoint, or 0. It is used again because Docker's classic store remembers each layer by the
-    /// registry's address. For a new address, Docker would send the layers of up to 10 MB again.
+    pub is_dry_run: bool,
+    /// The port of the last endpoint, or 0. It is used again because Docker's classic store remembers only 50
+    /// repositories for each layer (moby's `maxMetadata`). New addresses would displace the user's registries.
     pub port: u16,
 }
 
@@ -31,15 +31,45 @@ impl Receiver<'_> {
     /// Adds `image` to `saved`, without its known layers. Returns `None` if the image must be saved instead.
     pub fn receive(&mut self, image: &LocalImage, saved: &mut Saved) -> Option<Built> {
         // On other systems than Linux, the engine runs in a virtual machine.
-        if !cfg!(node) || !is_push_faster(image, self.builder.is_podman(), self.known, self.waits) {
+        if !cfg!(node) {
             return None;
         }
-        let result = self.try_receive(image, saved);
-        result.inspect_err(|why| debug!("the engine saves {}, because it cannot push it: {why}", image.tag)).ok()
+        if is_push_faster(image, self.builder.is_podman(), self.known) {
+            let result = self.try_receive(image, saved);
+            return result
+                .inspect_err(|why| debug!("the engine saves {}, because it cannot push it: {why}", image.tag))
+                .ok();
+        }
+        if self.is_worth_priming(image)
+            && let Err(why) = self.prime(image)
+        {
+            debug!("the engine cannot push {}: {why}", image.tag);
+        }
+        None
     }
 
     fn try_receive(&mut self, image: &LocalImage, saved: &mut Saved) -> Result<Built, String> {
         let id = Digest::parse(&image.id)?;
+        let (endpoint, tag) = self.open_endpoint(image)?;
+        self.push(&endpoint, &tag, &id, image)?;
+        saved.add_received(&lock(&endpoint.state).received, &id, self.known)
+    }
+
+    /// Returns whether the next deploy may gain if the engine pushes `image` now. Podman skips known layers without
+    /// that, and the engine of a CI job seldom sees another deploy.
+    fn is_worth_priming(&self, image: &LocalImage) -> bool {
+        let is_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+        image.size_bytes >= PUSH_OVERHEAD_BYTES && !self.is_dry_run && !self.builder.is_podman() && !is_ci
+    }
+
+    fn prime(&mut self, image: &LocalImage) -> Result<(), String> {
+        let (endpoint, tag) = self.open_endpoint(image)?;
+        let push = self.builder.registry_command("push", &tag);
+        self.builder.priming.start(endpoint, push).map_err(|error| describe(&error))
+    }
+
+    /// Returns an endpoint that the engine reaches, and the tag under which the engine pushes `image` to it.
+    fn open_endpoint(&mut self, image: &LocalImage) -> Result<(Endpoint, String), String> {
         let endpoint = Endpoint::open(self.port).map_err(|error| describe(&error))?;
         self.port = endpoint.port;
         let repository = format!("127.0.0.1:{}/{REPOSITORY}", endpoint.port);
@@ -52,8 +82,7 @@ impl Receiver<'_> {
 
         let tag = self.builder.temporary_tags.add(&repository);
         self.builder.add_tag(image, &tag).map_err(|_| "it refuses the tag")?;
-        self.push(&endpoint, &tag, &id, image)?;
-        saved.add_received(&lock(&endpoint.state).received, &id, self.known)
+        Ok((endpoint, tag))
     }
 
     /// Has the engine push `tag`, until the endpoint has every blob of the image that is not known.
@@ -85,5 +114,3 @@ impl Receiver<'_> {
 
 /// An engine with another loopback is refused at once. This limit is for one whose firewall drops the connection.
 const SEARCH_PATIENCE: Duration = Duration::from_secs(3);
-/// A push may wait for a credential helper that prompts, or behind other pushes. `save` waits for neither.
-const PUSH_PATIENCE: Duration = Duration::from_secs(60);

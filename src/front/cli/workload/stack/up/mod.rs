@@ -104,8 +104,9 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
     let mut view = UpView::new(args, &stack.name, board, remarks);
     let deploy_result = rollout::deploy(&mut context, &mut stack, &options.rollout, commit, &mut view);
     // The view is finished after a failed deploy too, because it holds back output that may explain the failure.
-    view.finish(&mut context, &mut stack, &images, &deploy_result)?;
+    view.finish(&mut context, &mut stack, &images.rows, &deploy_result)?;
     deploy_result?;
+    images.finish();
     Ok(Exit::Done)
 }
 
