@@ -3,53 +3,60 @@
 
 use std::time::Duration;
 
-use crate::frame::{Host, Image, Lan, REGISTRY, Runtime, run_alone};
-use crate::needs;
+use crate::frame::{Host, IMAGE, Image, Lan, REGISTRY, Runtime, run_alone};
 
-/// The small image has PostgreSQL below one small layer. The large image also has a layer of random bytes.
+/// The image has a layer of random bytes, which the engine has never pushed, below one small layer.
+#[test]
+#[ignore = "a measurement"]
+fn of_five_deploys_of_a_large_image() {
+    run_alone();
+    let Some(lan) = Lan::start_with(&["docker", "dockerd"]) else { return };
+    let laptop = laptop(&lan);
+    let node = lan.host("builtin");
+    node.start_node("--containers builtin");
+
+    let size_mb: u64 = std::env::var("SKEP_LARGE_IMAGE_MB").map_or(1000, |text| text.parse().unwrap());
+    laptop.write("large/Dockerfile", format!("FROM {IMAGE}\nRUN head -c {size_mb}000000 /dev/urandom >/filling\n"));
+    laptop.docker("build -q --network none -t large large").ok();
+    let project = Project::new(&laptop, &node, "large", "large");
+    let times: Vec<f64> = (0..ROUNDS).map(|round| project.change(round)).collect();
+    let save_s = project.time(&format!("docker save {REGISTRY}/{} | wc -c", project.name));
+    println!("{size_mb} MB: deploys 1 to {ROUNDS} {times:.2?} s, docker save {save_s:.2} s");
+}
+
+/// The image has PostgreSQL below one small layer. The first deploy sends all of it, and does not count.
 #[test]
 #[ignore = "a measurement"]
 fn of_an_unchanged_project_and_of_one_small_layer() {
     run_alone();
-    let Some(lan) = ["docker", "dockerd"].into_iter().all(needs::tool).then(Lan::start).flatten() else { return };
+    let Some(lan) = Lan::start_with(&["docker", "dockerd"]) else { return };
     let Some(base) = Image::postgres().map(|image| image.push(&lan, "postgres:latest")) else { return };
-    let [mut laptop, swarm, engine] = ["laptop", "swarm", "engine"].map(|name| lan.host_with(name, Runtime::Runc));
+    let laptop = laptop(&lan);
+    let [swarm, engine] = ["swarm", "engine"].map(|name| lan.host_with(name, Runtime::Runc));
     let builtin = lan.host("builtin");
-    laptop.patience = Duration::from_secs(600);
-    laptop.start_engine();
     builtin.start_node("--containers builtin");
     engine.start_engine();
     engine.start_node("--engine-socket /run/docker.sock");
 
-    let large_mb: u64 = std::env::var("SKEP_LARGE_IMAGE_MB").map_or(1000, |text| text.parse().unwrap());
-    laptop.write("large/Dockerfile", format!("FROM {base}\nCOPY filling /\n"));
-    laptop.sh(&format!("head -c {}MB /dev/urandom >large/filling", large_mb - SMALL_IMAGE_MB)).ok();
-    laptop.sh("docker build -q -t large large; rm large/filling").ok();
-
     for node in [&builtin, &engine] {
-        let small = Project::new(&laptop, node, "small", &base);
-        let large = Project::new(&laptop, node, "large", "large");
-        let mut small_times = Vec::new();
-        let mut large_times = Vec::new();
-        for round in 0..FIRST_ROUNDS + ROUNDS {
-            small_times.push(small.change(round));
-            large_times.push(large.change(round));
-        }
-        let small_s = median(&mut small_times[FIRST_ROUNDS..]);
-        let large_s = median(&mut large_times[FIRST_ROUNDS..]);
-        println!(
-            "{}, median of {ROUNDS}: {SMALL_IMAGE_MB} MB {small_s:.2} s, {large_mb} MB {large_s:.2} s, ratio {:.2}",
-            node.name,
-            large_s / small_s
-        );
-        large.read_new_layer(large_mb / 3);
+        let project = Project::new(&laptop, node, "small", &base);
+        let mut times: Vec<f64> = (0..=ROUNDS).map(|round| project.change(round)).collect();
+        let unchanged_s = project.change(ROUNDS);
+        println!("{}, median of {ROUNDS}: {:.2} s; unchanged {unchanged_s:.2} s", node.name, median(&mut times[1..]));
     }
 
     swarm.start_engine_with(&format!("-H unix:///run/docker.sock -H tcp://{}:2375 --tls=false", swarm.address));
     swarm.docker(&format!("swarm init --advertise-addr {}", swarm.address)).ok();
     let project = Project::new(&laptop, &builtin, "app", &base);
     let mut times: Vec<f64> = (0..=ROUNDS).map(|round| project.change_with_docker(&swarm, round)).collect();
-    println!("docker push and stack deploy, median of {ROUNDS}: {SMALL_IMAGE_MB} MB {:.2} s", median(&mut times[1..]));
+    println!("docker push and stack deploy, median of {ROUNDS}: {:.2} s", median(&mut times[1..]));
+}
+
+fn laptop(lan: &Lan) -> Host {
+    let mut laptop = lan.host_with("laptop", Runtime::Runc);
+    laptop.patience = Duration::from_secs(600);
+    laptop.start_engine();
+    laptop
 }
 
 /// A project on the laptop, with one service for `node`.
@@ -70,30 +77,14 @@ impl<'a> Project<'a> {
         Self { laptop, node, name }
     }
 
-    /// Deploys a new top layer, and returns the seconds that `skep up` takes beside the build. The image is built first,
-    /// so that `skep up` finds the build in the cache.
+    /// Deploys the top layer of `round`, and returns the seconds that `skep up` takes beside the build. The image is built
+    /// first, so that `skep up` finds the build in the cache.
     fn change(&self, round: usize) -> f64 {
         self.build(round);
         let cached_s = self.build(round);
         let changed_s = self.time("skep up") - cached_s;
-        let unchanged_s = self.time("skep up") - cached_s;
         self.expect_version(self.node, round);
-        println!(
-            "{}, round {round}: beside a build of {cached_s:.2} s, unchanged {unchanged_s:.2} s, changed {changed_s:.2} s",
-            self.name
-        );
         changed_s
-    }
-
-    /// Prints how long `skep up` takes to read an image with a large new layer. A dry run reads it, and sends nothing.
-    fn read_new_layer(&self, size_mb: u64) {
-        let image = format!("{REGISTRY}/{}", self.name);
-        let build = format!("docker build -q -t {image} .");
-        self.time(&format!("head -c {size_mb}MB /dev/urandom >version; {build}"));
-        let cached_s = self.time(&build);
-        let read_s = self.time("skep up --dry-run") - cached_s;
-        let save_s = self.time(&format!("docker save {image} | wc -c"));
-        println!("{}, a new layer of {size_mb} MB: read in {read_s:.2} s, docker save {save_s:.2} s", self.name);
     }
 
     /// Deploys a new top layer to Docker Swarm, and returns the seconds that this takes after the build.
@@ -139,8 +130,4 @@ fn median(times: &mut [f64]) -> f64 {
     times[times.len() / 2]
 }
 
-const SMALL_IMAGE_MB: u64 = 76;
-/// These rounds do not count. The first sends the whole image. Docker's classic store saves the image in the first three,
-/// and in the fourth compresses the layers that it has never pushed.
-const FIRST_ROUNDS: usize = 4;
 const ROUNDS: usize = 5;
