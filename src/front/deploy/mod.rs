@@ -85,7 +85,7 @@ mod saving;
 pub mod sites;
 pub mod start_stop;
 pub mod tools;
-mod unloaded;
+pub mod unloaded;
 mod untouched;
 pub mod variables;
 pub mod wait;

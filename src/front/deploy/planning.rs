@@ -56,7 +56,7 @@ pub fn make_plan(
         tell(&clean(&describe_inputs(inputs, &plan)));
     }
     mounts::review(json, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
-    unloaded::review(context, &stack.name, &plan, &history).map_err(ClientError::Refused)?;
+    plan.awaits_dump = unloaded::review(context, &stack.name, &plan, &history).map_err(ClientError::Refused)?;
     backups::warn_of_empty_volumes(context, &stack.name, &plan);
     confirm_losses(context, stack, &plan, &history, options)?;
     warn_of_unpinned_volumes(json, &plan);

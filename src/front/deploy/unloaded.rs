@@ -1,73 +1,120 @@
 //! Tells a deploy of the volumes that a restore has emptied, and whose dumps it has not loaded.
 //!
-//! A deploy that runs a job is refused. Any other gets a warning, because loading the dump may need that very deploy.
-//! If the state of backups cannot be read, as by a deployer, only the database's isolation keeps its clients away.
+//! A deploy that runs a job is refused. Any other is carried out, because loading the dump may need that very deploy.
+//! `skep up` then fails at its end, and undoes nothing.
+//!
+//! If the state of backups cannot be read, only the database's isolation keeps its clients away.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use super::queries::services_of;
+use super::queries::{read_history, services_of};
 use crate::command::context::CommandContext;
+use crate::command::error::{CommandError, ServiceFailure};
 use crate::command::escape::clean;
 use crate::command::output::warn;
-use crate::stack::{DeployPlan, name_list};
+use crate::stack::{DeployPlan, MountRow, name_list};
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::revision::StackHistory;
 use skep_base::types::workload::volumes::{Claim, is_name, path_name};
 use skep_base::types::{Code, Status};
 use skep_manager::volumes;
 
-/// Warns of each volume of the stack that awaits its dump. Fails if there is one, and the plan runs a job.
-pub fn review(
+/// Warns of each volume of the stack that awaits its dump, and returns whether there is one. Fails instead if the plan
+/// runs a job.
+pub(super) fn review(
     context: &mut CommandContext,
     stack: &str,
     plan: &DeployPlan,
     history: &StackHistory,
-) -> Result<(), Status> {
+) -> Result<bool, Status> {
     let job = plan.steps.iter().find(|step| step.job.as_ref().is_some_and(|job| job.runs_now));
-    if plan.is_of_deployer || (job.is_none() && plan.storage.rows.is_empty()) {
-        return Ok(());
+    if job.is_none() && plan.storage.rows.is_empty() {
+        return Ok(false);
     }
-    let unloaded = find(context, stack, plan).unwrap_or_default();
+    if plan.is_of_deployer && !context.swarm_has_level(DEPLOYER_LEVEL).unwrap_or(false) {
+        return Ok(false);
+    }
+    let unloaded = find(context, stack, &plan.storage.rows).unwrap_or_default();
     if let Some(warning) = judge(&unloaded, history, job.map(|step| step.name.as_str()))? {
         warn(context.out.json, &clean(&warning));
     }
-    Ok(())
+    Ok(!unloaded.is_empty())
+}
+
+/// Fails if a volume of the deployed stack still awaits its dump. The restore may have ended during the deploy.
+pub fn check_loaded(context: &mut CommandContext, stack: &str) -> Result<(), CommandError> {
+    let unloaded = find(context, stack, &[]).unwrap_or_default();
+    let Some(first) = unloaded.first() else { return Ok(()) };
+    let (why, hint) = explain(&unloaded, &read_history(context, stack).unwrap_or_default());
+    Err(CommandError::ServiceFailed(ServiceFailure {
+        service: first.service.clone(),
+        reason: why,
+        task: None,
+        log: Vec::new(),
+        hint: Some(format!("the deploy stays, and an admin must load the dump: {hint}")),
+    }))
 }
 
 /// A volume or path that awaits a dump.
 struct Unloaded {
     name: String,
+    /// A service that mounts it.
+    service: String,
     snapshot: String,
     load_command: String,
 }
 
-/// Returns what awaits a dump among the mounts of the plan and of the stack's services, or `None` if a read fails.
-fn find(context: &mut CommandContext, stack: &str, plan: &DeployPlan) -> Option<Vec<Unloaded>> {
-    let mut unloaded = Vec::new();
+/// Returns what awaits a dump among the `planned` mounts and those of the stack's services, or `None` if a read fails.
+fn find(context: &mut CommandContext, stack: &str, planned: &[MountRow]) -> Option<Vec<Unloaded>> {
+    let mut awaited = Vec::new();
     for record in context.client.records::<BackupState>("", false, context.timeout).ok()? {
         let state = record.value;
         let (Some(empty_from), Some(dump)) = (state.awaits_load_from, &state.awaited_dump) else { continue };
         let claim = context.client.record::<Claim>(&dump.name, false, context.timeout).ok()?;
         // Until the restore is committed, the volume has its former data.
         if claim.is_some_and(|claim| !claim.value.is_place() && claim.value.generation >= empty_from) {
-            let load_command = state.load_command(&dump.name);
-            unloaded.push(Unloaded { name: dump.name.clone(), snapshot: dump.snapshot.clone(), load_command });
+            awaited.push((dump.clone(), state.load_command(&dump.name)));
         }
     }
-    if !unloaded.is_empty() {
-        let services = services_of(context, Some(stack)).ok()?;
-        let mut own: BTreeSet<_> = services.iter().flat_map(|summary| volumes::all_names(&summary.service)).collect();
-        for mount in &plan.storage.rows {
-            own.insert(if is_name(&mount.source) { mount.source.clone() } else { path_name(stack, &mount.source) });
+    if awaited.is_empty() {
+        return Some(Vec::new());
+    }
+
+    let mut service_by_volume = BTreeMap::new();
+    for summary in services_of(context, Some(stack)).ok()? {
+        for name in volumes::all_names(&summary.service) {
+            service_by_volume.insert(name, summary.service.spec.annotations.name.clone());
         }
-        unloaded.retain(|volume| own.contains(&volume.name));
+    }
+    for mount in planned {
+        let name = if is_name(&mount.source) { mount.source.clone() } else { path_name(stack, &mount.source) };
+        service_by_volume.insert(name, mount.service.clone());
+    }
+    let mut unloaded = Vec::new();
+    for (dump, load_command) in awaited {
+        if let Some(service) = service_by_volume.remove(&dump.name) {
+            unloaded.push(Unloaded { name: dump.name, service, snapshot: dump.snapshot, load_command });
+        }
     }
     Some(unloaded)
 }
 
 /// Returns the warning about `unloaded`, or the refusal if the deploy runs `job`.
 fn judge(unloaded: &[Unloaded], history: &StackHistory, job: Option<&str>) -> Result<Option<String>, Status> {
-    let Some(first) = unloaded.first() else { return Ok(None) };
+    if unloaded.is_empty() {
+        return Ok(None);
+    }
+    let (why, hint) = explain(unloaded, history);
+    match job {
+        Some(job) => Err(Status::new(Code::FailedPrecondition, format!("{why}, so {job} must not run"))
+            .with_hint(format!("{hint}; `skep up --only SERVICE` deploys a database alone"))),
+        None => Ok(Some(format!("{why}; {hint}"))),
+    }
+}
+
+/// Returns what is wrong, and the commands that mend it. `unloaded` is not empty.
+fn explain(unloaded: &[Unloaded], history: &StackHistory) -> (String, String) {
+    let first = &unloaded[0];
     let names = name_list(unloaded.iter().map(|volume| &volume.name));
     let why = format!("an unfinished restore has left {names} EMPTY or partly filled, and cut off from clients");
     let commands = unloaded.iter().map(|volume| format!("`{}`", volume.load_command)).collect::<Vec<_>>().join(" and ");
@@ -78,12 +125,11 @@ fn judge(unloaded: &[Unloaded], history: &StackHistory, job: Option<&str>) -> Re
         ),
         None => format!("finish it with {commands}"),
     };
-    match job {
-        Some(job) => Err(Status::new(Code::FailedPrecondition, format!("{why}, so {job} must not run"))
-            .with_hint(format!("{hint}; `skep up --only SERVICE` deploys a database alone"))),
-        None => Ok(Some(format!("{why}; {hint}"))),
-    }
+    (why, hint)
 }
+
+/// From this feature level, a deployer may read which of its volumes await a dump. Before, the read is a logged denial.
+const DEPLOYER_LEVEL: u32 = 7;
 
 #[cfg(test)]
 mod tests {
@@ -92,7 +138,12 @@ mod tests {
 
     #[test]
     fn an_unfinished_restore_is_named_with_its_command_and_lets_no_job_run() {
-        let unloaded = [Unloaded { name: "pg".to_owned(), snapshot: "c8".to_owned(), load_command: "load".to_owned() }];
+        let unloaded = [Unloaded {
+            name: "pg".to_owned(),
+            service: "db".to_owned(),
+            snapshot: "c8".to_owned(),
+            load_command: "load".to_owned(),
+        }];
         let mut history = StackHistory { stack: "shop".to_owned(), ..StackHistory::default() };
         assert!(judge(&[], &history, Some("migrate")).unwrap().is_none());
         assert!(judge(&unloaded, &history, Some("migrate")).unwrap_err().message.contains("migrate must not run"));

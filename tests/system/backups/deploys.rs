@@ -72,6 +72,33 @@ fn a_deployer_saves_but_does_not_restore_and_a_failure_changes_nothing() {
     assert!(replaced.contains("/repository END"), "{replaced}");
 }
 
+#[test]
+#[ignore = "slow"]
+fn no_deploy_succeeds_until_an_interrupted_restore_is_finished() {
+    let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
+    let m = lan.host("m");
+    m.start_node("--containers builtin");
+    // The load hangs in version 1, so only a deploy lets the restore succeed.
+    let load = "'[ $$V = 2 ] || { touch /data/loading; sleep 1000; }; cat >/data/rows'";
+    m.write("compose.yaml", "name: shop".to_owned() + &UNLOADABLE.replace("IMAGE", IMAGE).replace("\"false\"", load));
+    let sh = |line: &str| m.sh_within(PATIENCE, line);
+    sh("V=1 skep up; skep user add ci --role deployer --stack shop >ci").ok();
+    in_db(&m, "echo saved >/data/rows");
+    sh("skep backup enable --schedule @weekly $PWD/repository --key-file key; skep backup now shop_data").ok();
+    m.spawn("restore", "skep volume restore --yes shop_data");
+    m.until("skep exec shop_db.1 test -e /data/loading");
+    m.kill("restore", "KILL");
+
+    let as_deployer = "env -u SKEP_DATA_DIR SKEP_CONTEXT=$(cat ci) V=2 skep up";
+    for up in [as_deployer, "V=2 skep up"] {
+        let said = sh(up).refused_with_hint(7, &["shop_data EMPTY", "`skep volume restore shop_data --at "]);
+        println!("{said}");
+    }
+    sh("skep volume restore --yes shop_data").ok();
+    sh(as_deployer).ok();
+    assert_eq!(in_db(&m, "cat /data/rows"), "saved");
+}
+
 #[track_caller]
 fn in_db(manager: &Host, script: &str) -> String {
     manager.skep(&format!("exec shop_db.1 sh -c '{script}'")).ok()

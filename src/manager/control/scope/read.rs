@@ -15,7 +15,8 @@ use skep_base::types::preview::Preview;
 use skep_base::types::receiver::{Delivery, Receiver, Silence, SilenceScope};
 use skep_base::types::record::{Keys, Record, RecordRead};
 use skep_base::types::user::User;
-use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::backup::repository::GoodCopy;
+use skep_base::types::workload::backup::{BackupState, Standby};
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::https::HttpsSettings;
@@ -245,6 +246,11 @@ impl Scope {
                 let has_claim = self.claims(state);
                 Ok(retain(page, |claim: Claim| has_claim(&claim.name)))
             }
+            BackupState::KIND => {
+                let has_claim = self.claims(state);
+                let awaits_dump = |known: BackupState| known.awaited_dump.is_some_and(|dump| has_claim(&dump.name));
+                Ok(rewrite(retain(page, awaits_dump), reduce_to_awaited_dump))
+            }
             ProtectedStack::KIND => Ok(retain(page, |protected: ProtectedStack| self.has_stack(&protected.stack))),
             PushedImage::KIND => Ok(retain(page, |image: PushedImage| self.owns_image(&image.name))),
             Preview::KIND => {
@@ -398,6 +404,14 @@ fn rewrite<R: Record + Default>(mut page: RecordPage, change: impl Fn(&mut R)) -
         item.value = record.to_json();
     }
     page
+}
+
+/// Keeps what a deploy must know of an unfinished restore. `skep service why` tells a deployer the same.
+fn reduce_to_awaited_dump(known: &mut BackupState) {
+    let BackupState { part, awaits_load_from, awaited_dump, awaited_source, .. } = std::mem::take(known);
+    let awaited_dump =
+        awaited_dump.map(|dump| GoodCopy { name: dump.name, snapshot: dump.snapshot, ..GoodCopy::default() });
+    *known = BackupState { part, awaits_load_from, awaited_dump, awaited_source, ..BackupState::default() };
 }
 
 /// The kinds of record that belong to the whole swarm, and that every deployer may read.

@@ -18,8 +18,8 @@ use crate::deploy::images::build::BuildOptions;
 use crate::deploy::options::RolloutOptions;
 use crate::deploy::prepare::{self, Prepared, UpOptions};
 use crate::deploy::project::files::FileOptions;
-use crate::deploy::rollout;
 use crate::deploy::wait::WaitOptions;
+use crate::deploy::{rollout, unloaded};
 
 #[derive(Clone, Debug, Args)]
 pub struct UpArgs {
@@ -103,9 +103,13 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
         prepare::for_up(common, out, args.files(), &options)?;
     let mut view = UpView::new(args, &stack.name, board, remarks);
     let deploy_result = rollout::deploy(&mut context, &mut stack, &options.rollout, commit, &mut view);
+    let awaited_dump = view.awaits_dump;
     // The view is finished after a failed deploy too, because it holds back output that may explain the failure.
     view.finish(&mut context, &mut stack, &images.rows, &deploy_result)?;
     deploy_result?;
+    if awaited_dump && !args.dry_run {
+        unloaded::check_loaded(&mut context, &stack.name)?;
+    }
     images.finish();
     Ok(Exit::Done)
 }

@@ -37,6 +37,8 @@ pub struct UpView<'a> {
     /// entry nodes and for certificates.
     may_change_routes: bool,
     mounts: Vec<MountRow>,
+    /// Whether the plan has met an unfinished restore.
+    pub awaits_dump: bool,
     /// The revision that the stack returns to, once the deploy has failed and its rollback has begun.
     rollback_to: Option<u64>,
     /// The harmless warnings that have not been printed.
@@ -55,6 +57,7 @@ impl<'a> UpView<'a> {
             has_changes: false,
             may_change_routes: false,
             mounts: Vec::new(),
+            awaits_dump: false,
             rollback_to: None,
             remarks,
         }
@@ -168,6 +171,7 @@ impl Observer for UpView<'_> {
         // The result describes the plan of the deploy, so the plan of a later rollback must not replace it.
         let is_rollback = self.rollback_to.is_some();
         if !is_rollback {
+            self.awaits_dump = plan.awaits_dump;
             self.mounts.clone_from(&plan.storage.rows);
             self.has_changes = plan.steps.iter().any(|step| step.action() != Action::Keep);
         }
