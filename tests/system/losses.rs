@@ -28,6 +28,8 @@ fn a_protected_stack_asks_before_it_loses_something() {
         ("skep down", "cannot stop"),
         ("skep stack stop", "cannot stop"),
         ("skep stack rm shop", "cannot remove"),
+        ("skep stop web", "cannot stop shop_web"),
+        ("skep service rm shop_web", "cannot remove shop_web"),
         ("KEY= skep up", "the value of KEY"),
         ("ROUTE=a.test:80 skep up", "allow="),
         ("skep service update --label-add skep.route=a.test:80 web", "allow="),
@@ -35,7 +37,11 @@ fn a_protected_stack_asks_before_it_loses_something() {
     ] {
         run(script).refused_with_hint(3, &["is protected", reason, "--yes"]);
     }
-    run("skep stack rollback && skep down --yes && skep up --yes && skep stack protect --off").ok();
+    let job = "--name shop_job --mode replicated-job --label com.docker.stack.namespace=shop --stop-signal KILL";
+    run(&format!("skep service create -d {job} {IMAGE} sleep 1000 && skep stop job")).ok();
+    run("skep service rm --yes shop_job").ok();
+    run("skep stack rollback && skep stop --yes web && skep down --yes && skep up --yes && skep stack protect --off")
+        .ok();
     assert!(run("KEY= skep up 2>&1").ok().contains("the value of KEY; after `skep stack protect`"));
     run("skep stack rm shop").ok();
 }

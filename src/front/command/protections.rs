@@ -6,10 +6,14 @@
 use std::io::{IsTerminal as _, stderr, stdin};
 
 use super::context::CommandContext;
+use super::error::cannot;
+use super::exit::Failure;
 use super::output::warn;
 use super::question::ask;
-use crate::stack::{Loss, LossKind};
+use crate::stack::{Loss, LossKind, NAMESPACE_LABEL, name_list};
+use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::https::route::protection;
+use skep_base::types::workload::one_off::is_run_only;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::{Code, Status};
 use skep_transport::client::ClientError;
@@ -55,6 +59,27 @@ pub(crate) fn protected_stacks(context: &mut CommandContext) -> Result<Vec<Strin
 
 pub(crate) fn is_protected(context: &mut CommandContext, stack: &str) -> Result<bool, ClientError> {
     Ok(protected_stacks(context)?.iter().any(|name| name == stack))
+}
+
+/// Asks before a command does `verb` to services of the `protected` stacks. A tool of `skep service run` is exempt.
+pub(crate) fn confirm_services(
+    json: bool,
+    verb: &str,
+    services: &[ServiceSpec],
+    protected: &[String],
+) -> Result<(), Failure> {
+    for stack in protected {
+        let is_guarded =
+            |spec: &&ServiceSpec| spec.annotations.labels.get(NAMESPACE_LABEL) == Some(stack) && !is_run_only(spec);
+        let names = name_list(services.iter().filter(is_guarded).map(|spec| &spec.annotations.name));
+        let question = format!("The stack {stack} is protected. Do you want to {verb} {names}?");
+        if !names.is_empty() && ask(&question, false, json, stdin().lock()).is_err() {
+            let why = format!("the stack {stack} is protected, and this was not confirmed");
+            let refusal = Failure::refused(Code::FailedPrecondition, why);
+            return Err(cannot(verb, &names)(refusal.with_hint("if you mean this stack, add --yes")));
+        }
+    }
+    Ok(())
 }
 
 /// Calls [`confirm_losses`] for the protections that routes lose.

@@ -77,6 +77,9 @@ pub enum ServiceCommand {
         /// Names, ids, or unambiguous prefixes of ids
         #[arg(value_name = "SERVICE", required = true)]
         services: Vec<String>,
+        /// Do not ask if the stack is protected
+        #[arg(short, long)]
+        yes: bool,
         #[command(flatten)]
         version: VersionArg,
         #[command(flatten)]

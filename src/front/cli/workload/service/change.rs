@@ -307,11 +307,33 @@ pub fn remove(
     services: &[String],
     if_version: Option<Revision>,
     args: &WriteArgs,
+    assumes_yes: bool,
 ) -> Result<(), Failure> {
+    if !assumes_yes {
+        confirm_removal(context, services)?;
+    }
     let writes = services
         .iter()
         .map(|service| (service.as_str(), WorkloadWrite::RemoveService { service: service.clone(), if_version }));
     write_each(context, "remove service", writes.collect(), args).map(drop)
+}
+
+/// Asks before services of a protected stack are removed.
+fn confirm_removal(context: &mut CommandContext, services: &[String]) -> Result<(), Failure> {
+    let protected = protections::protected_stacks(context).map_err(cannot("remove service", &services.join(", ")))?;
+    if protected.is_empty() {
+        return Ok(());
+    }
+    let mut specs = Vec::new();
+    for service in services {
+        match context.client.service(service, false, context.timeout) {
+            Ok(summary) => specs.push(summary.service.spec),
+            // The write reports that, unless `--change-id` repeats the very removal.
+            Err(error) if error.status().code == Code::NotFound => {}
+            Err(error) => return Err(cannot("remove service", service)(error)),
+        }
+    }
+    protections::confirm_services(context.out.json, "remove", &specs, &protected)
 }
 
 /// Makes the writes, each for the service that is named with it, and waits for `goal` unless the command is detached.

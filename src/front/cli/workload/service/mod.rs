@@ -59,8 +59,8 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
         ServiceCommand::Rebalance { service, dry_run, change } => {
             change::rebalance(&mut open()?, &service.service, *dry_run, change)?;
         }
-        ServiceCommand::Rm { services, version, write } => {
-            change::remove(&mut open()?, services, version.if_version, write)?;
+        ServiceCommand::Rm { services, yes, version, write } => {
+            change::remove(&mut open()?, services, version.if_version, write, *yes)?;
         }
         ServiceCommand::Wait { services, wait } => wait_for_services(&mut open()?, services, *wait)?,
         ServiceCommand::Ls(args) => read::services(&mut open()?, args)?,

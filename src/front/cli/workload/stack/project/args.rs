@@ -16,7 +16,13 @@ pub enum ProjectCommand {
     /// Restart a Compose project, or some of its services; changed files need `skep up`
     Restart(RestartArgs),
     /// Stop services of a Compose project, or end a running job, even during a deploy
-    Stop(ServicesArgs),
+    Stop {
+        #[command(flatten)]
+        args: ServicesArgs,
+        /// Do not ask if the stack is protected; ending a job never asks
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Start stopped services of a Compose project; changed files need `skep up`
     Start(ServicesArgs),
 }

@@ -27,6 +27,7 @@ use crate::command::error::{CommandError, cannot};
 use crate::command::exit::{Exit, Failure};
 use crate::command::heartbeat::Heartbeat;
 use crate::command::output::{Output, tell, warn};
+use crate::command::protections;
 use crate::deploy::observer::with_warnings;
 use crate::deploy::project::{DeployedNames, LocatedProject};
 use crate::deploy::queries::{services_of, tasks_of};
@@ -69,7 +70,7 @@ pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result
             let (context, names) = &mut open_project(common, out, &args.project, "`skep stack restart STACK`", true)?;
             restart(context, &names.stack, args)?;
         }
-        ProjectCommand::Stop(args) => stop_services(common, out, args)?,
+        ProjectCommand::Stop { args, yes } => stop_services(common, out, args, *yes)?,
         ProjectCommand::Start(args) => start_services(common, out, args)?,
     }
     Ok(Exit::Done)
@@ -131,7 +132,7 @@ fn refuse_former_name(project_name: &str, stack: &str) -> Result<(), Failure> {
 }
 
 /// Runs `skep stop`.
-fn stop_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<(), CommandError> {
+fn stop_services(common: &Common, out: Output, args: &ServicesArgs, assumes_yes: bool) -> Result<(), CommandError> {
     let (context, stack) = &mut open_stack(common, out, &args.project)?;
     if let [word] = args.services.as_slice()
         && end_detached_command(context, stack, word)?
@@ -139,6 +140,13 @@ fn stop_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<()
         return Ok(());
     }
     let services = select(context, stack, &args.services)?;
+    if !assumes_yes {
+        // A job is ended without a question, because a deploy or a rollback may be waiting for that.
+        let specs = services.iter().map(|summary| &summary.service.spec);
+        let lasting: Vec<_> = specs.filter(|spec| !spec.mode.is_job()).cloned().collect();
+        let protected = protections::protected_stacks(context).map_err(Failure::from)?;
+        protections::confirm_services(common.json, "stop", &lasting, &protected)?;
+    }
     let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("stopping {}", args.services.join(", ")));
     let wait = WaitOptions { is_quiet: args.quiet, ..WaitOptions::default() };
     end_detached_commands(context, stack, &services)?;
