@@ -11,7 +11,9 @@ use super::context::CommandContext;
 use super::output::warn;
 use skep_base::sys::error::describe;
 use skep_base::sys::lookup;
-use skep_base::types::workload::https::HTTPS_PORT;
+use skep_base::types::api::Filter;
+use skep_base::types::workload::https::status::RouteStatus;
+use skep_base::types::workload::https::{HTTPS_PORT, HttpsSettings};
 use skep_transport::client::Client;
 
 /// A call that has failed.
@@ -43,18 +45,26 @@ impl Unreached {
     }
 }
 
-/// Calls the connected manager if it serves the sites. Behind a trusted proxy the port is often closed to others on purpose.
-pub fn call_entry_node(context: &mut CommandContext) -> Option<Unreached> {
+/// Calls the connected manager if it serves the sites of these `services`, and their visitors connect to it directly.
+pub fn call_entry_node(context: &mut CommandContext, services: &Filter) -> Option<Unreached> {
     if !context.is_remote() {
         return None;
     }
     let status = context.client.https_status(true, context.timeout).ok()?;
     let manager = context.client.hello().node_id;
     let is_serving = status.entry_nodes.iter().any(|node| node.id == manager && node.is_serving);
-    if !is_serving || !status.settings?.trusted_proxies.is_empty() {
+    let routes = context.client.http_routes(services, true, context.timeout).ok()?;
+    if !is_serving || is_behind_proxy(&status.settings?, &routes) {
         return None;
     }
     call(&context.client, |_| false)
+}
+
+/// Returns whether all visitors come through a trusted proxy. The port is then often closed to others on purpose.
+fn is_behind_proxy(settings: &HttpsSettings, routes: &[RouteStatus]) -> bool {
+    // A balancer with the PROXY protocol passes TLS on, so its routes have no `tls=front`.
+    let covers_all = settings.proxy_protocol || routes.iter().all(|route| route.is_behind_front);
+    !settings.trusted_proxies.is_empty() && covers_all
 }
 
 /// Calls a manager on which nothing may listen yet. A refusal then shows that the packet has arrived.

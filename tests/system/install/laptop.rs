@@ -142,6 +142,14 @@ fn a_laptop_notices_a_closed_port_and_the_printed_commands_open_it() {
     sh(laptop, "skep https enable").ok();
     let doctor = || sh(laptop, "skep doctor").stdout;
     laptop.until_eq(true, || doctor().contains("your provider's firewall"));
+
+    // A trusted proxy ends the call only while every site is behind it.
+    sh(laptop, "skep https enable --trusted-proxy-add 192.0.2.7").ok();
+    for (name, option, is_called) in [("cdn", ",tls=front", false), ("direct", "", true)] {
+        let route = format!("host={name}.lan,port=80{option}");
+        sh(laptop, &format!("skep service create -d --name {name} --replicas 0 --route {route} host true")).ok();
+        laptop.until_eq(is_called, || doctor().contains(&unreached));
+    }
     follow_hint(&doctor(), "the chain `in` of the nft table `inet own` closes 443/tcp");
     let found = doctor();
     assert!(!found.contains(&unreached) && !found.contains("the chain"), "{found}");

@@ -150,7 +150,7 @@ pub fn run(context: &mut CommandContext) -> Ended {
 
 /// The one check that runs on this machine.
 fn call_from_outside(context: &mut CommandContext) -> Option<Finding> {
-    let unreached = outside::call_entry_node(context)?;
+    let unreached = outside::call_entry_node(context, &Filter::default())?;
     let hint = unreached.hint().to_owned();
     Some(Finding {
         check: "outside".into(),

@@ -129,7 +129,7 @@ impl<'a> UpView<'a> {
         }
         let filter = Filter { labels: stack_labels(Some(&self.stack)), ..Filter::default() };
         let routes = sites::announce(context, &filter, self.may_change_routes, is_quiet);
-        if let Some(unreached) = outside::call_entry_node(context) {
+        if let Some(unreached) = outside::call_entry_node(context, &filter) {
             unreached.warn(context.out.json);
         }
         routes
