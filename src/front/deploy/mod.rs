@@ -60,6 +60,7 @@
 //! | `rollout` | **one deploy**, from the lease to the outcome |
 //! | `prepare` | the steps of `skep up` before the lease |
 //! | `tools` | creates a service of an inactive profile, for `service run` |
+//! | `pauses` | ends or names the pauses that a removed stack leaves |
 //! | `removal` | removes stacks |
 //! | `start_stop` | stops and starts the services of a stack |
 //! | `data_rollback` | returns a stack to an earlier revision with its data |
@@ -74,6 +75,7 @@ mod migrations;
 pub mod mounts;
 pub mod observer;
 pub mod options;
+pub mod pauses;
 mod planning;
 pub mod prepare;
 pub mod project;

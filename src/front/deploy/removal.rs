@@ -3,6 +3,7 @@
 use super::apply;
 use super::lease::Lease;
 use super::observer::Observer;
+use super::pauses::PausedHosts;
 use super::queries::{swarm, tasks_of};
 use super::wait::{Poll, WaitOptions, Waiter, is_transient};
 use crate::command::context::CommandContext;
@@ -57,9 +58,11 @@ fn remove_stack(
     refusals: &mut Vec<Failure>,
 ) -> Result<(), Failure> {
     let lease = Lease::take(context, stack, Purpose::Remove, waiter).map_err(cannot("remove stack", stack))?;
+    let paused = PausedHosts::read(context, stack);
     let removed = remove_objects(context, &lease, stack, observer, refusals);
     let outcome = if removed.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted };
     lease.finish(context, outcome);
+    paused.warn(context.out.json);
     removed
 }
 

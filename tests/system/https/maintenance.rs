@@ -65,4 +65,11 @@ fn a_paused_site_shows_its_page_is_only_a_notice_and_fails_no_deploy() {
     m.until_eq(0, || findings().len());
     m.skep("stop web").ok();
     m.until_eq("Back soon", || curl.get("https://shop.lan"));
+
+    // A pause ends with its project only if the data goes too.
+    m.skep("route pause shop.lan").ok();
+    assert!(m.skep("stack rm --detach=false shop 2>&1").ok().contains("shop.lan stays paused"));
+    assert!(up("Back soon").contains("https://shop.lan is paused"));
+    m.skep("down --volumes --yes").ok();
+    assert!(up("Back soon").contains("https://shop.lan is served"));
 }

@@ -136,6 +136,11 @@ pub struct RouteStatus {
 }
 
 impl RouteStatus {
+    /// Returns the address without its path.
+    pub fn host(&self) -> &str {
+        self.address.split('/').next().unwrap_or_default()
+    }
+
     pub fn is_paused(&self) -> bool {
         self.problems.iter().any(|problem| problem.cause == Cause::Paused)
     }

@@ -73,7 +73,7 @@ pub fn resume(context: &mut CommandContext, hosts: &[String]) -> Ended {
 }
 
 fn check_host(routes: &[RouteStatus], host: &str) -> Result<(), Failure> {
-    if routes.iter().any(|route| host_of(route) == host) {
+    if routes.iter().any(|route| route.host() == host) {
         return Ok(());
     }
     let why = format!("no route has this host: {host}");
@@ -83,14 +83,10 @@ fn check_host(routes: &[RouteStatus], host: &str) -> Result<(), Failure> {
 /// Returns the other hosts at which visitors still reach the services of `hosts`.
 fn open_hosts<'a>(routes: &'a [RouteStatus], hosts: &[String]) -> BTreeSet<&'a str> {
     let (named, mut others): (Vec<&RouteStatus>, Vec<&RouteStatus>) =
-        routes.iter().partition(|route| hosts.iter().any(|host| host == host_of(route)));
+        routes.iter().partition(|route| hosts.iter().any(|host| host == route.host()));
     others.retain(|route| route.redirect.is_none() && !route.is_paused());
     others.retain(|route| named.iter().any(|own| own.service_id == route.service_id));
-    others.into_iter().map(host_of).collect()
-}
-
-fn host_of(route: &RouteStatus) -> &str {
-    route.address.split('/').next().unwrap_or_default()
+    others.into_iter().map(RouteStatus::host).collect()
 }
 
 fn check_level(context: &mut CommandContext) -> Result<(), Failure> {

@@ -20,6 +20,7 @@ use crate::command::heartbeat::{self, Heartbeat};
 use crate::command::output::warn;
 use crate::command::{protections, question};
 use crate::deploy::lease::Lease;
+use crate::deploy::pauses::PausedHosts;
 use crate::deploy::queries::{is_preview, swarm, tasks_of};
 use crate::deploy::removal::wait_for_tasks_to_end;
 use crate::deploy::wait::{WaitOptions, Waiter};
@@ -112,9 +113,11 @@ fn remove_under_lease(
 ) -> Result<(), Failure> {
     let waiter = Waiter::new(context, WaitOptions { is_quiet: target.is_quiet, ..WaitOptions::default() });
     let lease = Lease::take(context, target.stack, Purpose::Remove, &waiter)?;
+    let paused = PausedHosts::read(context, target.stack);
     let mut removal = Removal { context, target, lease: &lease, waiter, rows: Vec::new() };
     let result = removal.carry_out(inventory, volumes);
     let rows = removal.rows;
+    paused.resume_unrouted(context);
     lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted });
     if context.out.json {
         context.out.document(&Value::Array(rows))?;
