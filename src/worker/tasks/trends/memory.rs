@@ -33,6 +33,16 @@ impl Memory {
         self.last = reading;
     }
 
+    /// Takes from `reading` the first counters of the tasks that have none. Returns whether there are such tasks, whose
+    /// use of the processor only a later reading can show.
+    pub fn note_new_tasks(&mut self, reading: &Reading) -> bool {
+        let known_count = self.last.tasks.len();
+        for (task, usage) in &reading.tasks {
+            self.last.tasks.entry(*task).or_insert_with(|| usage.clone());
+        }
+        self.last.tasks.len() > known_count
+    }
+
     pub fn trend(&self, subject: &Subject) -> Trend {
         Trend { hour: self.hour.series(subject), day: self.day.series(subject) }
     }
@@ -155,6 +165,15 @@ mod tests {
         trend.merge(check(Subject::Service, &[(300, 0, 0), (330, 1, 0)]));
         assert_eq!(trend.hour[&300], Figures([50.0, 8.0, 1.0]));
         assert_eq!(trend.day[&300].0[1..], [8.0, 1.0]);
+    }
+
+    #[test]
+    fn the_first_step_of_a_task_has_its_use_of_the_processor() {
+        let mut memory = Memory::default();
+        assert!(memory.note_new_tasks(&reading(30, 1, 0)));
+        memory.record(0, reading(31, 1, 0));
+        assert_eq!(memory.trend(&Subject::Service("0".to_owned())).hour[&0], Figures([50.0, 8.0, 1.0]));
+        assert!(!memory.note_new_tasks(&reading(60, 1, 0)));
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod memory;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use self::memory::{Memory, Reading};
 use super::reach;
@@ -65,7 +66,12 @@ impl Recorder {
         let https_socket = is_entry_node.then(|| self.https_socket.clone());
         let trends = self.trends.clone();
         let spawned = thread::spawn("trends", move || {
-            match read(&tasks, helpers, https_socket) {
+            let mut result = read(&tasks, helpers.clone(), https_socket.clone());
+            if result.as_ref().is_ok_and(|reading| lock(&trends.0).note_new_tasks(reading)) {
+                std::thread::sleep(FIRST_INTERVAL);
+                result = read(&tasks, helpers, https_socket);
+            }
+            match result {
                 Ok(reading) => lock(&trends.0).record(time_s, reading),
                 Err(error) => debug!("the plots get a gap: {error}"),
             }
@@ -102,3 +108,6 @@ fn read(
 fn current_step() -> u64 {
     wall_ms() / 1000 / HOUR.step_s
 }
+
+/// A new task's use of the processor is measured over this time.
+const FIRST_INTERVAL: Duration = Duration::from_secs(1);
