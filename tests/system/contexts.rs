@@ -60,7 +60,14 @@ fn a_context_by_ssh_goes_on_to_the_next_manager() {
     let listed = laptop.sh(&format!("{AWAY} skep context ls")).ok();
     assert!(listed.contains(&format!("ssh://root@{}/", managers[2].address)), "{listed}");
     laptop.sh(&format!("{AWAY} skep context add prod {urls} && skep context use prod")).ok();
+    laptop.spawn("ui", &format!("sh -c '{AWAY} exec skep ui'"));
+    let get = "curl -sN -m 5 $(grep -om1 'http://127[^ ]*' ui.log)ui";
+    laptop.until(&format!("{get}/swarm.json | grep '\"m3\"'"));
     outlives_each_manager(&lan, &managers, &laptop);
+
+    // The page has outlived its manager too.
+    laptop.until(&format!("{get}/tasks.json?service=clock | grep running"));
+    laptop.until(&format!("{get}/log?service=clock >lines || true; grep -q tick lines"));
 }
 
 #[test]

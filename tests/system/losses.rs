@@ -78,4 +78,12 @@ fn neither_dockers_client_nor_a_rollback_leaves_pinned_data_behind_unnoticed() {
     host.skep("stack protect shop").ok();
     host.skep("service rollback shop_db").refused_with_hint(3, &["no longer at /new", "a later image has opened"]);
     host.skep("service rollback --detach --yes shop_db").ok();
+
+    // The command in the hint takes Docker's flags, and keeps the volume.
+    let unmount = "service update --detach --mount-rm /old shop_db";
+    // The rollback still changes the service's version, for which an update can be refused too.
+    host.until_eq(true, || host.node_docker(unmount).stderr.contains("`skep service update`"));
+    host.skep(unmount).refused_with_hint(3, &["is protected", "--yes"]);
+    host.skep(&format!("{unmount} --yes")).ok();
+    assert!(host.skep("volume ls").ok().contains("shop_data"));
 }

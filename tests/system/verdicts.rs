@@ -166,6 +166,11 @@ fn a_version_that_breaks_the_site_of_an_unchanged_proxy_is_undone_also_after_a_k
 
     host.sh("V=3 skep up; echo errors >/run/site/1").ok();
     host.sh_within(PATIENCE, "set +e; skep rollback --to 1; [ $? = 7 ]").ok();
+
+    // A deploy is not blamed for a site that was down without one, and ends by saying that it still is.
+    host.sh_within(PATIENCE, "V=3 skep up; echo errors >/run/site/mode").ok();
+    let said = host.sh_within(PATIENCE, "V=2 skep up 2>&1").ok();
+    assert!(said.lines().last().unwrap().contains("https://shop.lan does not work"), "{said}");
 }
 
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);

@@ -43,6 +43,15 @@ fn a_migration_drops_a_column_and_one_command_brings_back_the_code_and_the_rows(
     m.write("shop/compose.override.yaml", recipes::of_guide(Recipe::Postgres));
     shop(&format!("{first}; skep stack protect")).ok();
     break_and_undo("");
+
+    // A migration fails halfway. Its retry saves the damaged data, and the rollback must not choose that backup.
+    for _ in 0..2 {
+        let halfway = "V=3 SQL='alter table notes drop body; commit; select 1/0' skep up";
+        shop(halfway).refused(7, &["shop_migrate", "--with-data"]);
+        m.until_eq("1", page);
+    }
+    println!("{}", shop("skep rollback --with-data --yes 2>&1").ok());
+    m.until_eq("1 milk", page);
     println!("{}", shop("skep stack history").ok());
 }
 
