@@ -8,7 +8,7 @@ pub use skep_consensus::backup;
 pub use skep_consensus::raft;
 pub use skep_front::cli;
 #[cfg(node)]
-pub use skep_front::{Server, ServerOptions};
+pub use skep_front::{Server, ServerOptions, run_helper_if_asked};
 pub use skep_manager::ca;
 pub use skep_manager::term;
 #[cfg(node)]

@@ -31,6 +31,7 @@
 //! | configure, start and stop a node | [`Config`], [`Options`], [`Node`] |
 //! | read, write and watch objects | [`client`], with the objects and requests of [`types`] |
 //! | run processes and containers, and serve the Docker API | [`Server`], [`ServerOptions`] |
+//! | ship one file, without a skep binary | [`run_helper_if_asked`] |
 //! | run processes or an engine's containers without that API | [`shim::ProcessExecutor`], [`docker::DockerExecutor`] |
 //! | run tasks in another way | [`executor::Executor`] |
 //! | see skep's messages | any logger for the `log` crate; targets begin with `skep::`, or are `raft` |

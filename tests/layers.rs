@@ -50,6 +50,7 @@ const NODE_SIDE: &[&str] = &[
     "front/web/visitors",
     "front/cli/bench",
     "front/cli/fuzz",
+    "front/cli/helpers",
     "front/cli/recovery",
     "front/cli/this_node",
 ];

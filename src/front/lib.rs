@@ -3,7 +3,7 @@
 //!
 //! Most of it is the client, which operates a swarm from any machine. The client imports nothing from `skep-worker` or
 //! `skep-node`, nor from the folders here that do: `daemon`, `docker_api`, `install`, `web::server`, and `bench`, `fuzz`,
-//! `recovery` and `this_node` in `cli`. Only `cli/mod.rs`, which calls every command, names both sides.
+//! `helpers`, `recovery` and `this_node` in `cli`. Only `cli/mod.rs`, which calls every command, names both sides.
 //!
 //! A folder may import only from folders above it in this table; `tests/layers.rs` reads the table and enforces that.
 //!
@@ -42,5 +42,7 @@ pub mod stack;
 pub(crate) mod syntax;
 pub(crate) mod web;
 
+#[cfg(node)]
+pub use cli::helpers::run_helper_if_asked;
 #[cfg(node)]
 pub use daemon::server::{Server, ServerOptions};

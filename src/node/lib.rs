@@ -75,7 +75,7 @@ pub use datadir::{
     NodeFile, Phase, defaults_to_builtin, first_advertised, is_just_restored, is_member, is_worker, joined_through,
     lock_data_dir, phase, retired_logs,
 };
-pub use lifecycle::is_locked;
+pub use lifecycle::{is_locked, refuse_in_helper};
 pub use manager::greeting;
 pub use recovery::standby::prepare as prepare_standby;
 pub use recovery::{rebuild, recover, repair, restore};

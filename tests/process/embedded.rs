@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use skep::types::object::{ContainerSpec, Runtime, ServiceSpec};
-use skep::{Config, ContainerKind, Server, ServerOptions};
+use skep::{Config, ContainerKind, Node, Server, ServerOptions};
 
 use super::engine::{self, Host};
 use super::host::HIDE_CGROUP2;
@@ -30,6 +30,25 @@ fn an_embedded_server_runs_a_builtin_container_and_the_next_one_adopts_it() {
     program.args(["--exact", std::thread::current().name().unwrap()]).env(HOST_DIR, host.path());
     let report = String::from_utf8(program.output().unwrap().stdout).unwrap();
     host.sh(&format!("{} shim --stop --data-dir {}/node", env!("CARGO_BIN_EXE_skep"), host.path().display())).ok();
+    assert!(report.contains("ok. 1 passed"), "{report}");
+}
+
+#[test]
+fn a_program_that_ignores_that_it_is_a_helper_can_start_no_node() {
+    if std::env::args().nth(1).as_deref() == Some("shim-helper") {
+        let dir = tempfile::tempdir().unwrap();
+        let config = || Config::local(dir.path());
+        let options = ServerOptions::new(std::env::current_exe().unwrap(), None);
+        for error in [Node::start(config()).unwrap_err(), Server::start(config(), options).unwrap_err()] {
+            assert!(error.hint.contains("skep::run_helper_if_asked()"), "{error:?}");
+        }
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+        return;
+    }
+    // The test harness takes the first argument for the name of one more test.
+    let mut program = Command::new(std::env::current_exe().unwrap());
+    program.args(["shim-helper", "--exact", std::thread::current().name().unwrap()]);
+    let report = String::from_utf8(program.output().unwrap().stdout).unwrap();
     assert!(report.contains("ok. 1 passed"), "{report}");
 }
 

@@ -31,6 +31,7 @@
 //! | `recovery_args` | the flags of `backup` and of the commands in `recovery` |
 //! | `bench_args` | the flags of `bench` |
 //! | `recovery` | `backup restore`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
+//! | `helpers` | the entry of the shim, its helpers and the daily checks, also in a program that embeds a node |
 //! | `bench` | `bench` |
 //! | `help` | the screens of `--help`, with their examples |
 //! | `label_help` | `skep help labels` |
@@ -51,8 +52,8 @@ use crate::command::context::{CommandContext, require_local};
 use crate::command::error::CommandError;
 use crate::command::exit::{DONE, Ended};
 pub use crate::command::exit::{Exit, Failure};
-use crate::command::output::{self, Output};
-use crate::command::{escape, journal, remote, unlock_key};
+use crate::command::output::{self, Output, complain};
+use crate::command::{escape, remote, unlock_key};
 #[cfg(node)]
 pub use crate::daemon::lifecycle::{Daemon, Stopped};
 use skep_base::types::Kind;
@@ -68,6 +69,8 @@ pub mod fuzz;
 mod grammar;
 mod habits;
 mod help;
+#[cfg(node)]
+pub(crate) mod helpers;
 mod keys;
 mod label_help;
 mod no_node;
@@ -87,13 +90,10 @@ use workload::service::ServiceCommand;
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
+    #[cfg(node)]
+    helpers::run_helper_if_asked();
     skep_base::sys::lookup::load_no_modules();
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    // Before the grammar is built, which would add milliseconds to the start of each container.
-    #[cfg(node)]
-    if arguments.get(1).is_some_and(|word| word == skep_worker::oci::bundle::HELPER_ARGUMENT) {
-        return skep_worker::helper::main(&arguments[2..]);
-    }
     // `run` reads its log through a map.
     if let Err(error) = skep_consensus::wal::report_media_errors() {
         output::tell(&format!("skep: cannot install the handler for disk read errors: {error}"));
@@ -314,13 +314,6 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
         output::tell(&format!("hint: {hint}"));
     }
     Exit::Usage
-}
-
-fn complain(error: &CommandError, json: bool) {
-    match json {
-        true => output::tell_json(&error.json()),
-        false => output::tell(&journal::with_priority(log::Level::Error, error.text().trim_end_matches('\n'))),
-    }
 }
 
 #[cfg(test)]

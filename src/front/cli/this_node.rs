@@ -11,7 +11,7 @@ use skep_worker::linux::heap;
 
 /// Runs a command of a node. `dispatch` passes on no other.
 pub fn run(common: &Common, command: &Command, mut out: Output) -> Ended {
-    if matches!(command, Command::Run(_) | Command::Shim(_)) {
+    if matches!(command, Command::Run(_)) {
         // The grammar took more memory than an idle daemon needs for everything else.
         heap::trim();
         heap::use_one_for_each_core();

@@ -9,6 +9,7 @@ use std::os::fd::AsFd;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::Value;
 
+use super::error::CommandError;
 use super::escape::{clean, clean_lines, escape_json};
 use super::exit::Failure;
 use super::heartbeat;
@@ -83,6 +84,14 @@ pub fn tell(text: &str) {
 /// [`tell`] for scripts: one line of JSON.
 pub fn tell_json(value: &Value) {
     tell(&escape_json(&value.to_string()));
+}
+
+/// Writes the error that ends a command to standard error.
+pub fn complain(error: &CommandError, json: bool) {
+    match json {
+        true => tell_json(&error.json()),
+        false => tell(&with_priority(log::Level::Error, error.text().trim_end_matches('\n'))),
+    }
 }
 
 /// What nobody can tell later, before something is tried: with `--json` an object that has nothing but `hint`.

@@ -15,18 +15,20 @@ use skep_worker::container::{self, ContainerExecutor};
 use skep_worker::docker::{self, Discovery, DockerExecutor};
 use skep_worker::executor::choice::{self, ContainerKind};
 use skep_worker::executor::stores::StoreSetup;
+use skep_worker::linux::invocation::Invocation;
 use skep_worker::process::ProcessExecutor;
 use skep_worker::shim;
 
 /// A [`Node`] that runs processes and containers and serves the Docker API, as `skep run` does.
 ///
-/// It installs no logger and no signal handler. Its tasks outlive it; `skep shim --stop` ends them.
+/// It installs no logger and no signal handler. Its tasks outlive it; `PROGRAM shim --stop --data-dir DIR` ends them.
 ///
 /// ```no_run
 /// # mod skep { pub use {skep_front::*, skep_node::*, skep_worker::executor::choice::*}; }
 /// use skep::{Config, ContainerKind, Server, ServerOptions};
 ///
-/// let options = ServerOptions::new("/usr/local/bin/skep", Some(ContainerKind::Builtin));
+/// let program = skep::run_helper_if_asked();
+/// let options = ServerOptions::new(program, Some(ContainerKind::Builtin));
 /// let server = Server::start(Config::local("/var/lib/example"), options)?;
 /// println!("DOCKER_HOST=unix://{}", server.docker_socket().display());
 /// server.node().wait();
@@ -53,6 +55,7 @@ impl Server {
         options: ServerOptions,
         while_waiting: Option<&mut dyn FnMut(&str)>,
     ) -> Result<Self, StartError> {
+        skep_node::refuse_in_helper()?;
         options.check()?;
         let data_dir = config.data_dir.clone();
         let kind = options.containers;
@@ -123,7 +126,8 @@ pub struct ServerOptions {
 }
 
 impl ServerOptions {
-    /// `program` is a skep binary of this version, which runs as the shim. Volumes do not move when `containers` changes.
+    /// `program` runs as the shim. It is the result of [`run_helper_if_asked`](crate::run_helper_if_asked), or a skep binary of
+    /// this version. Volumes do not move when `containers` changes.
     pub fn new(program: impl Into<PathBuf>, containers: Option<ContainerKind>) -> Self {
         Self {
             runs_processes: true,
@@ -219,7 +223,7 @@ fn stop_earlier_processes(program: &Path, data_dir: &Path, needs_shim: bool) -> 
     if shim::layout::has_state(data_dir) {
         info!("stopping the tasks of an earlier start, because the node runs without the process executor");
         let mut command = Command::new(program);
-        command.args(["shim", "--stop", "--data-dir"]).arg(data_dir).env_clear().stdin(Stdio::null());
+        command.args(Invocation::StopShim { data_dir }.arguments()).env_clear().stdin(Stdio::null());
         match command.output() {
             // Else every start would stop the shim for them.
             Ok(output) if output.status.success() && needs_shim => shim::layout::forget_processes(data_dir),

@@ -9,6 +9,7 @@ use crate::command::exit::{Ended, Exit, Failure};
 use crate::setup::shim_args::ShimArgs;
 use skep_base::types::Code;
 use skep_worker::docker;
+use skep_worker::linux::heap;
 use skep_worker::network::firewall;
 use skep_worker::shim::layout::Layout;
 use skep_worker::shim::{self, ServeOptions};
@@ -16,11 +17,23 @@ use skep_worker::shim::{self, ServeOptions};
 /// `skep shim`.
 pub fn run(common: &Common, args: &ShimArgs) -> Ended {
     let dir = data_dir(common)?;
-    logger::install(if args.stop { log::LevelFilter::Warn } else { log::LevelFilter::Info });
-    let (verb, result) = match args.stop {
-        true => ("stop", stop_all(&dir)),
-        false => ("run", shim::serve(&dir, ServeOptions { is_connected: args.connected, stays: args.stay })),
-    };
+    if args.stop { stop(&dir) } else { serve(&dir, ServeOptions { is_connected: args.connected, stays: args.stay }) }
+}
+
+/// Makes this process the shim of a data directory.
+pub fn serve(dir: &Path, options: ServeOptions) -> Ended {
+    heap::use_one_for_each_core();
+    logger::install(log::LevelFilter::Info);
+    ended("run", dir, shim::serve(dir, options))
+}
+
+/// Stops the shim and the tasks of a data directory.
+pub fn stop(dir: &Path) -> Ended {
+    logger::install(log::LevelFilter::Warn);
+    ended("stop", dir, stop_all(dir))
+}
+
+fn ended(verb: &str, dir: &Path, result: std::io::Result<()>) -> Ended {
     result.map(|()| Exit::Done).map_err(|error| {
         let failure = match error.kind() {
             std::io::ErrorKind::AddrInUse => Failure::refused(Code::FailedPrecondition, error.to_string())

@@ -27,6 +27,20 @@ use skep_base::sys::thread::Thread;
 use skep_base::sys::time::{distrust_before, set_floor, wall_ms};
 use skep_base::types::{ClusterId, NodeId, Role, Timestamp};
 use skep_worker::agent::SharedIdentity;
+use skep_worker::linux::invocation::{self, Invocation};
+
+/// Fails in a process that was started as a shim or a helper. Its program has ignored that and run its usual `main`. A node
+/// here would execute the program again, and so on without end.
+pub fn refuse_in_helper() -> Result<(), StartError> {
+    match Invocation::parse(&invocation::own_arguments()) {
+        Some(_) => Err(StartError::refused(
+            "cannot start a node",
+            "this process was started as the shim or a helper of another node",
+            "call `skep::run_helper_if_asked()` first in `main`",
+        )),
+        None => Ok(()),
+    }
+}
 
 /// Starts a node. While the node waits for its unlock key or for approval, `while_waiting` is called with a status
 /// message, at once and then every few seconds. Without `while_waiting`, a locked directory is refused.
@@ -35,6 +49,7 @@ pub fn start(
     options: Options,
     mut while_waiting: Option<&mut dyn FnMut(&str)>,
 ) -> Result<(Arc<Shared>, Thread), StartError> {
+    refuse_in_helper()?;
     // Make the paths absolute, because a program that embeds the node may change its working directory.
     for path in [Some(&mut config.data_dir), config.socket.as_mut()].into_iter().flatten() {
         *path = std::path::absolute(&*path).map_err(internal)?;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use crate::linux::invocation::Invocation;
 use skep_base::sys::child;
 use skep_base::sys::error::describe;
 use skep_base::sys::time::monotonic;
@@ -12,7 +13,7 @@ use skep_base::sys::time::monotonic;
 /// would. Returns the command's JSON. The paths are absolute.
 pub fn doctor(program: &Path, data_dir: &Path, socket: &Path) -> Result<String, String> {
     let mut command = Command::new(program);
-    command.args(["doctor", "--json", "--timeout", "3s", "--data-dir"]).arg(data_dir).arg("--socket").arg(socket);
+    command.args(Invocation::Doctor { data_dir, socket }.arguments());
     command.env_clear().stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let output = command.spawn().and_then(|running| child::output(running, monotonic() + DOCTOR_PATIENCE));
     let output = output.map_err(|error| format!("its checks have failed: {}", describe(&error)))?;
@@ -25,7 +26,7 @@ pub fn doctor(program: &Path, data_dir: &Path, socket: &Path) -> Result<String, 
 /// Probes of paths that lead nowhere take about half of it.
 pub const DOCTOR_PATIENCE: Duration = Duration::from_secs(25);
 
-/// Makes the host's firewall follow the swarm's list of nodes.
+/// Makes the host's firewall follow the swarm's list of nodes. Only an installed node gets that list, so `program` is skep.
 ///
 /// Returns a line for each change. The command writes its error to the shim's log.
 pub fn admit_nodes(program: &Path) -> Result<Vec<String>, String> {

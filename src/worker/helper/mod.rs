@@ -31,7 +31,6 @@ use std::ffi::OsString;
 use std::io::{self, BufReader};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::ExitCode;
 
 use crate::linux::spawn;
 use crate::oci::bundle::{ERROR, IMAGES_DIR, OWN_BINARY};
@@ -48,19 +47,20 @@ use skep_base::types::workload::stream::{ExecSpec, Message};
 use skep_base::types::{Code, ObjectId, Status};
 use skep_transport::stream::Stream;
 
-/// The whole of a helper process. `arguments` follow [`HELPER_ARGUMENT`](crate::oci::bundle::HELPER_ARGUMENT).
-pub fn main(arguments: &[OsString]) -> ExitCode {
+/// The whole of a helper process. `arguments` follow [`HELPER_ARGUMENT`](crate::linux::invocation::HELPER_ARGUMENT).
+/// Returns the exit code.
+pub fn main(arguments: &[OsString]) -> u8 {
     // It would be `exe` otherwise.
     let _ = rustix::thread::set_name(c"skep-helper");
     let result = match arguments {
         [role, cgroup] if role == "launch" => {
             let Err(error) = launch::run(Path::new(cgroup));
             // On a full disk only the exit code is left to tell.
-            return if std::fs::write(ERROR, error).is_ok() { ExitCode::FAILURE } else { DISK_FULL.into() };
+            return if std::fs::write(ERROR, error).is_ok() { FAILURE } else { DISK_FULL };
         }
         [role] if role == "probe" => {
             let code = oci::exec::probe().inspect_err(|error| eprintln!("{error}"));
-            return code.ok().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from);
+            return code.ok().and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILURE);
         }
         // The process of a one-off task, whose command runs beside it as an exec.
         [role] if role == "idle" => loop {
@@ -83,9 +83,9 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
     result.map_or_else(
         |error| {
             eprintln!("skep: a helper of the shim has failed: {}", describe(&error));
-            ExitCode::FAILURE
+            FAILURE
         },
-        |()| ExitCode::SUCCESS,
+        |()| 0,
     )
 }
 
@@ -192,3 +192,5 @@ fn enter(task: ObjectId) -> Result<(), String> {
     let dir = if layout.trial(task).exists() { layout.trial(task) } else { layout.task(task) };
     std::env::set_current_dir(dir).map_err(cannot("find the container"))
 }
+
+const FAILURE: u8 = 1;

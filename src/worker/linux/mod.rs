@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `budget` | the shares of a process's descriptors |
 //! | `heap` | keeps the allocator from holding freed memory |
+//! | `invocation` | the command lines with which a node executes its own program |
 //! | `programs` | runs the programs of the system with a deadline |
 //! | `net` | runs `ip`, `bridge` and `nft`, and enters network namespaces |
 //! | `procfs` | what `/proc` says about processes |
@@ -27,6 +28,7 @@ pub mod directories;
 pub mod freezer;
 pub mod guard;
 pub mod heap;
+pub mod invocation;
 pub mod mark;
 pub mod net;
 pub mod pid_file;

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::executor::container::{Binding, Description};
 use crate::executor::health::HealthCheck;
+use crate::linux::invocation::HELPER_ARGUMENT;
 use skep_base::image::digest::Digest;
 use skep_base::types::ObjectId;
 use skep_base::types::object::NetworkAttachment;
@@ -138,7 +139,5 @@ pub const DATA_DIR: &str = "../../..";
 /// In the data directory.
 pub const IMAGES_DIR: &str = "images";
 pub const VOLUMES_DIR: &str = "volumes";
-/// The first argument of a helper process.
-pub const HELPER_ARGUMENT: &str = "shim-helper";
 /// The shim's own binary, also after an upgrade has replaced its file.
 pub const OWN_BINARY: &str = "/proc/self/exe";

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
-use super::bundle::{Bundle, HELPER_ARGUMENT, OWN_BINARY, PID, RELAY};
+use super::bundle::{Bundle, OWN_BINARY, PID, RELAY};
+use crate::linux::invocation::HELPER_ARGUMENT;
 use crate::linux::{cgroup, procfs};
 
 /// Starts the relay from a launcher, and returns the path of its socket. The shim reaps it.

@@ -10,10 +10,11 @@ use std::{fs, io};
 use rustix::mount::{MountFlags, MountPropagationFlags};
 use rustix::net::{AddressFamily, SocketType};
 
-use super::bundle::{CONFIG, HELPER_ARGUMENT, ROOTFS};
+use super::bundle::{CONFIG, ROOTFS};
 use super::config::{self, Capabilities, Config, Linux, Mount, Process, Root};
 use super::paths::cannot;
 use super::{apparmor, capabilities, runtime};
+use crate::linux::invocation::HELPER_ARGUMENT;
 use crate::linux::{programs, spawn};
 use skep_base::sys::child::find_program;
 

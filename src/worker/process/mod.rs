@@ -22,7 +22,8 @@ pub struct ProcessExecutor {
 }
 
 impl ProcessExecutor {
-    /// An executor that starts `program shim` when it needs a shim and none runs. `program` is the skep binary.
+    /// An executor that starts `program shim` when it needs a shim and none runs. `program` is the skep binary, or the
+    /// result of `skep::run_helper_if_asked`.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         Self { program: Some(program.into()), task_ports: DEFAULT_TASK_PORTS, shim: ShimHandle::default() }
     }

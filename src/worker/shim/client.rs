@@ -27,6 +27,7 @@ use crate::executor::access::Helpers;
 use crate::executor::status::Status;
 use crate::executor::stores::StoreSlot;
 use crate::executor::{Detach, Launch, NodeInfo, Reporter, RoutePorts};
+use crate::linux::invocation::Invocation;
 use crate::linux::user;
 use crate::network::state::Peers;
 use crate::oci::job::{self, Job};
@@ -427,7 +428,7 @@ impl Link {
         let log = log.map_or_else(|_| Stdio::null(), Stdio::from);
         let (ours, theirs) = UnixStream::pair()?;
         let mut command = Command::new(program);
-        command.args(["shim", "--connected", "--data-dir"]).arg(&self.node.data_dir).env_clear();
+        command.args(Invocation::ConnectedShim { data_dir: &self.node.data_dir, stays: false }.arguments()).env_clear();
         command.arg0(std::path::absolute(program)?).stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(log);
         self.children.push(command.spawn()?);
         Ok(ours)

@@ -18,15 +18,16 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{Command, ExitCode, ExitStatus};
+use std::process::{Command, ExitStatus};
 
 use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions};
 
 use super::record::{Exit, Record};
+use crate::linux::invocation::HELPER_ARGUMENT;
 use crate::linux::pid_file::{self, Role, Slot};
 use crate::linux::procfs::{self, ProcessId};
 use crate::linux::{cgroup, spawn};
-use crate::oci::bundle::{Bundle, ERROR, HELPER_ARGUMENT, OWN_BINARY, PID, helper_command};
+use crate::oci::bundle::{Bundle, ERROR, OWN_BINARY, PID, helper_command};
 use crate::oci::job::DISK_FULL;
 use skep_base::sys::error::describe;
 
@@ -50,8 +51,8 @@ pub fn exit(dir: &Path) -> Option<Exit> {
     serde_json::from_slice(&fs::read(dir.join(EXIT_FILE)).ok()?).ok()
 }
 
-/// The launcher, in the task's directory. It ends as the start does that the keeper reports.
-pub fn launch() -> io::Result<ExitCode> {
+/// The launcher, in the task's directory. It ends as the start does that the keeper reports, and returns that exit code.
+pub fn launch() -> io::Result<u8> {
     let (mut reports, keepers_end) = UnixStream::pair()?;
     Command::new(OWN_BINARY).args([HELPER_ARGUMENT, "keep"]).stdin(OwnedFd::from(keepers_end)).spawn()?;
     let mut report = [0; 4];
@@ -60,7 +61,7 @@ pub fn launch() -> io::Result<ExitCode> {
     if let Some(signal) = status.signal() {
         spawn::kill(procfs::own_pid(), signal);
     }
-    Ok(status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+    Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }
 
 /// The keeper, in the task's directory. Its standard input leads to the launcher.

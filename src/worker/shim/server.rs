@@ -30,6 +30,7 @@ use super::supervisor::Supervisor;
 use crate::https::Https;
 use crate::linux::budget::{Budget, Claim, Pool};
 use crate::linux::guard::Guard;
+use crate::linux::invocation::Invocation;
 use crate::linux::{cgroup, procfs, spawn, user};
 use crate::network::dns::{Handover, Inherited};
 use crate::network::driver::Networks;
@@ -456,8 +457,8 @@ impl Server {
         self.proxy.pause();
         self.supervisor.checkpoint();
         let mut command = Command::new(&self.program);
-        command.args(["shim", "--connected", "--data-dir"]).arg(fs::canonicalize("..")?);
-        command.args(self.stays.then_some("--stay")).stdin(OwnedFd::from(daemon.try_clone()?));
+        command.args(Invocation::ConnectedShim { data_dir: &fs::canonicalize("..")?, stays: self.stays }.arguments());
+        command.stdin(OwnedFd::from(daemon.try_clone()?));
         let dns = self.networks.handover();
         command.env(Handover::VARIABLE, dns.list());
         let guards = self.guards.values().filter_map(|(guard, _)| guard.descriptor());

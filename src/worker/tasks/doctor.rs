@@ -13,7 +13,7 @@ use skep_base::types::{Code, Status};
 
 #[derive(Clone, Debug, Default)]
 pub struct Doctor {
-    /// A skep binary. A node that is part of another program may have none.
+    /// The program that runs the node's helpers. A node that is part of another program may have none.
     pub program: Option<PathBuf>,
     /// Absolute, like `socket`.
     pub data_dir: PathBuf,
