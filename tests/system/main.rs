@@ -30,6 +30,7 @@ mod disclosure;
 mod disks;
 mod doctor;
 mod draining;
+mod embedding;
 mod engines;
 mod events;
 mod explaining;

@@ -337,17 +337,21 @@ job() {
     eventually holds '.[0].state | test("complete|failed|rejected")' service ps "$1"
 }
 
+push_nginx() {
+    printf 'version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/docker-registry}}\nhttp: {addr: "127.0.0.1:5000"}\n' \
+        >/etc/docker/registry/config.yml
+    systemctl restart docker-registry
+    eventually curl -fs $REGISTRY/v2/
+    ./push-image http://$REGISTRY nginx:latest image
+}
+
 nginx_answers_without_an_engine() {
     systemctl stop docker.socket docker containerd
     dpkg --purge --force-depends docker.io podman containerd
     rm -f /run/docker.sock
     nft flush ruleset
     sysctl -w net.ipv4.ip_forward=0
-    printf 'version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/docker-registry}}\nhttp: {addr: "127.0.0.1:5000"}\n' \
-        >/etc/docker/registry/config.yml
-    systemctl restart docker-registry
-    eventually curl -fs $REGISTRY/v2/
-    ./push-image http://$REGISTRY nginx:latest image
+    push_nginx
     ./skep install
     says 'built-in containers' skep doctor
     skep network create net
@@ -457,6 +461,50 @@ all_ten_answer() {
     eventually says '^10$' answering_replicas
     grep -x 'oom_kill 0' /proc/vmstat
     note_memory 'with ten containers'
+}
+
+only_the_appliance_and_a_registry_stay() {
+    IMAGE_CONFIG='"Cmd":["nginx","-c","/etc/nginx.conf"]' push_nginx
+    systemctl stop docker.socket docker containerd
+    dpkg --purge --force-depends docker.io containerd
+    rm skep
+    [ -z "$(command -v skep)" ]
+}
+
+# The units are those of docs/guides/embedding.md.
+the_appliance_runs_its_services() {
+    eventually curl -fs $REGISTRY/v2/
+    note_memory 'without the appliance'
+    sed 's,/bin/skep ,/bin/appliance ,' skep-shim.service >/etc/systemd/system/skep-shim.service
+    cat >/etc/systemd/system/appliance.service <<END
+[Unit]
+Wants=skep-shim.service
+After=skep-shim.service
+[Service]
+ExecStart=/usr/local/bin/appliance /var/lib/skep $REGISTRY/nginx --external-shim
+END
+    systemctl daemon-reload
+    restart_appliance
+    note_memory 'with its process and its container'
+}
+
+restart_appliance() {
+    systemctl restart appliance
+    eventually says 'web: 1 of 1' journalctl "_PID=$(main_pid appliance)"
+    eventually test "/proc/$(main_pid skep-shim)/exe" -ef /usr/local/bin/appliance
+    eventually says '"running"' own_docker /containers/json
+    eventually says '^on ' curl -sm 30 127.0.0.1:8080
+}
+
+appliance_pids() { main_pid skep-shim && pgrep -xf 'sleep 1000000' && pgrep -f 'nginx -c /etc/nginx.conf'; }
+
+its_upgrade_keeps_them() {
+    before=$(appliance_pids)
+    cp /usr/local/bin/appliance newer
+    mv newer /usr/local/bin/appliance
+    restart_appliance
+    [ "$(appliance_pids)" = "$before" ]
+    grep -x 'oom_kill 0' /proc/vmstat
 }
 
 containers_are_limited_and_confined() {

@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use tempfile::{NamedTempFile, TempPath};
 
 use super::released_binary;
+use crate::embedding::appliance;
 use crate::frame::{Guest, binary};
 
 #[test]
@@ -110,6 +111,21 @@ fn a_board_with_256_mb_runs_ten_containers() {
     check(&two, "all_ten_answer");
     two.reboot();
     check(&two, "all_ten_answer");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_board_with_256_mb_runs_an_embedder_without_skep() {
+    let Some(appliance) = appliance() else { return };
+    let Some(two) = new_guest(2) else { return };
+    two.put(&stripped(&appliance), "/usr/local/bin/appliance");
+    for file in ["push-image", "skep-shim.service"] {
+        two.put(&Path::new(REPOSITORY).join("scripts").join(file), file);
+    }
+    check(&two, "only_the_appliance_and_a_registry_stay");
+    two.resize(256, 1);
+    check(&two, "the_appliance_runs_its_services");
+    check(&two, "its_upgrade_keeps_them");
 }
 
 #[test]
