@@ -228,11 +228,9 @@ impl Survey<'_> {
 
     fn only_suited(&self) -> Option<NodeId> {
         *self.only_suited.get_or_init(|| {
-            let suited: Vec<_> = self.view.state.nodes().filter(|node| self.view.suits(node)).collect();
-            if suited.iter().any(|node| node.takes_traffic()) {
-                return None;
-            }
-            suited.first().map(|node| node.id)
+            let mut suited = self.view.state.nodes().filter(|node| self.view.suits(node)).peekable();
+            let first = suited.peek()?.id;
+            suited.all(|node| !node.takes_traffic()).then_some(first)
         })
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::round::Round;
+use super::round::{Round, tick_ms};
 use super::services::is_switched_off;
 use crate::controller::Changed;
 use crate::orchestrator::health::{self, Lack, SlotHealth, SlotId};
@@ -84,9 +84,15 @@ struct TrackedService {
     suspects: Option<BTreeSet<SlotId>>,
     /// The time at which `health` becomes out of date. `None` means that it stays valid until the next store event.
     stale_ms: Option<u64>,
-    /// The earliest time for the next read of all slots. It limits how often a large service is read in full.
-    next_full_read_ms: u64,
+    last_full_read: Option<FullRead>,
     health: ServiceHealth,
+}
+
+/// A read of all slots of a service.
+#[derive(Clone, Copy, Debug)]
+struct FullRead {
+    at_ms: u64,
+    slots: u64,
 }
 
 impl ServiceTracker {
@@ -234,7 +240,7 @@ impl ServiceHealth {
 
 impl TrackedService {
     fn new() -> Self {
-        Self { suspects: Some(BTreeSet::new()), stale_ms: None, next_full_read_ms: 0, health: ServiceHealth::default() }
+        Self { suspects: Some(BTreeSet::new()), stale_ms: None, last_full_read: None, health: ServiceHealth::default() }
     }
 
     /// Recomputes `health` from the slots in `suspects` if it is out of date.
@@ -242,7 +248,7 @@ impl TrackedService {
     fn refresh(&mut self, round: &mut Round<'_>, service: &Service) -> u64 {
         let Some(stale_ms) = self.stale_ms else { return 0 };
         let reads_all_slots = self.suspects.is_none();
-        let due_ms = if reads_all_slots { stale_ms.max(self.next_full_read_ms) } else { stale_ms };
+        let due_ms = if reads_all_slots { stale_ms.max(self.next_full_read_ms(round)) } else { stale_ms };
         if round.wait_until(due_ms).is_pending() {
             return 0;
         }
@@ -265,12 +271,20 @@ impl TrackedService {
 
         // Schedule the next refresh.
         if reads_all_slots {
-            self.next_full_read_ms = round.clock.now_ms() + slots_read / SLOTS_PER_MS;
+            self.last_full_read = Some(FullRead { at_ms: round.clock.now_ms(), slots: slots_read });
         }
         if let Some(stale_ms) = self.stale_ms {
             round.wake_at(stale_ms);
         }
         slots_read
+    }
+
+    /// Returns the earliest time for the next read of all slots.
+    ///
+    /// Rounds are a tick apart, so a pause of a tick delays none. It keeps the end of a round from reading again, all at
+    /// once, the busy services that its slices have just read.
+    fn next_full_read_ms(&self, round: &Round<'_>) -> u64 {
+        self.last_full_read.map_or(0, |last| last.at_ms + (last.slots / SLOTS_PER_MS).max(tick_ms(round.after_ms)))
     }
 
     /// Adds one slot to `health`. A failing slot also goes into `suspects`, so that the next refresh reads it again.
