@@ -8,7 +8,7 @@
 //! resumes, and lasts no longer than its length. A deadline that fails something must not rely on the former leader's clock, and
 //! counts from [`Clock::restarted_ms`].
 
-use std::collections::BTreeMap;
+use rustc_hash::FxHashMap;
 
 use super::Changed;
 use skep_base::types::object::{Meta, Node, Service, Task};
@@ -34,8 +34,8 @@ pub struct Clock {
     stepped_to_ms: u64,
     /// When a standby last changed.
     resumed_ms: u64,
-    /// Has no entry for a task that is as the term has found it.
-    times: BTreeMap<Key, Times>,
+    /// Has no entry for a task that is as the term has found it. Nothing iterates over it, so its order has no effect.
+    times: FxHashMap<Key, Times>,
     /// The stored times of the tasks that the term began with, in order. Only [`Self::rebuild`] reads them.
     inherited: Vec<(Key, [Timestamp; 3])>,
 }
