@@ -70,6 +70,8 @@ mod tests;
 
 /// A session looks at the store so often: a change of role reaches its node within it.
 const LOOK: Duration = Duration::from_millis(500);
+/// In a swarm of more than 2,000 nodes the looks are further apart, so that all sessions together make 4,000 a second.
+const LOOK_PER_NODE: Duration = Duration::from_micros(250);
 /// While the role is about to change.
 const LOOK_SOON: Duration = Duration::from_millis(50);
 /// An address is a host name and a port at most; an issuer is a digest.
@@ -135,11 +137,11 @@ impl Session {
             if now < self.look_at {
                 return Pull::Idle(Some(self.look_at));
             }
-            self.look_at = now + LOOK;
+            let (applied, nodes) = self.store.view(|state| (state.applied(), state.count(Kind::Node)));
+            self.look_at = now + LOOK.max(LOOK_PER_NODE * u32::try_from(nodes).unwrap_or(u32::MAX));
             if let Some(status) = self.place.refusal(now) {
                 return Pull::End(status);
             }
-            let applied = self.store.view(State::applied);
             if self.told.is_some() && applied == self.seen {
                 return Pull::Idle(Some(self.look_at));
             }

@@ -35,12 +35,16 @@ impl PeerFeed {
         }
     }
 
-    /// The receiver's own record comes last, and tells it that its list is complete.
-    pub fn next(&mut self, state: &State, receiver: NodeId) -> Option<Assignment> {
-        if !self.is_started && state.node(receiver).is_some_and(needs_peers) {
+    /// Begins the list once the receiver needs it.
+    pub fn start_for(&mut self, state: &State, receiver: &Node) {
+        if !self.is_started && needs_peers(receiver) {
             self.is_started = true;
             self.mark_all(state);
         }
+    }
+
+    /// The receiver's own record comes last, and tells it that its list is complete.
+    pub fn next(&mut self, state: &State, receiver: NodeId) -> Option<Assignment> {
         let node = self.dirty.iter().copied().find(|node| *node != receiver).or(self.dirty.first().copied())?;
         self.dirty.remove(&node);
         let hosts = state.node(node).map(hosts).unwrap_or_default();

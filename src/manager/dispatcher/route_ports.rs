@@ -57,12 +57,16 @@ impl RoutePortFeed {
         }
     }
 
-    /// Returns the next record for the node `receiver`, or `None` if it is up to date.
-    pub fn next(&mut self, state: &State, index: &mut RoutePortIndex, receiver: NodeId) -> Option<Assignment> {
-        if !self.is_started && state.node(receiver).is_some_and(needs_ports) {
+    /// Begins to send the ports once the receiver needs them.
+    pub fn start_for(&mut self, state: &State, receiver: &Node) {
+        if !self.is_started && needs_ports(receiver) {
             self.is_started = true;
             self.mark_all(state);
         }
+    }
+
+    /// Returns the next record, or `None` if the receiver is up to date.
+    pub fn next(&mut self, state: &State, index: &mut RoutePortIndex) -> Option<Assignment> {
         while let Some(node) = self.dirty.pop_first() {
             let ports = index.get(state, node).clone();
             if !ports.is_empty() {

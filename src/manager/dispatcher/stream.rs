@@ -166,13 +166,17 @@ impl Stream {
         if let Some(record) = self.routing.as_mut().and_then(|feed| feed.next(state, self.node)) {
             self.push(&record);
         }
+        if let Some(node) = state.node(self.node) {
+            self.peers.start_for(state, node);
+            self.route_ports.start_for(state, node);
+        }
         while self.outbox.len() < PART_BYTES {
             if let Some(service) = self.dirty_ingress_ports.pop_first() {
                 let ports = if self.tunnels.withholds(false) { None } else { ingress_ports.get(&service) };
                 self.sync_ingress_ports(service, ports);
             } else if let Some(record) = self.peers.next(state, self.node) {
                 self.push(&record);
-            } else if let Some(record) = self.route_ports.next(state, route_ports, self.node) {
+            } else if let Some(record) = self.route_ports.next(state, route_ports) {
                 self.push(&record);
             } else if let Some(id) = self.dirty_overlays.pop_first() {
                 self.sync_overlay(state, overlays, id);
@@ -181,7 +185,8 @@ impl Stream {
             } else if let Some(record) = self.sites.next(sites, state, self.node) {
                 self.push(&record);
             } else if let Some(id) = self.dirty_tasks.pop_first() {
-                self.sync_task(state, id, state.task(id).is_some_and(|task| stops.update_hold(sites, state, task)));
+                let task = state.task(id);
+                self.sync_task(state, id, task, task.is_some_and(|task| stops.update_hold(sites, state, task)));
             } else {
                 if !std::mem::replace(&mut self.is_synced, true) {
                     self.push(&Assignment::Synced { lineage: state.lineage(), revision: state.revision() });
@@ -286,17 +291,17 @@ impl Stream {
         }
     }
 
-    fn sync_task(&mut self, state: &State, id: ObjectId, is_stop_held: bool) {
+    fn sync_task(&mut self, state: &State, id: ObjectId, task: Option<&Task>, is_stop_held: bool) {
         let before = self.sent.remove(&id);
         // The scheduler may assign a task before the orchestrator has replaced it with an isolated one.
-        let is_withheld = before.is_none()
-            && state.task(id).is_some_and(|task| task.is_wanted() && isolation::must_not_start(state, task));
+        let is_withheld =
+            before.is_none() && task.is_some_and(|task| task.is_wanted() && isolation::must_not_start(state, task));
         if is_withheld {
             self.withheld_tasks.insert(id);
             return;
         }
         let is_held_back = |task: &Task| task.is_wanted() && !task.status.state.is_terminal() && lacks_addresses(task);
-        let task = state.task(id).filter(|task| task.status.state >= TaskState::Assigned && !is_held_back(task));
+        let task = task.filter(|task| task.status.state >= TaskState::Assigned && !is_held_back(task));
         let is_connected = |task: &&Task| !task.status.state.is_terminal() && !lacks_addresses(task);
         let networks: Vec<ObjectId> =
             task.filter(is_connected).into_iter().flat_map(overlays_of).map(|it| it.network_id).collect();
