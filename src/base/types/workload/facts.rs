@@ -150,10 +150,10 @@ impl NodeDescription {
         !plugins::has_ready_executor(self) && self.json_facts().is_shutting_down
     }
 
-    /// Returns [`NodeFacts::is_silent`] alone.
+    /// Returns [`NodeFacts::is_silent`] alone. The orchestrator asks for each task, so the usual answer decodes nothing.
     #[doc(hidden)]
     pub fn is_silent(&self) -> bool {
-        self.json_facts().is_silent
+        self.entries(ENTRY).any(|json| json.contains("is_silent")) && self.json_facts().is_silent
     }
 
     /// Returns [`NodeFacts::was_rolled_back`] alone.
