@@ -72,14 +72,24 @@ trait Transport: Read + Write + Send {
 struct Timed<S> {
     socket: S,
     deadline: Option<Instant>,
+    /// The timeouts that the socket was last given. Most calls need the same again, which saves a system call.
+    read_timeout: Option<Timeout>,
+    write_timeout: Option<Timeout>,
 }
 
+/// How long a call on a socket may block. `None` means for ever.
+type Timeout = Option<Duration>;
+
 impl<S: AsFd> Timed<S> {
-    fn left(&self) -> io::Result<Option<Duration>> {
+    const fn new(socket: S, deadline: Option<Instant>) -> Self {
+        Self { socket, deadline, read_timeout: None, write_timeout: None }
+    }
+
+    /// Returns the time until the deadline, rounded up to a millisecond.
+    fn left(&self) -> io::Result<Timeout> {
         match self.deadline.map(|deadline| deadline.since(monotonic())) {
             Some(left) if left.is_zero() => Err(io::ErrorKind::TimedOut.into()),
-            // A timeout that rounds to zero would disable the timeout.
-            left => Ok(left.map(|left| left.max(SHORTEST_WAIT))),
+            left => Ok(left.map(|left| Duration::from_millis(left.as_nanos().div_ceil(1_000_000) as u64))),
         }
     }
 }
@@ -97,14 +107,22 @@ fn unless_closed(result: io::Result<()>) -> io::Result<()> {
 
 impl<S: Read + AsFd> Read for Timed<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        unless_closed(SockRef::from(&self.socket).set_read_timeout(self.left()?))?;
+        let left = self.left()?;
+        if self.read_timeout != Some(left) {
+            unless_closed(SockRef::from(&self.socket).set_read_timeout(left))?;
+            self.read_timeout = Some(left);
+        }
         self.socket.read(buffer)
     }
 }
 
 impl<S: Write + AsFd> Write for Timed<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        unless_closed(SockRef::from(&self.socket).set_write_timeout(self.left()?))?;
+        let left = self.left()?;
+        if self.write_timeout != Some(left) {
+            unless_closed(SockRef::from(&self.socket).set_write_timeout(left))?;
+            self.write_timeout = Some(left);
+        }
         self.socket.write(bytes)
     }
 
@@ -137,13 +155,13 @@ impl Connection {
     /// Connects to the control socket at `path`.
     pub(super) fn local(path: &Path, deadline: Instant) -> Result<Self, ClientError> {
         let stream = connect_control_socket(path, deadline.since(monotonic()))?;
-        let transport = Box::new(Timed { socket: stream, deadline: None });
+        let transport = Box::new(Timed::new(stream, None));
         Ok(Self::over(transport, format!("the manager at {}", path.display()), false))
     }
 
     /// Connects to the control socket of another machine. Without a deadline, `ssh` may ask a person.
     pub(super) fn ssh(target: &SshTarget, deadline: Option<Instant>) -> Result<Self, ClientError> {
-        let transport = Timed { socket: target.connect(deadline).map_err(ClientError::Unreachable)?, deadline: None };
+        let transport = Timed::new(target.connect(deadline).map_err(ClientError::Unreachable)?, None);
         Ok(Self::over(Box::new(transport), format!("the manager on {}", target.destination), false))
     }
 
@@ -369,7 +387,7 @@ fn secure(
     compares_clocks: bool,
 ) -> Result<rustls::StreamOwned<rustls::ClientConnection, Timed<TcpStream>>, ClientError> {
     let handshake_failed = |error| handshake_failed(&target.addr, &error, compares_clocks);
-    let socket = Timed { socket: dial(&target.addr, deadline)?, deadline: Some(deadline) };
+    let socket = Timed::new(dial(&target.addr, deadline)?, Some(deadline));
     socket.socket.set_nodelay(true).map_err(handshake_failed)?;
     let session = rustls::ClientConnection::new(target.config.clone(), target.server_name.clone())
         .map_err(|error| ClientError::Unreachable(Status::new(Code::Internal, error.to_string())))?;
@@ -535,7 +553,7 @@ mod tests {
         let (socket, mut peer) = UnixStream::pair()?;
         peer.write_all(b"refused")?;
         drop(peer);
-        let timed = Timed { socket, deadline: Some(monotonic() + Duration::from_secs(10)) };
+        let timed = Timed::new(socket, Some(monotonic() + Duration::from_secs(10)));
         assert_eq!(io::read_to_string(timed)?, "refused");
         assert!(unless_closed(Err(io::Error::from_raw_os_error(libc::EINVAL))).is_ok());
         assert!(unless_closed(Err(io::Error::from_raw_os_error(libc::EBADF))).is_err());
