@@ -63,6 +63,7 @@ use skep_base::sys::thread::Thread;
 use skep_base::sys::time::monotonic;
 use skep_base::types::{NodeId, RaftId};
 use skep_transport::client::{Client, ClientError};
+use skep_worker::tasks::TaskManager;
 
 pub use common::exposure::PortNotes;
 pub use common::links::{LinkAddress, addresses, link_addresses};
@@ -100,18 +101,18 @@ impl Node {
     /// A directory whose keys are locked is refused, unless [`Config::unlock_key`] opens it. A join that needs approval
     /// fails after 30 seconds without it; the next start resumes the same request.
     pub fn start(config: Config) -> Result<Self, StartError> {
-        Self::start_with(config, Options::default())
+        lifecycle::start(config, Options::default(), None, None).map(Self::running)
     }
 
     /// As [`Self::start`], for a node that runs tasks.
     pub fn start_with(config: Config, options: Options) -> Result<Self, StartError> {
-        lifecycle::start(config, options, None).map(Self::running)
+        lifecycle::start(config, options, Some(TaskManager::start), None).map(Self::running)
     }
 
     /// As [`Self::start`], but waits for the unlock key on the control socket, and waits indefinitely for approval.
     /// `while_waiting` is called with a status message when either wait begins, and then every few seconds.
     pub fn start_unlocked_by_others(config: Config, while_waiting: &mut dyn FnMut(&str)) -> Result<Self, StartError> {
-        Self::start_waiting(config, Options::default(), while_waiting)
+        lifecycle::start(config, Options::default(), None, Some(while_waiting)).map(Self::running)
     }
 
     /// [`Self::start_unlocked_by_others`] for a node that runs tasks.
@@ -121,7 +122,7 @@ impl Node {
         options: Options,
         while_waiting: &mut dyn FnMut(&str),
     ) -> Result<Self, StartError> {
-        lifecycle::start(config, options, Some(while_waiting)).map(Self::running)
+        lifecycle::start(config, options, Some(TaskManager::start), Some(while_waiting)).map(Self::running)
     }
 
     fn running((shared, role_loop): (Arc<Shared>, Thread)) -> Self {

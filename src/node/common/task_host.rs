@@ -31,7 +31,7 @@ use skep_worker::agent::{Link, SharedIdentity};
 use skep_worker::executor::{Detach, NodeInfo};
 use skep_worker::linux::procfs::boot_id;
 use skep_worker::shim::ManagerAccess;
-use skep_worker::tasks::{Connector, Doctor, TaskManager};
+use skep_worker::tasks::{Connector, Doctor, StartTasks, TaskManager};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -82,6 +82,7 @@ impl TaskHost {
     pub fn start(
         config: &Config,
         mut options: Options,
+        start_tasks: Option<StartTasks>,
         is_worker: bool,
         own: &SharedIdentity,
         metrics: &Metrics,
@@ -133,9 +134,18 @@ impl TaskHost {
         let node = NodeInfo::new(id, hostname, config.data_dir.clone(), addresses.task_ip, addresses.exposure);
         let executors = options.executors.clone();
         let connector = Box::new(uplink.clone());
-        let start =
-            || TaskManager::start(&node, fields, executors, connector, options.streams, options.tunnel_port, metrics);
-        let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
+        let manager = match start_tasks {
+            Some(start) if !executors.is_empty() => Some(Arc::new(start(
+                &node,
+                fields,
+                executors,
+                connector,
+                options.streams,
+                options.tunnel_port,
+                metrics,
+            )?)),
+            _ => None,
+        };
         let reporter = uplink.clone();
         let parts = disks::Parts {
             node: id,

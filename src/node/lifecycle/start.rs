@@ -28,6 +28,7 @@ use skep_base::sys::time::{distrust_before, set_floor, wall_ms};
 use skep_base::types::{ClusterId, NodeId, Role, Timestamp};
 use skep_worker::agent::SharedIdentity;
 use skep_worker::linux::invocation::{self, Invocation};
+use skep_worker::tasks::StartTasks;
 
 /// Fails in a process that was started as a shim or a helper. Its program has ignored that and run its usual `main`. A node
 /// here would execute the program again, and so on without end.
@@ -47,6 +48,7 @@ pub fn refuse_in_helper() -> Result<(), StartError> {
 pub fn start(
     mut config: Config,
     options: Options,
+    start_tasks: Option<StartTasks>,
     mut while_waiting: Option<&mut dyn FnMut(&str)>,
 ) -> Result<(Arc<Shared>, Thread), StartError> {
     refuse_in_helper()?;
@@ -170,7 +172,8 @@ pub fn start(
     let worker_host = reachable_host(advertised.unwrap_or(&config.listen));
     let address = OwnAddress::new(&config, options.is_advertise_guessed);
     let bound = exposure::with_bound_ports(&config, listen.as_ref(), sockets.http.as_ref());
-    let tasks = TaskHost::start(&bound, options, file.phase == Phase::Worker, &own, &metrics).map_err(internal)?;
+    let tasks =
+        TaskHost::start(&bound, options, start_tasks, file.phase == Phase::Worker, &own, &metrics).map_err(internal)?;
     let context = NodeContext {
         config,
         tasks,

@@ -61,7 +61,7 @@ pub fn serve(order: &Order, stream: &Stream, data_dir: &Path, setup: &StoreSetup
         let is_shim_alive = rustix::process::getppid() == shim_pid;
         if is_shim_alive { Ok(()) } else { Err("the shim has ended".to_owned()) }
     });
-    answer(stream, || run(order, stream, data_dir, Some(setup)));
+    answer(stream, || run(order, stream, data_dir, Some(setup), dispatch));
 }
 
 /// Serves an order on a thread of the daemon, and returns the requester's end of the stream. The daemon has no access
@@ -71,7 +71,10 @@ pub fn serve_in_daemon(order: Order, data_dir: PathBuf) -> Result<Stream, Status
         |error: io::Error| Status::new(Code::Unavailable, format!("cannot begin the job: {}", describe(&error)));
     let (requester_end, job_end) = UnixStream::pair().map_err(failed)?;
     let stream = Stream::new(job_end, None, Vec::new());
-    thread::spawn("backup-job", move || answer(&stream, || run(&order, &stream, &data_dir, None))).map_err(failed)?;
+    thread::spawn("backup-job", move || {
+        answer(&stream, || run(&order, &stream, &data_dir, None, dispatch_without_tasks))
+    })
+    .map_err(failed)?;
     Ok(Stream::new(requester_end, None, Vec::new()))
 }
 
@@ -86,7 +89,13 @@ fn answer(stream: &Stream, run: impl FnOnce() -> Result<Outcome, Fault>) {
 }
 
 /// Prepares restic for the order's job, and runs the job. `setup` is `None` if this process is the daemon.
-fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetup>) -> Result<Outcome, Fault> {
+fn run(
+    order: &Order,
+    stream: &Stream,
+    data_dir: &Path,
+    setup: Option<&StoreSetup>,
+    dispatch: Dispatch,
+) -> Result<Outcome, Fault> {
     let access = order.access.as_ref().ok_or_else(|| Fault::new(Cause::Other, "the order names no repository"))?;
     let is_in_daemon = setup.is_none();
     let needs_tasks_or_volumes = match &order.job {
@@ -94,7 +103,7 @@ fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetu
         job => matches!(job, Job::Save(_) | Job::Restore { .. } | Job::Load { .. }),
     };
     if is_in_daemon && needs_tasks_or_volumes {
-        return Err(Fault::new(Cause::Other, "the node's executors have no way to reach into tasks and volumes"));
+        return Err(out_of_reach());
     }
     let data_dir = &data_dir.canonicalize().map_err(cannot("find the data directory"))?;
     let work_dir = data_dir.join(WORK_DIR);
@@ -132,19 +141,34 @@ fn run(order: &Order, stream: &Stream, data_dir: &Path, setup: Option<&StoreSetu
     }
 }
 
+/// The caller chooses the function, so that a program without helpers links no job that needs one.
+type Dispatch = fn(&Context<'_>, &Job) -> Result<Outcome, Fault>;
+
 fn dispatch(job: &Context<'_>, ordered: &Job) -> Result<Outcome, Fault> {
     match ordered {
         Job::Save(save) => save::run(job, save),
-        Job::Probe { creates } => upkeep::probe(job, *creates),
-        Job::Trial(order) => trial::run(job, order),
-        Job::Find => upkeep::find(job),
+        Job::Trial(order) if !order.is_of_swarm() => trial::run(job, order),
         Job::Load { part, copy, task, command } => command::load(job, part, copy, *task, command),
+        Job::Restore { part, copy, subject, staging } => restore::run(job, part, copy, subject, staging),
+        _ => dispatch_without_tasks(job, ordered),
+    }
+}
+
+fn dispatch_without_tasks(job: &Context<'_>, ordered: &Job) -> Result<Outcome, Fault> {
+    match ordered {
+        Job::Probe { creates } => upkeep::probe(job, *creates),
+        Job::Trial(order) if order.is_of_swarm() => Ok(trial::run_for_swarm(job, order)),
+        Job::Find => upkeep::find(job),
         Job::List { part } => upkeep::list(job, part),
         Job::SaveSwarm { run, digests } => swarm::save(job, run, digests),
-        Job::Restore { part, copy, subject, staging } => restore::run(job, part, copy, subject, staging),
         Job::Forget { part, lineage, keep, spared } => upkeep::forget(job, part, lineage, keep, spared),
         Job::Check { part, percent } => upkeep::check(job, part, *percent),
+        Job::Save(_) | Job::Trial(_) | Job::Load { .. } | Job::Restore { .. } => Err(out_of_reach()),
     }
+}
+
+fn out_of_reach() -> Fault {
+    Fault::new(Cause::Other, "the node's executors have no way to reach into tasks and volumes")
 }
 
 /// Locks restic's working directory, so that the node runs only one backup, check or removal at a time. Dropping the

@@ -51,5 +51,5 @@ pub use lease::LeaseRequest;
 pub use machine::PullKey;
 pub use machine::{Effect, Machine};
 pub use meters::METRIC_PREFIXES;
-pub use run::{Connector, TaskManager};
+pub use run::{Connector, StartTasks, TaskManager};
 pub use streams::StreamOptions;

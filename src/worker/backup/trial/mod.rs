@@ -36,15 +36,16 @@ use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::trial::{TrialOrder, TrialResult, Verdict};
 use skep_base::types::workload::backup::{Cause, Fault};
 
-/// Returns a verdict for each of the order's copies. An error means that nothing was tried.
-pub fn run(job: &Context<'_>, order: &TrialOrder) -> Result<Outcome, Fault> {
-    if order.is_of_swarm() {
-        let (part, copy) = &order.copies[0];
-        let opened = with_current_id(job, part, copy, |copy| swarm::open(job, copy));
-        let verdict = opened.map_or_else(Verdict::of_fault, |()| Verdict::reached(TrialResult::Restored));
-        return Ok(Outcome::Tried(vec![verdict]));
-    }
+/// Returns the verdict on the swarm's own backup, which is the order's only copy.
+pub fn run_for_swarm(job: &Context<'_>, order: &TrialOrder) -> Outcome {
+    let (part, copy) = &order.copies[0];
+    let opened = with_current_id(job, part, copy, |copy| swarm::open(job, copy));
+    let verdict = opened.map_or_else(Verdict::of_fault, |()| Verdict::reached(TrialResult::Restored));
+    Outcome::Tried(vec![verdict])
+}
 
+/// Returns a verdict for each of the order's copies of a service's data. An error means that nothing was tried.
+pub fn run(job: &Context<'_>, order: &TrialOrder) -> Result<Outcome, Fault> {
     let scratch = Scratch::create()?;
     check_room(&scratch.dir, order.copies.iter().map(|(_, copy)| copy.size_bytes).sum())?;
     let mut restored = BTreeMap::new();

@@ -64,6 +64,17 @@ pub trait Connector: Send {
     fn manager_access(&self, lineage: Lineage) -> ManagerAccess;
 }
 
+/// The type of [`TaskManager::start`]. A node is given that function, so a program whose nodes have no executors does not link it.
+pub type StartTasks = fn(
+    &NodeInfo,
+    NodeFields,
+    Vec<Arc<dyn Executor>>,
+    Box<dyn Connector>,
+    StreamOptions,
+    Option<u16>,
+    &Metrics,
+) -> io::Result<TaskManager>;
+
 /// A running task manager. Dropping it leaves the tasks running.
 #[derive(Debug)]
 pub struct TaskManager {
