@@ -38,6 +38,8 @@ pub struct Child {
 /// Describes how to start a program.
 pub struct Launch<'a> {
     pub argv: Vec<String>,
+    /// The names and values of the program's variables, other than `PATH`.
+    pub variables: &'a [(&'a str, &'a str)],
     /// The descriptors that the program inherits. They are numbered from [`spawn::FIRST_PASSED`] on.
     pub passed: &'a [BorrowedFd<'a>],
     /// The file that takes standard output and standard error.
@@ -63,7 +65,8 @@ struct ChildRecord {
 impl Child {
     /// Starts the program in a session of its own, outside the shim's systemd unit, and records it in `file`.
     pub fn spawn(file: &Path, launch: Launch<'_>) -> Result<Self, String> {
-        let environment = program_environment(launch.is_privileged);
+        let mut environment = program_environment(launch.is_privileged);
+        environment.variables.extend(launch.variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
         let cgroup = Cgroup::of_helpers();
         let stdout = launch.output.try_clone().map_err(|error| describe(&error))?;
         let stderr = launch.output.try_clone().map_err(|error| describe(&error))?;

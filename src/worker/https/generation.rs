@@ -176,6 +176,7 @@ impl Generation {
         let program = start.fixed.program.path.to_string_lossy().into_owned();
         let launch = Launch {
             argv: vec![program, "-db".to_owned(), "-f".to_owned(), config::path(config::CONFIGURATION)],
+            variables: &[KEPT_FREE_MEMORY],
             passed: &passed,
             output: &output,
             is_privileged: false,
@@ -645,4 +646,7 @@ pub(super) const MAX_REMOVALS: usize = 500;
 /// How long a stopping process keeps sending requests to a task that is being replaced. This gives busy clients time
 /// for their last request. The task is stopped only afterwards.
 const LAST_REQUEST_MS: u64 = 1000;
+/// Lets glibc keep 8 MiB of free memory in each heap (mallopt(3), `M_TRIM_THRESHOLD`). The default of 128 KiB is only
+/// three buffers, so a busy HAProxy would keep returning pages to the kernel and faulting them in again.
+const KEPT_FREE_MEMORY: (&str, &str) = ("MALLOC_TRIM_THRESHOLD_", "8388608");
 const START_TIMEOUT: Duration = Duration::from_secs(20);

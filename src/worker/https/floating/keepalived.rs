@@ -77,8 +77,15 @@ impl Keepalived {
         argv.push(format!("--pid={}", passed(main_pid_file)));
         argv.push(format!("--vrrp_pid={}", passed(vrrp_pid_file)));
 
-        let launch =
-            Launch { argv, passed: &[directory.as_fd()], output: &output, is_privileged: true, namespace: None, note };
+        let launch = Launch {
+            argv,
+            variables: &[],
+            passed: &[directory.as_fd()],
+            output: &output,
+            is_privileged: true,
+            namespace: None,
+            note,
+        };
         let child = Child::spawn(&dir.join(PROCESS_FILE), launch)?;
         Ok(Self::new(dir, child, instance, Some(output)))
     }
