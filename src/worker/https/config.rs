@@ -157,11 +157,9 @@ fn client_lines(config: &EntryConfig) -> Vec<String> {
     lines.extend(front::sender_lines(config));
 
     lines.extend(front::forwarding_header_lines(config));
-    // Variants with underscores are deleted even from a trusted proxy, because proxies pass them on unchecked. A CGI
-    // application would read each underscore as a hyphen.
-    for names in ["x_forwarded -m beg", "x-forwarded_ -m beg", "x_real_ip", "x-real_ip", "x_real-ip"] {
-        lines.push(format!("http-request del-header {names}"));
-    }
+    // The condition tests all names at once, which spares most requests a regular expression for each header.
+    let dropped = DROPPED_HEADERS.join("|");
+    lines.push(format!("http-request del-header '^({dropped})$' -m reg if {{ req.hdr_names -m reg '{dropped}' }}"));
 
     // Tell the task the client's address.
     for name in ["x-forwarded-for", "x-real-ip"] {
@@ -264,6 +262,17 @@ const TIMEOUT_MS: u64 = 5 * 60_000;
 const TUNNEL_TIMEOUT_MS: u64 = 60 * 60_000;
 /// The most trusted proxies that one request can pass through.
 const MAX_PROXIES: usize = 4;
+/// Regular expressions for the request headers that are deleted even from a trusted proxy, which passes them on unchecked.
+const DROPPED_HEADERS: [&str; 5] = [
+    // CGI turns this into `HTTP_PROXY`, which redirects the application's own requests (httpoxy, CVE-2016-5385).
+    "proxy",
+    // This belongs to an upgrade to HTTP/2, which `head.cfg` removes.
+    "http2-settings",
+    // A CGI application reads an underscore as a hyphen, and PHP also a dot.
+    "x[_.]forwarded.*",
+    "x-forwarded[_.].*",
+    "x[-_.]real[-_.]ip",
+];
 /// The headers that keep their usual spelling, because old devices and servers compare names by case.
 const HEADER_NAMES: &str = "
     Accept Accept-Charset Accept-Encoding Accept-Language Accept-Ranges Access-Control-Allow-Credentials

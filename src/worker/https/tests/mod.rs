@@ -493,6 +493,10 @@ fn haproxy_keeps_hostile_values_as_values() {
     let disguised = "connection: upgrade\r\nupgrade: h2c\r\nx-real_ip: forged\r\nx_forwarded_for: forged\r\n";
     let passed = get("a.test", "/", disguised);
     assert!(passed.contains("GET / ") && !passed.contains("h2c") && !passed.contains("forged"), "{passed}");
+    for name in ["Proxy", "HTTP2-Settings", "X.Forwarded.For", "X-Forwarded_Host", "X_Real.IP"] {
+        let passed = get("a.test", "/", &format!("{name}: forged\r\nproxy-note: kept\r\n"));
+        assert!(passed.contains("proxy-note: kept") && !passed.contains("forged"), "{passed}");
+    }
 
     // An older manager names no hosts, and then all challenges are skep's.
     for (ordered, expected) in [(None, [true, true]), (Some("c.test"), [false, true]), (Some("a.test"), [true, false])]
