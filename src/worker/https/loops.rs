@@ -26,6 +26,8 @@ pub struct Loops {
     front_routes: BTreeSet<String>,
     /// The recent redirects of each host, by the hash of the client and the path.
     repeats: BTreeMap<String, BTreeMap<u64, Repeats>>,
+    /// The recent refusals of each host. All senders count together, because a CDN has many addresses.
+    refusals: BTreeMap<String, Refusals>,
     sightings: BTreeMap<StuckProxy, Sighting>,
 }
 
@@ -76,6 +78,7 @@ impl Loops {
             }
         }
         self.repeats.retain(|host, _| self.hosts.contains(host));
+        self.refusals.retain(|host, _| self.hosts.contains(host));
         self.sightings.retain(|proxy, _| self.hosts.contains(&proxy.host));
     }
 
@@ -100,7 +103,9 @@ impl Loops {
         }
 
         let Some(host) = self.routed_host(exchange.host) else { return };
-        if is_refused || self.is_repeated(&host, exchange, now_ms) {
+        let is_stuck =
+            if is_refused { self.is_often_refused(&host, now_ms) } else { self.is_repeated(&host, exchange, now_ms) };
+        if is_stuck {
             let address = if is_trusted { None } else { Some(exchange.client) };
             self.sight(StuckProxy { host, address, is_behind_front, claims_https }, now_ms);
         }
@@ -149,6 +154,14 @@ impl Loops {
         repeats.count >= MANY_REDIRECTS
     }
 
+    /// Counts a refusal. Returns whether the host has had more of them than a stray request explains.
+    fn is_often_refused(&mut self, host: &str, now_ms: u64) -> bool {
+        let refusals = self.refusals.entry(host.to_owned()).or_default();
+        let earlier_count = if now_ms < refusals.until_ms { refusals.count } else { 0 };
+        *refusals = Refusals { until_ms: now_ms + LAPSE_MS, count: earlier_count.saturating_add(1) };
+        refusals.count >= MANY_REFUSALS
+    }
+
     /// Adds a sighting or prolongs it, unless there are too many.
     fn sight(&mut self, proxy: StuckProxy, now_ms: u64) {
         self.sightings.retain(|_, sighting| now_ms < sighting.until_ms);
@@ -181,6 +194,14 @@ struct Repeats {
     count: u32,
 }
 
+/// A series of refusals on one host.
+#[derive(Default)]
+struct Refusals {
+    /// When the series ends, unless another refusal comes.
+    until_ms: u64,
+    count: u32,
+}
+
 struct Sighting {
     /// When the sighting is forgotten.
     until_ms: u64,
@@ -192,6 +213,8 @@ struct Sighting {
 /// Standard, "HTTP-redirect fetch"), and a balancer may spread those over several entry nodes.
 const MANY_REDIRECTS: u32 = 6;
 const WINDOW_MS: u64 = 10_000;
+/// So many refusals in a series are reported. An admin who reloads the refused page soon gets there.
+const MANY_REFUSALS: u32 = 4;
 /// How long a proxy is reported after its last stuck request.
 const LAPSE_MS: u64 = 600_000;
 /// How long a proxy that has got through is not reported again.
@@ -261,6 +284,16 @@ mod tests {
         assert_eq!(check(refusal, 5000), [Some(PUBLIC)]);
         assert!(check(Exchange { sender: Sender::Unknown, ..refusal }, 1).is_empty());
         assert!(check(Exchange { sender: Sender::Trusted, ..refusal }, 1).is_empty());
+    }
+
+    #[test]
+    fn stray_refusals_are_not_reported() {
+        let refusal = Exchange { host: "front.test", route: Some("front.test"), status: 403, ..REDIRECT };
+        let mut loops = loops();
+        for now_ms in [0, 1, 2, 2 * LAPSE_MS, 3 * LAPSE_MS] {
+            loops.on_exchange(&refusal, now_ms);
+            assert!(loops.stuck(now_ms).is_empty(), "{now_ms}");
+        }
     }
 
     #[test]
