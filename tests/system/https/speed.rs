@@ -33,11 +33,15 @@ fn of_requests_and_new_routes() {
         assert!(!report.contains("Non-2xx") && !report.contains("Socket errors"), "{report}");
         report.lines().find_map(|line| line.strip_prefix("Requests/sec:")?.trim().parse::<f64>().ok()).unwrap()
     };
-    for round in 1..=3 {
+    let mut ratios = Vec::new();
+    for round in 1..=ROUNDS {
         let skep = rate(443);
         let traefik = rate(8443);
         println!("round {round}: skep {skep:.0}/s, Traefik {traefik:.0}/s, ratio {:.2}", skep / traefik);
+        ratios.push(skep / traefik);
     }
+    ratios.sort_by(f64::total_cmp);
+    println!("ratio: median {:.2}, from {:.2} to {:.2}", ratios[ROUNDS / 2], ratios[0], ratios[ROUNDS - 1]);
     let [haproxy, traefik] = ["[h]aproxy", "[t]raefik"].map(|pattern| pss_mib(&m, pattern));
     let ratio = haproxy / traefik;
     println!("PSS: HAProxy {haproxy:.1} MiB, Traefik {traefik:.1} MiB, ratio {ratio:.2}");
@@ -94,6 +98,7 @@ fn pss_mib(host: &Host, pattern: &str) -> f64 {
     lines.split_whitespace().filter_map(|word| word.parse::<f64>().ok()).sum::<f64>() / 1024.0
 }
 
+const ROUNDS: usize = 5;
 const NGINX: &str = r#"
 temp=$(for kind in client_body proxy fastcgi uwsgi scgi; do printf '%s_temp_path .; ' $kind; done)
 echo "daemon off; master_process off; pid pid; events {}
