@@ -139,6 +139,11 @@ impl Batch {
         self.bytes >= BATCH_BYTES / 2
     }
 
+    /// Makes the batch full at two thirds of the usual size.
+    pub const fn shorten(&mut self) {
+        self.bytes += BATCH_BYTES / 3;
+    }
+
     /// The id for the next object that it creates.
     pub fn new_id(&self) -> ObjectId {
         ObjectId(skep_base::codec::digest128(&[&self.seed.to_le_bytes(), &(self.objects.len() as u64).to_le_bytes()]))

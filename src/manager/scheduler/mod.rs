@@ -111,6 +111,9 @@ impl Controller for Scheduler {
     }
 
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        // Each assignment brings a status, which takes more room in a batch. With batches of one size, the statuses of a large
+        // deployment would fall ever further behind, and their nodes repeat all of them each second.
+        batch.shorten();
         let now_ms = clock.now_ms();
         if std::mem::take(&mut self.retry_all) {
             self.mount_points.wake_all();
