@@ -1,10 +1,12 @@
 //! Decides which tasks their node may restart in place while it has no leader, and on which terms.
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::orchestrator::isolation;
 use crate::orchestrator::record::Record;
 use crate::traffic::is_awaited;
 use crate::{settings, volumes};
-use skep_base::codec::{digest128, envelope};
+use skep_base::codec::envelope;
 use skep_base::types::object::{RestartCondition, Task};
 use skep_base::types::workload::restart::Terms;
 use skep_consensus::store::State;
@@ -43,5 +45,5 @@ pub fn fingerprint(state: &State, task: &Task, terms: &Terms) -> u64 {
     for claim in volumes::claims(state, task) {
         data.push((claim.name, claim.exists, claim.mount_point));
     }
-    digest128(&[&envelope::encode_v2(terms), &envelope::encode_v2(&data)]) as u64
+    xxh3_64(&envelope::encode_v2(&(terms, data)))
 }

@@ -144,6 +144,10 @@ pub enum Cause {
 impl Record {
     pub fn of(task: &Task) -> Self {
         let labels = &task.annotations.labels;
+        // The first task of a slot has no labels, and most tasks are the first.
+        if labels.is_empty() {
+            return Self::default();
+        }
         let number = |key: &str| labels.get(key).and_then(|value| value.parse::<u64>().ok());
         let times = labels.get(RESTART_TIMES).into_iter().flat_map(|times| times.split(','));
         let reached_by = labels.get(REACHED_BY).into_iter().flat_map(|nodes| nodes.split(','));
@@ -209,7 +213,7 @@ impl Record {
             (pull::LABEL, self.pull_for.map(|version| version.0)),
         ];
         let mut labels: BTreeMap<String, String> =
-            numbers.into_iter().filter_map(|(key, number)| Some((key.to_owned(), number?.to_string()))).collect();
+            numbers.into_iter().filter_map(|(key, number)| number.map(|it| (key.to_owned(), it.to_string()))).collect();
         let marks = [
             mark_of(self.origin, ORIGINS),
             mark_of(self.ending, ENDINGS),
@@ -219,7 +223,7 @@ impl Record {
         ];
         labels.extend(marks.into_iter().flatten().map(|key| (key.to_owned(), "1".to_owned())));
         let nodes = [(PREFERRED_NODE_LABEL, self.preferred_node), (DATA_NODE_LABEL, self.data_node)];
-        labels.extend(nodes.into_iter().filter_map(|(key, node)| Some((key.to_owned(), node?.to_string()))));
+        labels.extend(nodes.into_iter().filter_map(|(key, node)| node.map(|it| (key.to_owned(), it.to_string()))));
         if !self.reached_by.is_empty() {
             let nodes: Vec<String> = self.reached_by.iter().map(NodeId::to_string).collect();
             labels.insert(REACHED_BY.to_owned(), nodes.join(","));

@@ -79,6 +79,9 @@ pub fn find(state: &State, name: &str) -> Option<Claim> {
 
 /// Returns the claim names of a task's volumes and paths, whether or not those claims exist.
 pub fn names(task: &Task) -> Vec<String> {
+    if task.spec.container().is_none_or(|container| container.mounts.is_empty()) {
+        return Vec::new();
+    }
     let mut names = volume_names(task);
     names.extend(paths(task).map(|(name, _)| name).collect::<BTreeSet<_>>());
     names
