@@ -131,7 +131,7 @@ impl Budgets {
 }
 
 fn cut(text: &mut String, bytes: usize) {
-    text.truncate((0..=bytes).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0));
+    text.truncate((0..=bytes.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0));
 }
 
 const QUEUE: usize = 2048;
