@@ -1,16 +1,18 @@
 //! Tells a deploy of the volumes that a restore has emptied, and whose dumps it has not loaded.
 //!
 //! A deploy that runs a job is refused. Any other is carried out, because loading the dump may need that very deploy.
-//! `skep up` then fails at its end, and undoes nothing.
+//! `skep up` then fails at its end, and undoes nothing. Only an admin's deploy of the database itself succeeds, because a
+//! script runs that before the load.
 //!
 //! If the state of backups cannot be read, only the database's isolation keeps its clients away.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::queries::{read_history, services_of};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, ServiceFailure};
 use crate::command::escape::clean;
+use crate::command::exit::Failure;
 use crate::command::output::warn;
 use crate::stack::{DeployPlan, MountRow, name_list};
 use skep_base::types::workload::backup::BackupState;
@@ -19,8 +21,8 @@ use skep_base::types::workload::volumes::{Claim, is_name, path_name};
 use skep_base::types::{Code, Status};
 use skep_manager::volumes;
 
-/// Warns of each volume of the stack that awaits its dump, and returns whether there is one. Fails instead if the plan
-/// runs a job.
+/// Warns of each volume of the stack that awaits its dump, or fails if the plan runs a job. Returns whether the
+/// deploy's success depends on [`check_loaded`].
 pub(super) fn review(
     context: &mut CommandContext,
     stack: &str,
@@ -38,16 +40,21 @@ pub(super) fn review(
     if let Some(warning) = judge(&unloaded, history, job.map(|step| step.name.as_str()))? {
         warn(context.out.json, &clean(&warning));
     }
-    Ok(!unloaded.is_empty())
+    let prepares_load =
+        |volume: &Unloaded| plan.steps.iter().any(|step| step.writes_service() && volume.services.contains(&step.name));
+    Ok(unloaded.iter().any(|volume| plan.is_of_deployer || !prepares_load(volume)))
 }
 
 /// Fails if a volume of the deployed stack still awaits its dump. The restore may have ended during the deploy.
 pub fn check_loaded(context: &mut CommandContext, stack: &str) -> Result<(), CommandError> {
-    let unloaded = find(context, stack, &[]).unwrap_or_default();
+    let Some(unloaded) = find(context, stack, &[]) else {
+        let failure = Failure::refused(Code::Unavailable, "cannot read whether the restore has finished");
+        return Err(failure.with_hint("the deploy stays; run the command again").into());
+    };
     let Some(first) = unloaded.first() else { return Ok(()) };
     let (why, hint) = explain(&unloaded, &read_history(context, stack).unwrap_or_default());
     Err(CommandError::ServiceFailed(ServiceFailure {
-        service: first.service.clone(),
+        service: name_list(&first.services),
         reason: why,
         task: None,
         log: Vec::new(),
@@ -58,8 +65,8 @@ pub fn check_loaded(context: &mut CommandContext, stack: &str) -> Result<(), Com
 /// A volume or path that awaits a dump.
 struct Unloaded {
     name: String,
-    /// A service that mounts it.
-    service: String,
+    /// The services that mount it.
+    services: BTreeSet<String>,
     snapshot: String,
     load_command: String,
 }
@@ -80,20 +87,20 @@ fn find(context: &mut CommandContext, stack: &str, planned: &[MountRow]) -> Opti
         return Some(Vec::new());
     }
 
-    let mut service_by_volume = BTreeMap::new();
+    let mut services_by_volume = BTreeMap::<String, BTreeSet<String>>::new();
     for summary in services_of(context, Some(stack)).ok()? {
         for name in volumes::all_names(&summary.service) {
-            service_by_volume.insert(name, summary.service.spec.annotations.name.clone());
+            services_by_volume.entry(name).or_default().insert(summary.service.spec.annotations.name.clone());
         }
     }
     for mount in planned {
         let name = if is_name(&mount.source) { mount.source.clone() } else { path_name(stack, &mount.source) };
-        service_by_volume.insert(name, mount.service.clone());
+        services_by_volume.entry(name).or_default().insert(mount.service.clone());
     }
     let mut unloaded = Vec::new();
     for (dump, load_command) in awaited {
-        if let Some(service) = service_by_volume.remove(&dump.name) {
-            unloaded.push(Unloaded { name: dump.name, service, snapshot: dump.snapshot, load_command });
+        if let Some(services) = services_by_volume.remove(&dump.name) {
+            unloaded.push(Unloaded { name: dump.name, services, snapshot: dump.snapshot, load_command });
         }
     }
     Some(unloaded)
@@ -140,7 +147,7 @@ mod tests {
     fn an_unfinished_restore_is_named_with_its_command_and_lets_no_job_run() {
         let unloaded = [Unloaded {
             name: "pg".to_owned(),
-            service: "db".to_owned(),
+            services: BTreeSet::new(),
             snapshot: "c8".to_owned(),
             load_command: "load".to_owned(),
         }];

@@ -50,7 +50,7 @@ pub struct DeployPlan {
     pub(super) former_specs: BTreeMap<String, ServiceSpec>,
     /// Whether the plan is that of a deployer, who may not read the state of backups.
     pub(crate) is_of_deployer: bool,
-    /// Whether a volume of the stack awaited the dump of an unfinished restore when the deploy was planned.
+    /// Whether the deploy can succeed only if an unfinished restore loads its dump meanwhile.
     pub(crate) awaits_dump: bool,
     /// The ids of the stack's networks that exist, by name.
     pub(super) networks: BTreeMap<String, ObjectId>,

@@ -98,6 +98,7 @@ fn no_deploy_succeeds_until_an_interrupted_restore_is_finished() {
     m.until("skep exec shop_db.1 test -e /data/loading");
     m.kill("restore", "KILL");
 
+    assert!(sh("V=2 skep up 2>&1").ok().contains("shop_data EMPTY"));
     let as_deployer = "env -u SKEP_DATA_DIR SKEP_CONTEXT=$(cat ci) V=2 skep up";
     for up in [as_deployer, "V=2 skep up"] {
         let said = sh(up).refused_with_hint(7, &["shop_data EMPTY", "`skep volume restore shop_data --at "]);

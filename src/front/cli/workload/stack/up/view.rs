@@ -37,7 +37,7 @@ pub struct UpView<'a> {
     /// entry nodes and for certificates.
     may_change_routes: bool,
     mounts: Vec<MountRow>,
-    /// Whether the plan has met an unfinished restore.
+    /// Whether the success of the deploy depends on an unfinished restore.
     pub awaits_dump: bool,
     /// The revision that the stack returns to, once the deploy has failed and its rollback has begun.
     rollback_to: Option<u64>,
