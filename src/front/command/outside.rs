@@ -21,12 +21,14 @@ use skep_transport::client::Client;
 pub struct Unreached {
     host: String,
     error: io::Error,
+    has_trusted_proxy: bool,
 }
 
 impl Unreached {
     pub fn text(&self) -> String {
-        let Self { host, error } = self;
-        format!("this machine cannot connect to port 443 of {host}, so visitors may get no site: {}", describe(error))
+        let Self { host, error, has_trusted_proxy } = self;
+        let visitors = if *has_trusted_proxy { "visitors who do not come through your proxy" } else { "visitors" };
+        format!("this machine cannot connect to port 443 of {host}, so {visitors} may get no site: {}", describe(error))
     }
 
     /// Names the likely firewall first. Those of providers drop packets silently.
@@ -54,10 +56,12 @@ pub fn call_entry_node(context: &mut CommandContext, services: &Filter) -> Optio
     let manager = context.client.hello().node_id;
     let is_serving = status.entry_nodes.iter().any(|node| node.id == manager && node.is_serving);
     let routes = context.client.http_routes(services, true, context.timeout).ok()?;
-    if !is_serving || is_behind_proxy(&status.settings?, &routes) {
+    let settings = status.settings?;
+    if !is_serving || is_behind_proxy(&settings, &routes) {
         return None;
     }
-    call(&context.client, |_| false)
+    let unreached = call(&context.client, |_| false)?;
+    Some(Unreached { has_trusted_proxy: !settings.trusted_proxies.is_empty(), ..unreached })
 }
 
 /// Returns whether all visitors come through a trusted proxy. The port is then often closed to others on purpose.
@@ -86,7 +90,7 @@ fn call(client: &Client, has_arrived: fn(&io::Error) -> bool) -> Option<Unreache
             _ => return None,
         }
     }
-    Some(Unreached { host, error: first_error? })
+    Some(Unreached { host, error: first_error?, has_trusted_proxy: false })
 }
 
 /// It allows for two lost packets, which TCP repeats after one and three seconds (RFC 6298).
