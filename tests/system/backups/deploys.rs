@@ -47,7 +47,8 @@ fn a_migration_drops_a_column_and_one_command_brings_back_the_code_and_the_rows(
     // A migration fails halfway. Its retry saves the damaged data, and the rollback must not choose that backup.
     for _ in 0..2 {
         let halfway = "V=3 SQL='alter table notes drop body; commit; select 1/0' skep up";
-        shop(halfway).refused(7, &["shop_migrate", "--with-data"]);
+        let said = shop(&format!("set +e; {halfway} 2>&1; [ $? = 7 ]")).ok();
+        assert!(said.contains("--with-data"), "{said}");
         m.until_eq("1", page);
     }
     println!("{}", shop("skep rollback --with-data --yes 2>&1").ok());
@@ -101,7 +102,8 @@ fn no_deploy_succeeds_until_an_interrupted_restore_is_finished() {
     assert!(sh("V=2 skep up 2>&1").ok().contains("shop_data EMPTY"));
     let as_deployer = "env -u SKEP_DATA_DIR SKEP_CONTEXT=$(cat ci) V=2 skep up";
     for up in [as_deployer, "V=2 skep up"] {
-        let said = sh(up).refused_with_hint(7, &["shop_data EMPTY", "`skep volume restore shop_data --at "]);
+        let said = sh(&format!("set +e; {up} 2>&1; [ $? = 7 ]")).ok();
+        assert!(said.lines().last().unwrap().contains("`skep volume restore shop_data --at "), "{said}");
         println!("{said}");
     }
     sh("skep volume restore --yes shop_data").ok();

@@ -107,10 +107,10 @@ pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandEr
     // The view is finished after a failed deploy too, because it holds back output that may explain the failure.
     view.finish(&mut context, &mut stack, &images.rows, &deploy_result)?;
     deploy_result?;
+    images.finish();
     if awaited_dump && !args.dry_run {
         unloaded::check_loaded(&mut context, &stack.name)?;
     }
-    images.finish();
     Ok(Exit::Done)
 }
 
