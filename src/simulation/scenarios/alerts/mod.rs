@@ -222,3 +222,24 @@ fn a_new_leader_reads_the_slots_in_slices_and_keeps_an_open_alert() {
     assert!(reads.iter().sum::<u64>() > 3 * SLICE_TASKS && reads.iter().all(|it| *it < 2 * SLICE_TASKS), "{reads:?}");
     assert_eq!(check(&mut world, 7 * MINUTE, &[(ReplicasMissing, OPEN)])[0].id, before[0].id);
 }
+
+#[test]
+fn a_round_reads_a_service_in_full_only_once_although_it_changes_meanwhile() {
+    let names = ["a", "b", "c"];
+    let mut world = swarm(2, &names.map(|name| Spec::replicated(name, SLICE_TASKS)));
+    world.change_leader(0);
+    alerts::take_reads();
+    let mut reads = 0;
+    world.run_watching(10_000, |world| {
+        let has_begun = reads > 0;
+        reads += alerts::take_reads();
+        if reads > 0 && !has_begun {
+            for name in names {
+                world.scale(name, SLICE_TASKS + 1);
+            }
+            // The round of a large swarm takes seconds.
+            world.now_ms += 1000;
+        }
+    });
+    assert!((3 * SLICE_TASKS..=3 * (SLICE_TASKS + 1)).contains(&reads), "{reads}");
+}
