@@ -71,6 +71,12 @@ impl Keys {
         listings
     }
 
+    /// Returns the hosts whose certificates the leader may renew with a challenge over HTTP.
+    pub fn renewable_hosts(&self) -> impl Iterator<Item = &String> {
+        let ordered = self.certificates.values().filter(|certificate| certificate.source == Source::Acme);
+        ordered.flat_map(|certificate| &certificate.hosts).filter(|host| !host.starts_with('*'))
+    }
+
     /// Makes the best certificate of `host` the default. If there is none, HAProxy's default is self-signed.
     pub fn choose_default(&mut self, host: Option<&str>, now: Timestamp) {
         let Some(host) = host else {

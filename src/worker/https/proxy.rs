@@ -150,10 +150,18 @@ impl EntryProxy {
 
     /// Leads the routes to the tasks that the managers list. The plan gets another id, so that a daemon sends its own again.
     pub fn follow_routing(&mut self, routing: &Routing) {
-        if let Some((id, plan)) = &mut self.received.plan
-            && self.close_ms.is_none()
-            && super::servers::update(plan, routing)
-        {
+        let Some((id, plan)) = &mut self.received.plan else { return };
+        if self.close_ms.is_some() {
+            return;
+        }
+        let mut has_changed = super::servers::update(plan, routing);
+        // Only a daemon learns of new orders, and one node that misses a challenge fails the renewal for all nodes.
+        if let Some(ordered_hosts) = &mut plan.config.ordered_hosts {
+            for host in self.received.keys.renewable_hosts() {
+                has_changed |= ordered_hosts.insert(host.clone());
+            }
+        }
+        if has_changed {
             *id = id.wrapping_add(1);
             self.on_received();
         }
