@@ -1,6 +1,7 @@
 //! The certificate authority behind the `Requests` state machine, in a manager without threads.
 
 mod previews;
+mod restores;
 mod roles;
 mod variables;
 
