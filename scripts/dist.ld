@@ -7,15 +7,17 @@
  * costs memory, which `scripts/bench/workloads idle` shows.
  */
 SECTIONS {
-    /* Every start runs this code, which builds the grammar and reads the command line. */
+    /* Every start but that of a shim runs this code, which builds the grammar and reads the command line. */
     .text.grammar : {
         *(.text.*12clap_builder* .text.*3cli4main* .text.*3cli8dispatch* .text.*3cli9this_node* .text.*3cli7grammar*)
         *(.text.*3cli6review* .text.*3cli4keys* .text.*3cli4help6common* .text.*7service4args* .text.*5users4role*)
         *(.text.*7silence5kinds* .text.*9receivers7formats* .text.*9receivers7impacts* .text.*10docker_api6server*)
+        *(.text.*3cli7helpers*)
     }
     /* B-trees run this code only when they shrink from more than one node, and sorts only for more than 20 items. */
     .text.large : {
         *(.text.*16BalancingContext* .text.*18remove_internal_kv* .text.*4sort6stable* .text.*4sort6shared5pivot*)
+        *(.text.*23fix_node_through_parent* .text.*4sort8unstable* .text.*small_sort_* .text.*19bidirectional_merge* .text.*12sort4_stable*)
     }
     /*
      * The compiler merges identical functions, and keeps one of their names. So a small generic function may serve the whole
@@ -42,6 +44,15 @@ SECTIONS {
         *(.text.*8protobuf7reflect* .text.*8protobuf10descriptor* .text.*5gimli* .text.*9addr2line* .text.*12backtrace_rs*)
         *(.text.*5image4pull* .text.*5image3job* .text.*5image5layer* .text.*7network7overlay* .text.*8protobuf7message*)
         *(.text.*7zlib_rs* .text.ZSTD* .text.HUF*)
+    }
+    /* Such a node runs only a few of these functions, at its start. Among the code above, each would map its neighbours. */
+    .text.rare : {
+        *(.text.*11skep_worker5https*) *(.text.*11skep_worker3oci*) *(.text.*11skep_worker4data*) *(.text.*11skep_worker5image*)
+        *(.text.*11skep_worker6helper*) *(.text.*11skep_worker6docker*) *(.text.*11skep_worker9container*) *(.text.*9skep_base5image*)
+        *(.text.*8requests8write_as* .text.*8requests9report_as* .text.*8requests7read_as* .text.*12oldest_first*)
+        *(.text.*4pass4Pass* .text.*6notify4smtp* .text.*14skep_consensus6backup* .text.*8workload6stream*)
+        *(.text.*10serde_core*8workload5https* .text.*8workload5https*10serde_core*)
+        *(.text.*10serde_core*8workload6backup* .text.*8workload6backup*10serde_core*)
     }
     /* Unwind tables. GNU ld needs those of crtbegin and crtend. */
     /DISCARD/ : { *(EXCLUDE_FILE(*crtbegin*.o *crtend*.o) .eh_frame) }
