@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::facts::ManagerFacts;
 use crate::command::placement;
-use crate::setup::options::Flags;
 use skep_base::sys::child::find_program;
 use skep_base::sys::error::describe;
 use skep_base::types::api::Filter;
@@ -145,8 +144,10 @@ impl PlacementFacts {
     }
 }
 
+/// Returns whether the process is a `skep run` that was not told how to run tasks. It does not use the grammar, which a program
+/// that embeds a node would otherwise link for this check alone.
 fn expects_containers(pid: u32) -> bool {
     let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let Ok(flags) = Flags::of_command_line(line.split_terminator('\0').map(str::to_owned)) else { return false };
-    !["executor", "containers", "engine-socket"].iter().any(|name| flags.has(name))
+    let names: Vec<&str> = line.split('\0').filter_map(|word| word.split('=').next()).collect();
+    names.contains(&"run") && !["--executor", "--containers", "--engine-socket"].iter().any(|flag| names.contains(flag))
 }
