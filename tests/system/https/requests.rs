@@ -1,5 +1,7 @@
 //! What routes do to requests, on one host with the private root.
 
+use std::time::Duration;
+
 use crate::frame::{Host, Https, IMAGE, Lan, WebApp, quote, run_alone};
 use crate::needs;
 
@@ -74,7 +76,9 @@ fn grpc_streams_large_uploads_and_tasks_that_speak_tls_work() {
     run_alone();
     let has_grpc = std::path::Path::new("/usr/lib/python3/dist-packages/grpc").exists();
     let has_tools = needs::tool("haproxy") && needs::condition(has_grpc, "python3-grpcio");
-    let Some(lan) = Lan::start().filter(|_| has_tools) else { return };
+    let Some(mut lan) = Lan::start().filter(|_| has_tools) else { return };
+    // This outlasts curl's own limit for an upload.
+    lan.outside.patience = Duration::from_secs(120);
     let m = lan.host("m");
     m.start_node("");
     m.install_webapp();
