@@ -1,6 +1,8 @@
 <?php
 // The test's way in. A note is a post with an upload, and is listed only if it has both.
 require __DIR__ . '/wp-load.php';
+// Of two requests that create the month's directory at once, WordPress fails one.
+add_filter('option_uploads_use_yearmonth_folders', '__return_false');
 
 function add_note($number) {
     $upload = wp_upload_bits("$number.txt", null, $number);
