@@ -468,7 +468,7 @@ only_the_appliance_and_a_registry_stay() {
     systemctl stop docker.socket docker containerd
     dpkg --purge --force-depends docker.io containerd
     rm skep
-    [ -z "$(command -v skep)" ]
+    fails 1 '^$' type -P skep
 }
 
 # The units are those of docs/guides/embedding.md.
