@@ -52,6 +52,15 @@ fn a_program_that_ignores_that_it_is_a_helper_can_start_no_node() {
     assert!(report.contains("ok. 1 passed"), "{report}");
 }
 
+#[test]
+fn a_server_does_not_start_if_its_own_program_fails_as_a_shim() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = ServerOptions::new(std::env::current_exe().unwrap(), None);
+    let error = Server::start(Config::local(dir.path()), options).unwrap_err();
+    assert!(error.to_string().contains("skep::run_helper_if_asked()"), "{error:?}");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
 fn embed(dir: &Path) {
     let options = ServerOptions::new(env!("CARGO_BIN_EXE_skep"), Some(ContainerKind::Builtin));
     let start = || Server::start(Config::local(dir.join("node")), options.clone()).unwrap();

@@ -28,6 +28,7 @@ fn the_tasks_of_an_embedder_outlive_its_restart_and_its_upgrade() {
     assert!(checks.contains("built-in containers"), "{checks}");
 
     host.kill("upgraded", "TERM");
+    assert_eq!(host.sh("./appliance shim --stop").code, Some(2));
     host.sh("./appliance shim --stop --data-dir $SKEP_DATA_DIR").ok();
     host.sh("! pgrep -x 'sleep|httpd'").ok();
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::recovery::doctor;
 use crate::command::args::Common;
 use crate::command::error::CommandError;
-use crate::command::exit::Ended;
+use crate::command::exit::{Ended, Exit};
 use crate::command::output::{self, Output, complain};
 use crate::daemon::shim;
 use skep_worker::linux::invocation::{self, DOCTOR_TIMEOUT, Invocation};
@@ -22,12 +22,23 @@ use skep_worker::shim::ServeOptions;
 /// Those processes have an empty environment, so the program must load without `LD_LIBRARY_PATH`.
 ///
 /// Two of the command lines that it takes are for you. `PROGRAM shim --stay --data-dir DIR` runs the shim under a service
-/// manager, and `PROGRAM shim --stop --data-dir DIR` ends the shim and its tasks.
+/// manager, and `PROGRAM shim --stop --data-dir DIR` ends the shim and its tasks. Any other that begins with `shim` is refused.
 pub fn run_helper_if_asked() -> PathBuf {
+    run_invocation();
+    // The program's own `main` might take a misspelt command for the start of another node.
+    if invocation::own_arguments().first().is_some_and(|word| word == "shim") {
+        output::tell("usage: PROGRAM shim --stop --data-dir DIR");
+        output::tell("       PROGRAM shim --stay --data-dir DIR");
+        std::process::exit(Exit::Usage as i32);
+    }
+    procfs::own_program().unwrap_or_else(|_| std::env::args_os().next().unwrap_or_default().into())
+}
+
+/// Does the work and exits, if a node has started this process.
+pub(super) fn run_invocation() {
     if let Some(invocation) = Invocation::parse(&invocation::own_arguments()) {
         std::process::exit(run(invocation).into());
     }
-    procfs::own_program().unwrap_or_else(|_| std::env::args_os().next().unwrap_or_default().into())
 }
 
 /// Returns the exit code.
@@ -35,6 +46,7 @@ fn run(invocation: Invocation) -> u8 {
     skep_base::sys::lookup::load_no_modules();
     let ended = match invocation {
         Invocation::Helper(arguments) => return skep_worker::helper::main(arguments),
+        Invocation::Trial => return invocation::TRIAL_EXIT_CODE,
         Invocation::ConnectedShim { data_dir, stays } => {
             shim::serve(data_dir, ServeOptions { is_connected: true, stays })
         }

@@ -91,7 +91,7 @@ use workload::service::ServiceCommand;
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
     #[cfg(node)]
-    helpers::run_helper_if_asked();
+    helpers::run_invocation();
     skep_base::sys::lookup::load_no_modules();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // `run` reads its log through a map.

@@ -15,7 +15,7 @@ use skep_worker::container::{self, ContainerExecutor};
 use skep_worker::docker::{self, Discovery, DockerExecutor};
 use skep_worker::executor::choice::{self, ContainerKind};
 use skep_worker::executor::stores::StoreSetup;
-use skep_worker::linux::invocation::Invocation;
+use skep_worker::linux::invocation::{self, Invocation};
 use skep_worker::process::ProcessExecutor;
 use skep_worker::shim;
 
@@ -144,6 +144,9 @@ impl ServerOptions {
 
     /// The server would take the tasks of such an executor for leftovers, and end them.
     fn check(&self) -> Result<(), StartError> {
+        invocation::try_as_shim(&self.program).map_err(|error| {
+            StartError::refused("cannot start the server", error.to_string(), "make that call, or name a skep binary")
+        })?;
         match self.node.executors.iter().find(|it| [PROCESS_EXECUTOR, DOCKER_EXECUTOR].contains(&it.name())) {
             Some(executor) => Err(StartError::refused(
                 "cannot start the server",

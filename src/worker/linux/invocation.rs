@@ -4,8 +4,14 @@
 //! count, so an embedder may have a `doctor` of its own. They never change: a shim executes the next version with them.
 
 use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
+
+use super::procfs;
+use skep_base::sys::time::monotonic;
 
 /// What a process was started for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +24,8 @@ pub enum Invocation<'a> {
     ExternalShim { data_dir: &'a Path },
     /// Stops the shim and its tasks.
     StopShim { data_dir: &'a Path },
+    /// Exits with [`TRIAL_EXIT_CODE`], which shows that the program serves these command lines.
+    Trial,
     /// Prints the results of the node's checks as JSON.
     Doctor { data_dir: &'a Path, socket: &'a Path },
 }
@@ -38,6 +46,7 @@ impl<'a> Invocation<'a> {
             }
             ["shim", "--stay", "--data-dir", _] => Self::ExternalShim { data_dir: path(3)? },
             ["shim", "--stop", "--data-dir", _] => Self::StopShim { data_dir: path(3)? },
+            ["shim", "--trial"] => Self::Trial,
             ["doctor", "--json", "--timeout", "3s", "--data-dir", _, "--socket", _] if path(7)?.is_absolute() => {
                 Self::Doctor { data_dir: path(5)?, socket: path(7)? }
             }
@@ -59,6 +68,7 @@ impl<'a> Invocation<'a> {
             }
             Self::ExternalShim { data_dir } => shim("--stay", data_dir),
             Self::StopShim { data_dir } => shim("--stop", data_dir),
+            Self::Trial => vec![word("shim"), word("--trial")],
             Self::Doctor { data_dir, socket } => {
                 let places = [word("--data-dir"), data_dir.as_os_str(), word("--socket"), socket.as_os_str()];
                 [["doctor", "--json", "--timeout", "3s"].map(word), places].concat()
@@ -73,6 +83,42 @@ pub fn own_arguments() -> Vec<OsString> {
     std::env::args_os().skip(1).collect()
 }
 
+/// Fails if `program` is that of this process, and does not run as a shim. Call this before connecting to a shim, which would
+/// otherwise execute the program, and lose its published ports.
+pub fn try_as_shim(program: &Path) -> io::Result<()> {
+    if procfs::is_own_program(program) != Some(true) {
+        return Ok(());
+    }
+    // A trial that cannot start, takes too long or is killed says more about the machine than about the program.
+    match run_trial(program) {
+        Ok(status)
+            if status.code() != Some(TRIAL_EXIT_CODE.into())
+                && status.signal().is_none_or(|it| it == libc::SIGABRT) =>
+        {
+            Err(io::Error::other(format!(
+                "{} does not run as a shim ({status}); it must call `skep::run_helper_if_asked()` first in `main`",
+                program.display()
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn run_trial(program: &Path) -> io::Result<ExitStatus> {
+    let mut command = Command::new(program);
+    command.args(Invocation::Trial.arguments()).env_clear();
+    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let deadline = monotonic() + TRIAL_TIMEOUT;
+    while child.try_wait()?.is_none() && monotonic() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    child.kill()?;
+    child.wait()
+}
+
+/// A code with which no usual `main` exits.
+pub const TRIAL_EXIT_CODE: u8 = 83;
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first argument of a helper process.
 pub const HELPER_ARGUMENT: &str = "shim-helper";
 /// The `--timeout` of [`Invocation::Doctor`].
@@ -101,6 +147,14 @@ mod tests {
             let arguments = words(line);
             assert_eq!(Invocation::parse(&arguments).unwrap().arguments(), arguments);
         }
+    }
+
+    #[test]
+    fn a_program_that_reads_its_own_arguments_first_is_refused_as_its_shim() {
+        // The test harness is such a program: it does not know the flag `--trial`.
+        let error = try_as_shim(&std::env::current_exe().unwrap()).unwrap_err();
+        assert!(error.to_string().contains("run_helper_if_asked"), "{error}");
+        try_as_shim(Path::new("/bin/false")).expect("another program may be an older skep, which knows no trial");
     }
 
     #[test]

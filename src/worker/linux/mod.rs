@@ -8,10 +8,10 @@
 //! |---|---|
 //! | `budget` | the shares of a process's descriptors |
 //! | `heap` | keeps the allocator from holding freed memory |
-//! | `invocation` | the command lines with which a node executes its own program |
 //! | `programs` | runs the programs of the system with a deadline |
 //! | `net` | runs `ip`, `bridge` and `nft`, and enters network namespaces |
 //! | `procfs` | what `/proc` says about processes |
+//! | `invocation` | the command lines with which a node executes its own program |
 //! | `mark` | finds a health check, and the daemons that a program has started |
 //! | `user` | users and groups |
 //! | `cgroup` | limits on memory, CPU and processes |

@@ -27,7 +27,7 @@ use crate::executor::access::Helpers;
 use crate::executor::status::Status;
 use crate::executor::stores::StoreSlot;
 use crate::executor::{Detach, Launch, NodeInfo, Reporter, RoutePorts};
-use crate::linux::invocation::Invocation;
+use crate::linux::invocation::{self, Invocation};
 use crate::linux::user;
 use crate::network::state::Peers;
 use crate::oci::job::{self, Job};
@@ -111,6 +111,9 @@ impl ShimHandle {
     ) -> io::Result<()> {
         if self.attached.get().is_some() {
             return Err(io::Error::other("a process executor serves one node, once"));
+        }
+        if let Some(program) = &program {
+            invocation::try_as_shim(program)?;
         }
         let layout = Layout::of(&node.data_dir);
         let mailbox = Arc::new(Mailbox { pending: Mutex::default(), wake: Wake::new()? });
