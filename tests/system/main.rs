@@ -78,3 +78,4 @@ mod upgrade;
 mod users;
 mod verdicts;
 mod versions;
+mod virtual_addresses;

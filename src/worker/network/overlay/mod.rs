@@ -129,7 +129,7 @@ impl Kernel {
         }
     }
 
-    /// Forgets all connections through virtual addresses to these tasks. Another task resets each at its next packet.
+    /// Forgets all connections through virtual addresses to these tasks. The next packet of each is answered with a reset.
     pub fn end_connections(&self, overlay: ObjectId, tasks: &BTreeSet<Ipv4Addr>) {
         if !tasks.is_empty()
             && let Some((_, sockets)) = self.applied.get(&overlay)

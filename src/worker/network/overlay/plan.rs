@@ -196,13 +196,17 @@ impl OverlayPlan {
     /// back through here, also from a backend on the caller's own bridge and from the caller itself.
     pub fn balancer_hooks(&self) -> String {
         let address = self.address;
+        // Only a SYN is given to a task. A connection that conntrack has forgotten is reset here, because another task may not
+        // do that: one that has the client's port in TIME_WAIT only acknowledges, and the client would hang for minutes.
+        let forgotten = "tcp flags & syn == 0 ct state new";
         let input = vec![
             format!("ip daddr @{UNSERVED} meta l4proto tcp reject with tcp reset"),
             format!("ip daddr @{UNSERVED} reject"),
-            // A late packet of a connection that conntrack has forgotten must not be answered with a reset.
+            format!("iifname \"{BRIDGE}\" ip daddr != {address} {forgotten} reject with tcp reset"),
+            // A late packet that conntrack finds invalid must not be answered with a reset: its connection may be alive.
             format!("iifname \"{BRIDGE}\" ip daddr != {address} drop"),
         ];
-        let balance = vec![format!("jump {CHAIN}")];
+        let balance = vec![format!("{forgotten} accept"), format!("jump {CHAIN}")];
         let postrouting = vec![format!("ct status dnat snat to {address}")];
         // Without the nodes' own packets, a namespace whose containers use no virtual address has no flows to look through.
         let own_packets = [
