@@ -111,7 +111,7 @@ fn on_engine(task: ObjectId, terminal: Option<WindowSize>, stream: &Stream) -> R
     if let Some(why) = refusal {
         return Ok(Message::NotStarted(why));
     }
-    let main = exec.pid().and_then(procfs::stat).map(|stat| stat.id);
+    let main = exec.process();
     let code = exec.serve(FirstProcess { control: exec.clone(), main }, main, output, terminal, stream);
     let code = code.inspect_err(|_| kill(main))?;
     unstopped().map(|_| Message::Exited { code })

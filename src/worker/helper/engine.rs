@@ -6,11 +6,11 @@ use std::io::{self, BufReader, Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crossbeam_channel::{SendTimeoutError, bounded};
+use crossbeam_channel::{RecvTimeoutError, unbounded};
 use serde_json::{Value, json};
 
 use super::exec::{Control, attend, kill_session, signal_group};
@@ -160,33 +160,39 @@ impl Exec {
 
     /// Docker discards the output that it still holds two seconds after the exit. So from the exit on, that output is
     /// read at once, however slow the client is.
-    fn copy(&self, mut messages: impl Iterator<Item = io::Result<Message>>, stream: &Stream) -> Result<(), String> {
-        let (queue, queued) = bounded::<Message>(1);
-        let lost = |error: io::Error| format!("lost the engine: {error}");
+    ///
+    /// The exit is read from `/proc`. A current Docker answers no request about the exec during those two seconds, so even
+    /// the request for the pid needs a thread of its own.
+    fn copy(&self, messages: impl Iterator<Item = io::Result<Message>>, stream: &Stream) -> Result<(), String> {
+        let process = OnceLock::<Option<ProcessId>>::new();
+        let room_bytes = || match process.get() {
+            Some(Some(process)) if process.is_alive() => 0,
+            // The engine may only be slow, so there must still be room for the tail afterwards.
+            None => MAX_TAIL_BYTES,
+            Some(_) => 2 * MAX_TAIL_BYTES,
+        };
         std::thread::scope(|scope| {
-            scope.spawn(move || queued.into_iter().try_for_each(|message| stream.send(&message)));
-            // Move the sender into this closure, so that it is dropped before the scope waits for the thread above.
-            let queue = queue;
-            let mut rest = Vec::new();
-            while let Some(mut message) = messages.next().transpose().map_err(lost)? {
-                while let Err(SendTimeoutError::Timeout(unsent)) = queue.send_timeout(message, STALL_POLL) {
-                    message = unsent;
-                    if self.state().is_ok_and(|state| state["Running"] == false) {
-                        rest.push(message);
-                        let mut room_bytes = MAX_TAIL_BYTES;
-                        while room_bytes > 0
-                            && let Some(next) = messages.next().transpose().map_err(lost)?
-                        {
-                            let (Message::Data(bytes) | Message::Stderr(bytes)) = &next else { continue };
-                            room_bytes = room_bytes.saturating_sub(bytes.len());
-                            rest.push(next);
-                        }
-                        break;
-                    }
+            scope.spawn(|| process.get_or_init(|| self.process()));
+            let (queue, queued) = unbounded::<Message>();
+            let (report_sent, sent) = unbounded::<usize>();
+            scope.spawn(move || {
+                for message in queued.iter().take_while(|message| stream.send(message).is_ok()) {
+                    let _ = report_sent.send(payload_bytes(&message));
                 }
+            });
+            let mut queued_bytes = 0;
+            for message in messages {
+                let message = message.map_err(|error| format!("lost the engine: {error}"))?;
+                queued_bytes += payload_bytes(&message);
                 // A client that is gone takes nothing, and the watcher ends this loop.
-                for message in rest.drain(..) {
-                    let _ = queue.send(message);
+                let _ = queue.send(message);
+                queued_bytes -= sent.try_iter().sum::<usize>();
+                while queued_bytes > READ_AHEAD_BYTES && queued_bytes > room_bytes() {
+                    match sent.recv_timeout(STALL_POLL) {
+                        Ok(bytes) => queued_bytes -= bytes,
+                        Err(RecvTimeoutError::Timeout) => {}
+                        Err(RecvTimeoutError::Disconnected) => queued_bytes = 0,
+                    }
                 }
             }
             Ok(())
@@ -210,12 +216,12 @@ impl Exec {
     }
 
     /// Waits for a start that is under way. `None` once the program has ended.
-    pub fn pid(&self) -> Option<i32> {
+    pub fn process(&self) -> Option<ProcessId> {
         let deadline = monotonic() + START_TIMEOUT;
         while !self.has_exited.load(SeqCst) && monotonic() < deadline {
             let state = self.state().ok().filter(|state| state["Running"] == true || state["ExitCode"].is_null())?;
             match state["Pid"].as_i64().and_then(|pid| i32::try_from(pid).ok()) {
-                Some(pid @ 1..) => return member_of(&self.container, pid).map(|process| process.pid),
+                Some(pid @ 1..) => return member_of(&self.container, pid),
                 _ => std::thread::sleep(10 * FIRST_PAUSE),
             }
         }
@@ -223,8 +229,8 @@ impl Exec {
     }
 
     fn kill(&self) {
-        if let Some(pid) = self.pid() {
-            kill_session(pid);
+        if let Some(process) = self.process() {
+            kill_session(process.pid);
         }
     }
 }
@@ -243,8 +249,8 @@ impl Control for Arc<Exec> {
     }
 
     fn signal(&mut self, signal: i32) {
-        if let Some(pid) = self.pid() {
-            signal_group(pid, signal);
+        if let Some(process) = self.process() {
+            signal_group(process.pid, signal);
         }
     }
 }
@@ -263,9 +269,17 @@ fn read(output: &mut BufReader<UnixStream>, is_terminal: bool) -> io::Result<Opt
     read.or_else(|error| if error.kind() == io::ErrorKind::ConnectionReset { Ok(None) } else { Err(error) })
 }
 
+fn payload_bytes(message: &Message) -> usize {
+    match message {
+        Message::Data(bytes) | Message::Stderr(bytes) => bytes.len(),
+        _ => 0,
+    }
+}
+
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const STALL_POLL: Duration = Duration::from_millis(250);
 const EXIT_PATIENCE: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+const READ_AHEAD_BYTES: usize = 2 * CHUNK_BYTES;
 /// More than the pipes and buffers of an engine hold.
 const MAX_TAIL_BYTES: usize = 8 << 20;

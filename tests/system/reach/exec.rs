@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{start, targets};
-use crate::frame::{Host, quote, run_alone};
+use crate::frame::{Host, IMAGE, Lan, Runtime, quote, run_alone};
 
 #[test]
 #[ignore = "slow"]
@@ -25,6 +25,23 @@ fn exec_carries_terminals_and_large_streams_to_every_kind_of_task() {
     }
     assert_eq!(terms(), before, "the streams have caused an election");
     ctrl_c_cancels_a_query_of_psql(h1, h2);
+}
+
+/// Docker discards what is still in the pipes soon after the exit. That happens only if the output just fills all buffers on its
+/// way, so the sizes are closer to each other than those pipes are large.
+#[test]
+#[ignore = "slow"]
+fn a_stalled_reader_gets_output_of_any_size_from_an_engine() {
+    run_alone();
+    let Some(lan) = Lan::start_with(&["docker", "dockerd"]) else { return };
+    let host = lan.host_with("m", Runtime::Runc);
+    host.start_engine();
+    host.start_node("--engine-socket /run/docker.sock");
+    host.skep(&format!("service create -q --name box {IMAGE} sleep 1000")).ok();
+    let sizes = "seq 1000000 100000 4000000";
+    let read = "skep exec box head -c $size /dev/zero | (sleep 10; wc -c)";
+    let counts = host.sh(&format!("for size in $({sizes}); do {read} & sleep 0.5; done | sort -n")).ok();
+    assert_eq!(counts, host.sh(sizes).ok());
 }
 
 fn a_shell_follows_the_window_and_takes_ctrl_c(client: &Host, task: &str, home: &Host) {
