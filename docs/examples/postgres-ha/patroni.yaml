@@ -22,6 +22,9 @@ postgresql:
   data_dir: /data/pg
   pgpass: /tmp/pgpass
   basebackup: {checkpoint: fast}
+  # After a restore, a standby may be ahead of the former primary, because its backup was made a moment later. pg_rewind
+  # then fails. With this setting, the former primary copies the new one. Without it, that member would never start.
+  remove_data_directory_on_rewind_failure: true
   parameters: {unix_socket_directories: /tmp}
   pg_hba:
     - host all all all scram-sha-256
