@@ -30,6 +30,7 @@ fn postgres_outlives_its_machine_and_a_dropped_table_comes_back() {
     let etcd_volume = format!("ha-etcd-{}", etcd_slot(&machines[0], &lost_name));
     let (lost, survivors): (Vec<_>, Vec<_>) = machines.into_iter().partition(|host| host.name == lost_name);
     let manager = &survivors[0];
+    let _logs = LogsOnFailure(manager);
     let writer = Writer::start(manager);
     // With the link down first, the dying programs close no connection.
     lan.set_link(&lost[0], "down");
@@ -58,6 +59,13 @@ fn postgres_outlives_its_machine_and_a_dropped_table_comes_back() {
     manager.skep("stack stop ha").ok();
     for host in survivors.iter().chain([&m4]) {
         host.sh("rm -r $(find data -path '*/ha-etcd-*' -name member)").ok();
+    }
+    manager.skep("stack start --detach ha").ok();
+    // These machines are not new, so they notice that their volumes have lost all files.
+    for slot in 1..=3 {
+        let remedy = format!("volume accept ha-etcd-{slot}");
+        manager.until_says("service ps --no-trunc ha_etcd", &remedy);
+        manager.skep(&remedy).ok();
     }
     manager.skep("stack start ha").ok();
     manager.until_eq("quorum\nquorum", || sql(manager, "select sync_state from pg_stat_replication"));
@@ -156,6 +164,17 @@ fn assert_has_rows(manager: &Host, expected: &BTreeSet<u64>) {
     let missing: Vec<_> = expected.difference(&stored).collect();
     assert!(missing.is_empty(), "these acknowledged rows are missing: {missing:?}");
     println!("All {} acknowledged rows are there.", expected.len());
+}
+
+/// Prints what Patroni has logged if the test fails, because the logs of the nodes do not say why a member is not ready.
+struct LogsOnFailure<'a>(&'a Host);
+
+impl Drop for LogsOnFailure<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.0.sh("timeout 30 skep service logs --tail 200 ha_pg 2>&1").stdout);
+        }
+    }
 }
 
 /// A client with the page's connection string. It runs in its host's etcd task, which no step of the page stops.
