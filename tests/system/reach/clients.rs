@@ -63,11 +63,14 @@ fn a_laptop_works_over_ssh(swarm: &Swarm) {
 }
 
 /// One new key serves as the server's and as the client's.
+///
+/// The login has a home of its own, because bash would otherwise run the `.bashrc` of this machine's root.
 fn start_sshd(server: &Host, client: &Host) {
     server.sh("mkdir /run/sshd; ssh-keygen -q -t ed25519 -N '' -f key").ok();
     let dir = server.path().display();
     let config = format!(
-        "HostKey {dir}/key\nAuthorizedKeysFile {dir}/key.pub\nStrictModes no\nSetEnv SKEP_DATA_DIR={dir}/data\n\
+        "HostKey {dir}/key\nAuthorizedKeysFile {dir}/key.pub\nStrictModes no\n\
+         SetEnv HOME={dir} SKEP_DATA_DIR={dir}/data\n\
          ForceCommand PATH={dir}/bin:$PATH sh -c \"$SSH_ORIGINAL_COMMAND\"\n"
     );
     server.write("sshd_config", config);
