@@ -42,6 +42,12 @@ fn a_stalled_reader_gets_output_of_any_size_from_an_engine() {
     let read = "skep exec box head -c $size /dev/zero | (sleep 10; wc -c)";
     let counts = host.sh(&format!("for size in $({sizes}); do {read} & sleep 0.5; done | sort -n")).ok();
     assert_eq!(counts, host.sh(sizes).ok());
+
+    // A one-off task may fill the engine's own buffers and exit before skep has seen it start.
+    for size in (1_000_000..=1_800_000).step_by(50_000) {
+        let count = host.sh(&format!("skep service run box head -c {size} /dev/zero | wc -c")).ok();
+        assert_eq!(count, size.to_string());
+    }
 }
 
 fn a_shell_follows_the_window_and_takes_ctrl_c(client: &Host, task: &str, home: &Host) {
