@@ -178,7 +178,12 @@ fn explanations(action: Action) -> Vec<Explanation> {
         // The daemon may die during a backup, and the queue may have to leave its node first.
         Action::DeployWithoutDaemon => vec![any(&["node-down", "flapping", "backup"]), tasks_of("queue")],
         Action::LoseDaemon(_) => vec![any(&["node-down", "flapping", "backup"])],
-        Action::LoseMajority(_) => vec![any(&["majority-lost", "flapping"])],
+        Action::LoseMajority(_) => {
+            // A scheduled run may go to the first dead daemon just before the second dies. Without a leader that node is
+            // not declared down, so the run cannot begin until the daemon is back.
+            let late_run = Explanation { kinds: &["replicas-missing"], service: "shop_report" };
+            vec![any(&["majority-lost", "flapping"]), late_run]
+        }
         Action::AbandonDataWithDocker
         | Action::Break(..)
         | Action::Crawl
