@@ -225,13 +225,14 @@ impl Outages {
         }
         let has_changed = visited.record(outcome, key.round, now_ms);
 
-        // An error gets extra visits until enough of them have confirmed it, and so does a server that may be starting.
+        // A new error gets extra visits, which confirm it or soon find its end. So does a server that may be starting.
         let is_error = match outcome {
             VisitOutcome::ServerError(_) | VisitOutcome::Loop(_) | VisitOutcome::Closed => true,
             VisitOutcome::NotFound => route.page == PageHistory::Gone,
             _ => false,
         };
-        let is_repeated = (is_error && visited.count < FAILED_VISITS) || (is_withheld && !visited.is_past_start());
+        let quick_visits = if visited.has_worked { QUICK_VISITS } else { FAILED_VISITS };
+        let is_repeated = (is_error && visited.count < quick_visits) || (is_withheld && !visited.is_past_start());
         visited.due_ms = is_repeated.then_some(now_ms + RETRY_MS);
 
         if !has_changed {
@@ -413,6 +414,9 @@ const SERVICE_PAUSE_MS: u64 = 1000;
 const RETRY_MS: u64 = 1000;
 /// A server that has worked must fail this many visits in a row before that is a fault.
 const FAILED_VISITS: u32 = 3;
+/// A server that has worked gets extra visits until it has failed this many in a row. The regular visits alone could miss
+/// that it works between two short failures, and would then report one long outage.
+const QUICK_VISITS: u32 = 10;
 /// How long a route counts as unchecked while the first visit of a new server has no outcome.
 const FIRST_VISIT_MS: u64 = 3000;
 const MAX_CREDIT: u32 = 100;

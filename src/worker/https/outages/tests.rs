@@ -72,6 +72,19 @@ fn an_idle_route_fails_with_its_last_server_and_recovers_without_visitors() {
 }
 
 #[test]
+fn a_short_fault_ends_at_once_and_a_lasting_one_gets_only_the_regular_visits() {
+    let mut node = Node::with(vec![site(0, &[1])]);
+    node.run(7, |_| PAGE, &[]);
+    assert_eq!(node.run(3, |_| ERROR, &[]), ERRORS);
+    assert_eq!(node.run(1, |_| PAGE, &[]), None);
+
+    node.run(20, |_| ERROR, &[]);
+    node.visits = 0;
+    assert_eq!(node.run(70, |_| ERROR, &[]), ERRORS);
+    assert_eq!(node.visits, 10);
+}
+
+#[test]
 fn a_server_that_hangs_and_then_takes_no_connections_fails_until_the_probes_can_report_it() {
     let mut node = Node::with(vec![site(0, &[1])]);
     node.run(60, |_| PAGE, &[]);
