@@ -373,15 +373,21 @@ fn spool() -> Result<File, String> {
         let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         std::fs::remove_file(path).map(|()| file)
     };
-    let created = match std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()) {
-        Some(dir) => create(dir.into()),
+    let created = match chosen_spool_dir() {
+        Some(dir) => create(dir),
         None => create("/var/tmp".into()).or_else(|_| create("/tmp".into())),
     };
     created.map_err(|error| cannot_spool(&error).to_string())
 }
 
 fn cannot_spool(error: &io::Error) -> io::Error {
-    io::Error::other(format!("cannot keep a temporary copy: {}; name a directory with room in TMPDIR", describe(error)))
+    let place = chosen_spool_dir().map(|dir| format!(" in {}", dir.display())).unwrap_or_default();
+    let why = describe(error);
+    io::Error::other(format!("cannot keep a temporary copy{place}: {why}; name a directory with room in TMPDIR"))
+}
+
+fn chosen_spool_dir() -> Option<PathBuf> {
+    std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
 struct Tee<'a> {
