@@ -555,7 +555,7 @@ impl BuildGroup {
         // Show what was sent.
         let size_bytes = pushed_version.version.blobs.iter().map(|blob| blob.size).sum();
         let state = if !pushed_version.is_new {
-            "the image is unchanged".to_owned()
+            "the swarm already has this image".to_owned()
         } else if options.is_dry_run {
             "the image would be pushed".to_owned()
         } else {
