@@ -25,7 +25,7 @@ impl Project {
         for service in services.as_object_mut().unwrap().values_mut() {
             service["image"] = json!(self.image);
             service["entrypoint"] = json!(["sh", "-c", service["entrypoint"]]);
-            service["stop_signal"] = json!("KILL");
+            service.as_object_mut().unwrap().entry("stop_signal").or_insert(json!("KILL"));
             service.as_object_mut().unwrap().entry("restart").or_insert(json!("always"));
         }
         let file = json!({ "name": "shop", "services": services, "volumes": { "data": {} } });
@@ -108,6 +108,55 @@ fn a_deploy_bears_with_a_migration_and_with_a_program_that_exits_without_its_dat
     project.check("stack rm shop", 0, "");
     write(1, "true", "always");
     assert!(!project.check("up", 0, "").contains("no suitable node"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_new_port_that_another_program_has_fails_the_deploy() {
+    let Some(project) = Project::start() else { return };
+    let write = |page: &str, ports: &[&str]| {
+        let entrypoint = format!("mkdir -p /www; echo {page} >/www/index.html; exec httpd -f -h /www");
+        project.write(json!({ "web": { "entrypoint": entrypoint, "ports": ports } }));
+    };
+    let page = || project.host.until("curl -fsm 5 127.0.0.1:8080");
+    project.host.spawn("rival", "busybox httpd -f -p 8081");
+    project.host.until("curl -sm 5 127.0.0.1:8081");
+
+    write("first", &["8081:80"]);
+    project.check("up", 7, "no node can serve its port 8081/tcp");
+    project.check("up", 7, "no node can serve its port 8081/tcp");
+    write("first", &["8080:80"]);
+    project.check("up", 0, "");
+    // This replaces no task, so the deploy has no monitor period.
+    write("first", &["8081:80"]);
+    project.check("up", 7, "was rolled back");
+    assert_eq!(page(), "first");
+
+    // Docker's command only warns, and a port that was closed before does not block a fix.
+    write("second", &["8080:80", "8081:80"]);
+    project.check("stack deploy --compose", 0, "cannot serve port 8081/tcp");
+    write("third", &["8080:80", "8081:80"]);
+    project.check("up", 0, "cannot serve port 8081/tcp");
+    assert_eq!(page(), "third");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_port_that_a_stopping_task_still_has_fails_no_deploy() {
+    let Some(project) = Project::start() else { return };
+    let write = |name: &str, mode: &str| {
+        project.write(json!({ name: {
+            "entrypoint": format!("mkdir -p /www; echo {name} >/www/index.html; exec httpd -f -h /www"),
+            "ports": [{ "published": 8080, "target": 80, "mode": mode }],
+            "stop_signal": "CONT",
+            "stop_grace_period": "25s",
+        }}));
+    };
+    write("old", "host");
+    project.check("up", 0, "");
+    write("new", "ingress");
+    project.check("up --prune", 0, "cannot serve port 8080/tcp");
+    project.host.until("curl -fsm 5 127.0.0.1:8080 | grep new");
 }
 
 #[test]

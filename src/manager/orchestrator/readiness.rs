@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::first_start;
 use super::view::View;
+use crate::allocator::port_name;
 use crate::https::{judge, mounted};
-use crate::scheduler::{Needs, NodeLoad, Obstacle};
-use crate::{records, volumes};
+use crate::scheduler::{Needs, NodeLoad, Obstacle, host_ports};
+use crate::{records, settings, volumes};
 use skep_base::types::Selector;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{NodeState, Service, Task, TaskState};
+use skep_base::types::object::{Node, NodeState, Service, Task, TaskState};
 use skep_base::types::workload::https::entry::ProbeResult;
 use skep_base::types::workload::https::mounted::is_mounted;
 use skep_base::types::workload::readiness::{Delay, Outage, Readiness};
@@ -36,6 +37,7 @@ pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
         never_healthy: starting.map(|task| never_healthy(&view, task)).max_by_key(|delay| delay.is_overdue),
         without_certificate: without_certificate(&view, &tasks),
         unplaceable: unplaceable(&view, &tasks),
+        closed_port: closed_port(state, service),
         migrating: migrating.take(MAX_MIGRATING).map(|task| migration(&view, task)).collect(),
     }
 }
@@ -175,6 +177,26 @@ fn unplaceable(view: &View<'_>, tasks: &[&Task]) -> Option<String> {
     };
     let reasons: Vec<String> = groups.values().filter_map(describe).collect();
     Some(format!("no node of the swarm can run its tasks: {}", reasons.join(", ")))
+}
+
+/// A port that the service had before is left out. The change is not to blame for it, and a rollback would not open it.
+fn closed_port(state: &State, service: &Service) -> Option<String> {
+    let ready_nodes = || state.nodes().filter(|node| node.status.state == NodeState::Ready);
+    for port in settings::new_ports(service).map(port_name) {
+        if let Some(error) = ready_nodes().next()?.description.port_error(&port)
+            && ready_nodes().all(|node| node.description.port_error(&port).is_some())
+            && !ready_nodes().any(|node| has_task_at_port(state, node, &port))
+        {
+            return Some(format!("no node can serve its port {port}: {error}"));
+        }
+    }
+    None
+}
+
+/// A former task in host mode holds the port until it has stopped, which may take its whole grace period.
+fn has_task_at_port(state: &State, node: &Node, port: &str) -> bool {
+    let unended = state.tasks(Selector::Node(node.id.into())).filter(|task| !task.status.state.is_terminal());
+    unended.flat_map(host_ports).any(|held| port_name(held) == port)
 }
 
 const STRAGGLER_MS: u64 = 3000;

@@ -277,7 +277,7 @@ fn update_outcome(state: &State, lease: &StackLease, newest: &mut StackRevision,
     }
 }
 
-/// Returns whether all services of the stack have converged, are in no crash loop, and answer their routes.
+/// Returns whether all services of the stack have converged, are in no crash loop, and serve their routes and new ports.
 /// No login that the stack has or checks may be closed, and no site that used to work may fail.
 fn is_stack_healthy(state: &State, lease: &StackLease) -> bool {
     let history = records::get::<StackHistory>(state, &lease.stack).unwrap_or_default();
@@ -290,10 +290,12 @@ fn is_stack_healthy(state: &State, lease: &StackLease) -> bool {
     }
     let do_services_work = services(state, &lease.stack).all(|service| {
         let summary = progress::summary(lease.began.0, state, service);
+        let readiness = readiness::of(lease.began.0, state, service);
         summary.tasks == Convergence::Converged
             && summary.update == Convergence::Converged
             && progress::crash_loops(lease.began.0, state, service).is_empty()
-            && readiness::of(lease.began.0, state, service).unanswered.is_none()
+            && readiness.unanswered.is_none()
+            && readiness.closed_port.is_none()
     });
     do_services_work && !has_closed_login(state, lease)
 }

@@ -61,7 +61,7 @@ pub(super) fn reservations(task: &Task) -> Option<&ResourceReservations> {
 }
 
 /// The fixed ports that a task binds on its node.
-pub(super) fn host_ports(task: &Task) -> impl Iterator<Item = &PortConfig> {
+pub fn host_ports(task: &Task) -> impl Iterator<Item = &PortConfig> {
     let ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
     ports.filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0)
 }

@@ -41,7 +41,7 @@ pub use filter::{Needs, Obstacle};
 use held::HeldRoom;
 pub use held::{is_updating, room_holder};
 use load::has_failed;
-pub use load::{Loads, NodeLoad, holds_resources};
+pub use load::{Loads, NodeLoad, holds_resources, host_ports};
 use spread::{Placer, place_on, place_quickly};
 
 /// The label of a task that names the node which the scheduler takes if it can.

@@ -142,6 +142,12 @@ pub fn ports(spec: &ServiceSpec) -> &[PortConfig] {
     spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
 }
 
+/// Returns the ports that the service's last change has added.
+pub fn new_ports(service: &Service) -> impl Iterator<Item = &PortConfig> {
+    let former_ports = service.previous_spec.as_deref().map(ports).unwrap_or_default();
+    ports(&service.spec).iter().filter(|port| !former_ports.contains(port))
+}
+
 /// Whether two specs differ at most in order, in defaults that are spelled out, and in registry credentials.
 pub fn has_same_effect(left: &ServiceSpec, right: &ServiceSpec) -> bool {
     let effect = |spec: &ServiceSpec| {

@@ -226,6 +226,25 @@ mod tests {
     }
 
     #[test]
+    fn a_closed_port_fails_up_only_if_it_stays_closed_once_the_tasks_run() {
+        let targets = [Target { service: String::new(), goal: Goal::Tasks, written: None }];
+        let closed = Readiness { closed_port: Some("in use".to_owned()), ..Readiness::default() };
+        let starting = [facts(Convergence::Converging { obstacle: String::new() }, closed.clone())];
+        let running = [facts(Convergence::Converged, closed)];
+        let served = [facts(Convergence::Converged, Readiness::default())];
+
+        let mut services = Services::new(Rules::UP);
+        assert!(matches!(services.judge(0, &targets, &starting), Verdict::Waiting { .. }));
+        assert!(matches!(services.judge(60_000, &targets, &running), Verdict::Waiting { .. }));
+        assert_eq!(services.judge(74_000, &targets, &served), Verdict::Good);
+        assert!(matches!(services.judge(75_000, &targets, &running), Verdict::Waiting { .. }));
+        assert!(matches!(services.judge(90_000, &targets, &running), Verdict::Failed(_)));
+
+        let mut services = Services::new(Rules { criterion: Criterion::Site, ..Rules::UP });
+        assert_eq!(services.judge(0, &targets, &running), Verdict::Good);
+    }
+
+    #[test]
     fn only_up_gives_up_on_tasks_that_no_node_could_run() {
         let readiness = Readiness { unplaceable: Some("no node".to_owned()), ..Readiness::default() };
         let facts = [facts(Convergence::Converging { obstacle: String::new() }, readiness)];

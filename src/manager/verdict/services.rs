@@ -36,6 +36,11 @@ impl Rules {
     /// The rules of `skep up` and of a stack's rollback.
     pub const UP: Self = Self { criterion: Criterion::Up, fails_fast: true, monitors: true };
 
+    /// Returns whether a new port that no node can open fails the change. The wait for a dependency leaves that to the last wait.
+    fn judges_ports(self) -> bool {
+        self.criterion == Criterion::Up && self.monitors
+    }
+
     /// Returns whether a slow first start is tolerated, and so is an exit while another service is starting.
     fn is_patient(self) -> bool {
         !self.fails_fast || self.criterion == Criterion::Up
@@ -100,6 +105,7 @@ struct Watch {
     has_arrived: bool,
     phase: Phase,
     unplaceable_since_ms: Option<u64>,
+    port_closed_since_ms: Option<u64>,
     standing: Standing,
 }
 
@@ -129,6 +135,7 @@ impl Watch {
             has_arrived: false,
             phase: Phase::Converging,
             unplaceable_since_ms: None,
+            port_closed_since_ms: None,
             standing: Standing::default(),
         }
     }
@@ -159,6 +166,17 @@ impl Watch {
             self.has_arrived = true;
             self.phase = self.phase_on_arrival(now_ms, facts, rules, have_all_arrived);
         }
+        if rules.judges_ports()
+            && let Some(reason) = facts.readiness.closed_port.clone()
+        {
+            if now_ms < *self.port_closed_since_ms.get_or_insert(now_ms) + PORT_PATIENCE_MS {
+                return Verdict::Waiting { service, obstacle: reason };
+            }
+            let hint = Some("free the port, or publish another".to_owned());
+            return Verdict::Failed(Fault { service, reason, task: None, hint });
+        }
+        self.port_closed_since_ms = None;
+
         match self.phase {
             Phase::Arrived { until_ms } | Phase::LastTry { until_ms } if until_ms <= now_ms => Verdict::Good,
             _ => Verdict::Watching,
@@ -251,7 +269,8 @@ impl Watch {
         let was_updated = self.target.written.is_some_and(|version| service.meta.version > version)
             && service.update_status.is_some();
         let is_unproven = !was_updated && !service.spec.mode.is_job() && facts.summary.running > 0;
-        let until_ms = now_ms + settings::update_config(service.spec.update).monitor_ms.unwrap_or(0);
+        let reported_ms = if is_written { now_ms + port_reports_ms(service, rules) } else { now_ms };
+        let until_ms = reported_ms.max(now_ms + settings::update_config(service.spec.update).monitor_ms.unwrap_or(0));
 
         // A task in a crash loop runs for a moment after each restart.
         if is_unproven && is_written && !self.seen_failures.is_empty() {
@@ -260,9 +279,17 @@ impl Watch {
         if is_unproven && rules.fails_fast && rules.monitors && (is_written || rules.criterion != Criterion::Up) {
             return Phase::Arrived { until_ms };
         }
-        let opens_ports = is_written && !settings::ports(&service.spec).is_empty();
-        Phase::Arrived { until_ms: if opens_ports { now_ms + PORT_REPORTS_MS } else { now_ms } }
+        Phase::Arrived { until_ms: reported_ms }
     }
+}
+
+/// Returns how long the nodes get to report a published port that they cannot open.
+fn port_reports_ms(service: &Service, rules: Rules) -> u64 {
+    if settings::ports(&service.spec).is_empty() {
+        return 0;
+    }
+    let is_judged = rules.judges_ports() && settings::new_ports(service).next().is_some();
+    if is_judged { PORT_VERDICT_MS } else { PORT_WARNING_MS }
 }
 
 /// Describes a task that has failed or is unhealthy.
@@ -312,8 +339,12 @@ fn is_own_failure(service: &Service, after: Revision, task: &Task) -> bool {
 
 /// A node that has just started may take this long to report what it can run.
 const DESCRIPTION_DELAY_MS: u64 = 1000;
-/// The nodes get this long to report a published port that they cannot open.
-const PORT_REPORTS_MS: u64 = 300;
+/// A mere warning is not worth a longer delay of each command.
+const PORT_WARNING_MS: u64 = 300;
+/// A node checks its description once a second, and the leader must then commit it.
+const PORT_VERDICT_MS: u64 = 3000;
+/// A node retries a closed port each second, so a program that is just stopping fails no deploy.
+const PORT_PATIENCE_MS: u64 = 15_000;
 
 #[cfg(test)]
 mod tests {

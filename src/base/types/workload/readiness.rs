@@ -20,6 +20,9 @@ pub struct Readiness {
     pub without_certificate: Option<Delay>,
     /// Why no node could run the tasks, even if it were empty. `None` if a node that is away might.
     pub unplaceable: Option<String>,
+    /// Why no node serves a published port that the service's last change has added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closed_port: Option<String>,
     /// The tasks that write to pinned data and have never been ready. A stop could interrupt a migration.
     pub migrating: Vec<Delay>,
     /// The failures around the service's stack. They are listed only for a service with a route, during a deploy.
