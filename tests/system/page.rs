@@ -128,6 +128,8 @@ pub fn parse(page: &str) -> Vec<Step> {
 
 fn matches(shown: &str, printed: &str) -> bool {
     let pattern = shown.trim_end().split("...").map(regex_lite::escape).collect::<Vec<_>>().join(".*");
+    // A line of dots may stand for no line, because a fast step prints no progress.
+    let pattern = pattern.replace("\n.*\n", "\n(.*\n)?");
     Regex::new(&format!("(?s)^{pattern}$")).unwrap().is_match(printed.trim_end())
 }
 
@@ -141,7 +143,8 @@ fn a_hidden_script_is_a_step_and_a_skipped_part_of_a_file_is_none() {
 #[test]
 fn only_three_dots_stand_for_other_output() {
     assert!(matches("a.b\n...\nend", "a.b\none\ntwo\nend\n"));
-    for other in ["axb\none\nend", "first\na.b\none\nend", "a.b\none\nend\nlast"] {
+    assert!(matches("a.b\n...\nend", "a.b\nend\n"));
+    for other in ["axb\none\nend", "a.b\nno end", "first\na.b\none\nend", "a.b\none\nend\nlast"] {
         assert!(!matches("a.b\n...\nend", other), "{other}");
     }
 }
