@@ -385,12 +385,18 @@ fn has_node_list(nodes: &[Node]) -> bool {
     nodes.len() < node_list::MAX_NODES && nodes.iter().filter(|node| node.role == Role::Manager).all(is_current)
 }
 
-/// Admits the new nodes in this machine's firewall, if it is the installed node that the command talks to and does not
-/// follow the swarm's list. The test of the paths names what stays closed elsewhere.
+/// Admits the new nodes in this machine's firewall, if it is the installed node that the command talks to.
+/// The test of the paths names what stays closed elsewhere.
 fn admit_new_nodes(context: &mut CommandContext, earlier: &[Node]) {
     let is_installed = context.socket.starts_with(SYSTEM_DATA_DIR) || context.socket == Path::new(SHARED_SOCKET);
     let Some(firewall) = context.firewall else { return };
-    if !is_installed || firewall.follows_node_list() && has_node_list(earlier) {
+    if !is_installed {
+        return;
+    }
+    if firewall.follows_node_list() && has_node_list(earlier) {
+        // This waits for the daemon's own change, which on a slow machine outlasts the test of the paths. It fails for
+        // a user other than root, and that test reports any port that stays closed.
+        let _ = firewall.admit(&[]);
         return;
     }
     let json = context.out.json;
