@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::invent::{Inventor, Shape};
 use super::{RELEASES_FROM_LEVEL_5, Sample, recorded};
 use skep_base::codec::envelope;
+use skep_base::image::lookup::FoundImage;
 use skep_base::types::api::FEATURE_LEVEL;
 use skep_base::types::object::{NodeDescription, Task, TaskState, TaskStatus};
 use skep_base::types::record::{self, Record};
@@ -21,8 +22,8 @@ use skep_base::types::workload::spare;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
 use skep_base::types::workload::{
-    backup, defaults, disk, failover, https, network, node_list, outdated, path_test, pushed, revision, stream, survey,
-    variables, volumes,
+    backup, checkup, defaults, disk, failover, https, network, node_list, outdated, path_test, protected, pushed,
+    readiness, revision, stream, survey, trend, variables, volumes,
 };
 use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, preview, receiver, user};
 use skep_front::command::remote::Context;
@@ -73,6 +74,7 @@ fn formats() -> Vec<Format> {
         record::<certificate::ExternalAccount>(),
         record::<certificate::Order>(),
         record::<certificate::PrivateRoot>(),
+        record::<checkup::Checkup>(),
         record::<defaults::ServiceDefaults>(),
         record::<disk::DiskReport>(),
         record::<dns::DnsSettings>(),
@@ -84,6 +86,7 @@ fn formats() -> Vec<Format> {
         record::<network::PoolStart>(),
         record::<outdated::ImageReport>(),
         record::<preview::Preview>(),
+        record::<protected::ProtectedStack>(),
         record::<pushed::PushedImage>(),
         record::<receiver::Delivery>(),
         record::<receiver::Receiver>(),
@@ -108,6 +111,7 @@ fn formats() -> Vec<Format> {
         body::<event::Reading>("events-reading"),
         body::<event::Reply>("events-reply"),
         body::<finding::Judgement>("judgement"),
+        body::<FoundImage>("found-image"),
         body::<https::route::ServiceRoutes>("service-routes"),
         body::<https::status::HttpsStatus>("https-status"),
         body::<https::status::RouteStatus>("route-status"),
@@ -117,12 +121,14 @@ fn formats() -> Vec<Format> {
         body::<path_test::PathTest>("path-test"),
         body::<protocol::Request>("shim-https-request"),
         body::<protocol::Response>("shim-https-response"),
+        body::<readiness::Readiness>("readiness"),
         body::<revision::DeniedDeploy>("denied-deploy"),
         body::<revision::DeployStep>("deploy-step"),
         body::<stream::MachineUsage>("machine-usage"),
         body::<survey::Adoption>("adoption"),
         body::<survey::Query>("survey-query"),
         body::<survey::Survey>("survey"),
+        body::<trend::Trend>("trend"),
         body::<volumes::transfer::Inspection>("transfer-inspection"),
         body::<volumes::transfer::Plan>("transfer-plan"),
         body::<volumes::transfer::Replaced>("transfer-replaced"),
