@@ -45,12 +45,13 @@ const LAYERED: &[&str] = &[
 const NODE_SIDE: &[&str] = &[
     "front/daemon",
     "front/docker_api",
+    "front/doctor",
+    "front/helpers",
     "front/install",
     "front/web/server",
     "front/web/visitors",
     "front/cli/bench",
     "front/cli/fuzz",
-    "front/cli/helpers",
     "front/cli/recovery",
     "front/cli/this_node",
 ];

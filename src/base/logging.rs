@@ -45,13 +45,13 @@ pub fn target(module_path: &str) -> String {
 /// The modules that log and have moved since a release, each with its released target.
 const MOVED: &[(&str, &str)] = &[
     ("consensus::wal::preallocate", "wal::ahead"),
-    ("front::cli::recovery::doctor::facts", "cli::doctor::facts"),
     ("front::daemon::advertise", "cli::advertise"),
     ("front::daemon::docker_socket", "cli::docker_socket"),
     ("front::daemon::notify", "cli::notify"),
     ("front::daemon::run", "cli::run"),
     ("front::daemon::server", "cli::shim"),
     ("front::daemon::socket_links", "cli::socket_links"),
+    ("front::doctor::facts", "cli::doctor::facts"),
     ("manager::ca::gc", "ca::janitor"),
     ("node::common::startup_server", "node::lobby"),
     ("node::common::stop", "node::stop"),

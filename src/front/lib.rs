@@ -18,6 +18,9 @@
 //! | `setup` | what `skep install` and `skep node add` share: flags, settings for registries, the test of paths |
 //! | `daemon` | `skep run` and `skep shim`: a node with its executors, Docker API, logger and signals |
 //! | `install` | `skep install` and `uninstall`: the node as a service of systemd |
+//! | `findings` | what `skep doctor` has found, as data, text, JSON and an exit code |
+//! | `doctor` | the checks of one machine, which a person asks for and which a node runs daily |
+//! | `helpers` | the entry of the shim, its helpers and the daily checks, also in a program that embeds a node |
 //! | `deploy` | the engine of `skep up`, `stack deploy` and `stack rollback`: builds, leases, writes, waits |
 //! | `cli` | the grammar of the command line, and the commands that operate a swarm |
 
@@ -35,6 +38,11 @@ pub(crate) mod docker_api;
 #[cfg_attr(not(node), allow(dead_code, reason = "a node uses the rest"))]
 pub(crate) mod docker_model;
 #[cfg(node)]
+pub(crate) mod doctor;
+pub(crate) mod findings;
+#[cfg(node)]
+pub(crate) mod helpers;
+#[cfg(node)]
 pub(crate) mod install;
 #[cfg_attr(not(node), allow(dead_code, reason = "a node uses the rest"))]
 pub(crate) mod setup;
@@ -43,6 +51,6 @@ pub(crate) mod syntax;
 pub(crate) mod web;
 
 #[cfg(node)]
-pub use cli::helpers::run_helper_if_asked;
-#[cfg(node)]
 pub use daemon::server::{Server, ServerOptions};
+#[cfg(node)]
+pub use helpers::run_helper_if_asked;

@@ -30,8 +30,7 @@
 //! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
 //! | `recovery_args` | the flags of `backup` and of the commands in `recovery` |
 //! | `bench_args` | the flags of `bench` |
-//! | `recovery` | `backup restore`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
-//! | `helpers` | the entry of the shim, its helpers and the daily checks, also in a program that embeds a node |
+//! | `recovery` | `backup restore`, `recover`, `wal`, `snapshot`, `debug` |
 //! | `bench` | `bench` |
 //! | `help` | the screens of `--help`, with their examples |
 //! | `label_help` | `skep help labels` |
@@ -69,8 +68,6 @@ pub mod fuzz;
 mod grammar;
 mod habits;
 mod help;
-#[cfg(node)]
-pub(crate) mod helpers;
 mod keys;
 mod label_help;
 mod no_node;
@@ -91,7 +88,7 @@ use workload::service::ServiceCommand;
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
     #[cfg(node)]
-    helpers::run_invocation();
+    crate::helpers::run_invocation();
     skep_base::sys::lookup::load_no_modules();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // `run` reads its log through a map.

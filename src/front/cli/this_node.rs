@@ -6,7 +6,7 @@ use super::{bench, recovery};
 use crate::command::args::Common;
 use crate::command::exit::Ended;
 use crate::command::output::Output;
-use crate::{daemon, install};
+use crate::{daemon, doctor, install};
 use skep_worker::linux::heap;
 
 /// Runs a command of a node. `dispatch` passes on no other.
@@ -26,7 +26,7 @@ pub fn run(common: &Common, command: &Command, mut out: Output) -> Ended {
         Command::Recover(args) => recovery::recover::run(common, args, &mut out),
         Command::Wal(command) => recovery::wal::run(&mut out, command),
         Command::Snapshot(command) => recovery::snapshot::run(common, &mut out, command),
-        Command::Doctor { all: false } => recovery::doctor::run(common, &mut out),
+        Command::Doctor { all: false } => doctor::run(common, &mut out),
         Command::Debug(DebugCommand::Bundle(args)) => recovery::bundle::run(common, args, &mut out),
         Command::Bench(command) => bench::run(common, command, &mut out),
         _ => unreachable!("the client runs every other command"),

@@ -12,16 +12,16 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::doctor::{self, facts};
 use super::wal;
 use crate::cli::recovery_args::BundleArgs;
 use crate::cli::swarm::backup::save::check_replaced;
-use crate::cli::swarm::doctor::findings::rows;
 use crate::cli::swarm::raft::events_text;
 use crate::command::args::Common;
 use crate::command::exit::{Ended, Exit, Failure};
 use crate::command::output::Output;
 use crate::command::{objects, sudo};
+use crate::doctor::{self, facts};
+use crate::findings::rows;
 use skep_base::sys::files::RealDisk;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, QueryKind};

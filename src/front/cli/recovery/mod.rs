@@ -9,11 +9,9 @@
 //! | `repository` | `skep backup restore --from` |
 //! | `restore` | `skep backup restore` |
 //! | `recover` | `skep recover` |
-//! | `doctor` | `skep doctor` for this machine |
 //! | `bundle` | `skep debug bundle` |
 
 pub mod bundle;
-pub mod doctor;
 pub mod recover;
 mod repository;
 pub mod restore;

@@ -13,6 +13,7 @@ use crate::command::exit::{Ended, Exit, Failure};
 use crate::command::output::{Output, Written};
 use crate::command::question;
 use crate::command::unlock_key::{self, UnlockArgs};
+use crate::doctor::facts::first_damage;
 use skep_base::pki::UnlockKey;
 use skep_base::sys::files::RealDisk;
 use skep_base::types::Code;
@@ -167,12 +168,7 @@ fn plan_row(plan: &Plan, repaired: bool) -> Value {
 
 /// A problem is damage unless a crash may have left it.
 pub fn verdict(found: &[Found]) -> Ended {
-    let damage = found.iter().find_map(|found| match found {
-        Found::Problem { file, offset, what, harmless: false } => Some((file, offset, what)),
-        _ => None,
-    });
-    let Some((file, offset, what)) = damage else { return Ok(Exit::Done) };
-    let error = WalError::Damaged { file: file.clone(), offset: *offset, what: what.clone() };
+    let Some(error) = first_damage(found) else { return Ok(Exit::Done) };
     Err(Failure::damaged(error.to_string()).with_hint(error.hint()))
 }
 

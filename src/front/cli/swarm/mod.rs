@@ -25,7 +25,7 @@
 //! | `ca` | `skep ca` |
 //! | `raft` | `skep raft` and `skep leave` |
 //! | `shutdown` | `skep shutdown` |
-//! | `doctor` | `skep doctor --all`, and the findings of any `skep doctor` |
+//! | `doctor` | `skep doctor --all` |
 //! | `resources` | `skep config`, `secret`, `extension` and `resource` |
 
 pub mod add;

@@ -3,12 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::recovery::doctor;
 use crate::command::args::Common;
 use crate::command::error::CommandError;
 use crate::command::exit::{Ended, Exit};
 use crate::command::output::{self, Output, complain};
 use crate::daemon::shim;
+use crate::doctor;
 use skep_worker::linux::invocation::{self, DOCTOR_TIMEOUT, Invocation};
 use skep_worker::linux::procfs;
 use skep_worker::shim::ServeOptions;
@@ -35,7 +35,7 @@ pub fn run_helper_if_asked() -> PathBuf {
 }
 
 /// Does the work and exits, if a node has started this process.
-pub(super) fn run_invocation() {
+pub fn run_invocation() {
     if let Some(invocation) = Invocation::parse(&invocation::own_arguments()) {
         std::process::exit(run(invocation).into());
     }

@@ -1,8 +1,8 @@
 //! Checks of the kernel's tables, which drop packets without an error for the program when they are full, and of its version.
 
 use super::{Facts, Found, ok, warn};
-use crate::cli::recovery::doctor::kernel::Table;
-use crate::cli::recovery::doctor::reboot::RebootNeed;
+use crate::doctor::kernel::Table;
+use crate::doctor::reboot::RebootNeed;
 
 /// Warns at half of the limit, where by default the kernel begins to drop entries that are still in use.
 pub(super) fn neighbours(facts: &Facts) -> Vec<Found> {

@@ -4,12 +4,10 @@
 //!
 //! Each manager judges the whole swarm. One of them speaks for it, and the others add only what that one does not see.
 
-pub mod findings;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use findings::{Finding, Scope, Severity, exit, line, rows};
+use crate::findings::{Finding, Scope, Severity, exit, line, rows};
 use serde_json::json;
 
 use crate::command::context::{CommandContext, unexpected};

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::cli::recovery::doctor::facts::{DirFacts, NoReport, ProcessFacts};
-use crate::cli::recovery::doctor::kernel::Table;
-use crate::cli::recovery::doctor::lines;
-use crate::cli::swarm::doctor::findings::{exit, rows};
 use crate::command::exit::Exit;
+use crate::doctor::facts::{DirFacts, NoReport, ProcessFacts};
+use crate::doctor::kernel::Table;
+use crate::doctor::lines;
+use crate::findings::{exit, rows};
 use skep_base::pki::Identity;
 use skep_base::types::api::{
     Diagnosis, DiskLevel, DiskSpace, LinkReport, MemberReport, QueueReport, RaftEvent, RaftReport, RaftState,
@@ -506,7 +506,7 @@ fn only_this_entry_nodes_own_fault_fails_the_check_of_https() {
 
 #[test]
 fn a_member_that_was_turned_away_says_so_when_it_does_not_run() {
-    use crate::cli::recovery::doctor::facts::StoppedFacts;
+    use crate::doctor::facts::StoppedFacts;
     let stopped = |exit| StoppedFacts { exit, reason: "node x was rolled back".to_owned(), hint: "join".to_owned() };
     let turned_away = |exit| {
         move |facts: &mut Facts| {

@@ -10,7 +10,6 @@ use super::addresses::AddressFacts;
 use super::features::{BackupFacts, HttpsFacts, PlacementFacts, collect_alerts};
 use super::kernel::KernelFacts;
 use super::runtimes::{self, Flaw};
-use crate::cli::recovery::wal;
 use crate::command::args::Common;
 use crate::command::context::{self, OPTIONS_FILE};
 use crate::command::exit::Failure;
@@ -22,7 +21,7 @@ use skep_base::types::api::{Answer, Call, Diagnosis, MemberReport, QueryKind, Ra
 use skep_base::types::finding::Judgement;
 use skep_base::types::workload::disk::{Content, Disk};
 use skep_base::types::{Code, Status};
-use skep_consensus::wal::Found;
+use skep_consensus::wal::{Found, WalError};
 use skep_node::{repair, retired_logs};
 use skep_transport::client::Client;
 use skep_worker::data::{disks, usage};
@@ -390,10 +389,20 @@ fn damage(dir: &Path) -> Option<String> {
                 Found::Problem { file, what, .. } if none => Some(format!("{file} is damaged: {what}")),
                 _ => None,
             });
-            first.or_else(|| wal::verdict(&found).err().map(|failure| failure.message))
+            first.or_else(|| first_damage(&found).map(|error| error.to_string()))
         }
         Err(error) => Some(error.to_string()),
     }
+}
+
+/// Returns the first problem of an inspected log that a crash cannot have left.
+pub fn first_damage(found: &[Found]) -> Option<WalError> {
+    found.iter().find_map(|found| match found {
+        Found::Problem { file, offset, what, harmless: false } => {
+            Some(WalError::Damaged { file: file.clone(), offset: *offset, what: what.clone() })
+        }
+        _ => None,
+    })
 }
 
 /// Finds the process that holds the lock on this file in `/proc/locks`. Trying to take the lock instead could make a

@@ -1,8 +1,8 @@
 //! The checks of the daemon: whether it runs, its state, its certificate and its limits.
 
 use super::{DAY_MS, Found, Severity, damage, disk, fail, manager, ok, status, warn};
-use crate::cli::recovery::doctor::facts::{Facts, JOINING, NoReport};
 use crate::command::exit::Exit;
+use crate::doctor::facts::{Facts, JOINING, NoReport};
 use skep_base::types::api::{ReportedState, StatusReport};
 use skep_base::types::duration::short_duration;
 use skep_base::types::workload::legacy::reports::{ShimFailure, WarningKind, is_about_tunnel};

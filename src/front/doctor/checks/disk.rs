@@ -1,7 +1,7 @@
 //! The checks of the disk, the log and the data directory.
 
 use super::{Found, MIB, damage, fail, manager, ok, recent_events, warn};
-use crate::cli::recovery::doctor::facts::{DirFacts, Facts};
+use crate::doctor::facts::{DirFacts, Facts};
 use skep_base::types::api::{DiskLevel, DiskSpace};
 use skep_base::types::duration::short_duration;
 use skep_base::types::workload::disk::{Content, Disk, Space};

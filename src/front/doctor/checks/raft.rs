@@ -1,7 +1,7 @@
 //! The checks of the managers as a Raft group.
 
 use super::{Found, damage, fail, manager, ok, recent_events, status, warn};
-use crate::cli::recovery::doctor::facts::Facts;
+use crate::doctor::facts::Facts;
 use skep_base::types::MemberRole;
 use skep_base::types::api::MemberReport;
 use skep_base::types::finding::SiteState;

@@ -1,7 +1,7 @@
 //! The checks. They read no clock and no files: all input comes from [`Facts`].
 
 use super::facts::{Facts, ManagerFacts};
-use crate::cli::swarm::doctor::findings::{Finding, Scope, Severity};
+use crate::findings::{Finding, Scope, Severity};
 use skep_base::types::api::StatusReport;
 
 mod containers;
