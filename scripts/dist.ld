@@ -33,8 +33,9 @@ SECTIONS {
     }
     /* A node without the optional features never runs this code. */
     .text.optional : {
-        *(.text.*3cli* .text.*10skep_front5stack* .text.*10skep_front6deploy* .text.*10skep_front7install* .text.*10skep_front3web*)
-        *(.text.*10skep_front6doctor* .text.*10docker_api* .text.*12docker_model* .text.*7command6format* .text.*7command5steps* .text.*10skep_front6syntax*)
+        *(.text.*3cli* .text.*10skep_front7install* .text.*10skep_front3web*)
+        *(.text.*10skep_front6doctor* .text.*10docker_api* .text.*12docker_model* .text.*7command6format* .text.*7command5steps*)
+        *(.text.*11skep_deploy*)
         *(.text.*11skep_worker6backup* .text.*6restic* .text.*9skep_node8recovery* .text.*12skep_manager5users* .text.*12certificates4acme*)
         *(.text.*6docker8networks* .text.*6docker4task* .text.*4data8transfer* .text.*7network7sandbox* .text.*3dns4zone*)
         *(.text.*5https4keys* .text.*5https5proxy* .text.*5https5sites* .text.*5https5table* .text.*5https7outages*)

@@ -92,7 +92,8 @@
 //! | `skep-manager` | answers requests, and runs the leader's control loops |
 //! | `skep-worker` | runs tasks, with their networks, images and volumes; knows nothing of `skep-manager` |
 //! | `skep-node` | wires all of it: start, leader term, shutdown order |
-//! | `skep-front` | the command line, the daemon and its installer, Compose files, the Docker API and the status page |
+//! | `skep-deploy` | Compose files, the engine of deploys, and what all commands share; knows nothing of a node |
+//! | `skep-front` | the command line, the daemon and its installer, the Docker API and the status page |
 //! | `skep-simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 //!
 //! The code of a node is behind `cfg(node)`, which `scripts/build.rs` sets for Linux. A build for macOS, or one with

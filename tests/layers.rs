@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 /// The crates whose table binds their tests too.
-const CRATES: &[&str] = &["base", "consensus", "transport", "manager", "worker", "front"];
+const CRATES: &[&str] = &["base", "consensus", "transport", "manager", "worker", "deploy", "front"];
 
 /// The other modules that have a table.
 const LAYERED: &[&str] = &[
@@ -29,12 +29,11 @@ const LAYERED: &[&str] = &[
     "worker/helper",
     "worker/shim",
     "worker/container",
+    "deploy/command",
+    "deploy/images",
     "front/cli",
-    "front/command",
     "front/setup",
     "front/daemon",
-    "front/deploy",
-    "front/deploy/images",
     "front/cli/workload",
     "front/cli/recovery",
     "front/cli/swarm",
@@ -239,7 +238,7 @@ fn only_tests_turn_on_the_helpers_for_tests() {
 fn the_client_names_nothing_of_a_node() {
     let node_code: Vec<_> = ["worker", "node"].iter().chain(NODE_SIDE).map(|module| split(module)).collect();
     let is_node_code = |path: &ModulePath| node_code.iter().any(|module| path.starts_with(module));
-    check("move what a client needs to src/base, src/transport, src/front/command or src/front/setup", |source| {
+    check("move what a client needs to src/base, src/transport, src/deploy or src/front/setup", |source| {
         let is_client = source.module[0] == "front" && !is_node_code(&source.module);
         if !is_client || BOTH_SIDES.contains(&source.file.as_str()) {
             return Vec::new();

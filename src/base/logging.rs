@@ -36,11 +36,14 @@ pub fn target(module_path: &str) -> String {
     let module = module_path.strip_prefix("skep_").unwrap_or(module_path);
     let name = match (MOVED.iter().find(|(path, _)| *path == module), module.split_once("::")) {
         (Some((_, released)), _) => released,
-        (None, Some((group, rest))) if group != "node" => rest,
+        (None, Some((group, rest))) if !NAMED_CRATES.contains(&group) => rest,
         (None, _) => module,
     };
     format!("skep::{name}")
 }
+
+/// The crates that were one module in a release. Their targets keep the name of that module.
+const NAMED_CRATES: &[&str] = &["deploy", "node"];
 
 /// The modules that log and have moved since a release, each with its released target.
 const MOVED: &[(&str, &str)] = &[
@@ -112,6 +115,7 @@ mod tests {
     fn a_target_is_the_released_path_of_its_module() {
         assert_eq!(target("skep_consensus::raft::run"), "skep::raft::run");
         assert_eq!(target("skep_node::join"), "skep::node::join");
+        assert_eq!(target("skep_deploy::images::receive"), "skep::deploy::images::receive");
         assert_eq!(target("skep_node"), "skep::node");
         assert_eq!(target("skep_node::manager::key_manager"), "skep::node::locksmith");
     }

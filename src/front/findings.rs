@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::command::escape::clean;
-use crate::command::exit::Exit;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Exit;
 
 /// The severity of a finding, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]

@@ -3,12 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::command::args::Common;
-use crate::command::error::CommandError;
-use crate::command::exit::{Ended, Exit};
-use crate::command::output::{self, Output, complain};
 use crate::daemon::shim;
 use crate::doctor;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::error::CommandError;
+use skep_deploy::command::exit::{Ended, Exit};
+use skep_deploy::command::output::{self, Output, complain};
 use skep_worker::linux::invocation::{self, DOCTOR_TIMEOUT, Invocation};
 use skep_worker::linux::procfs;
 use skep_worker::shim::ServeOptions;

@@ -1,5 +1,5 @@
-//! The interfaces for people and their tools: the command line, the daemon and its installer, the Docker API, stack files
-//! and the status page. This crate reads and changes the swarm through the client of `skep-transport`.
+//! The interfaces for people and their tools: the command line, the daemon and its installer, the Docker API and the
+//! status page. This crate reads and changes the swarm through the client of `skep-transport`.
 //!
 //! Most of it is the client, which operates a swarm from any machine. The client imports nothing from `skep-worker` or
 //! `skep-node`, nor from the folders here that do: `daemon`, `docker_api`, `install`, `web::server`, and `bench`, `fuzz`,
@@ -9,30 +9,23 @@
 //!
 //! | folder | charter |
 //! |---|---|
-//! | `syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags, filters and stack files |
-//! | `stack` | Compose files: reading, merging and checking them, and planning the writes that deploy them |
 //! | `docker_model` | Docker's JSON shapes, and their conversion to and from the stored objects |
 //! | `docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
 //! | `web` | the status page: Raft and the swarm, live in a browser |
-//! | `command` | what all commands share: flags, the connection, input, output, exit codes |
 //! | `setup` | what `skep install` and `skep node add` share: flags, settings for registries, the test of paths |
 //! | `daemon` | `skep run` and `skep shim`: a node with its executors, Docker API, logger and signals |
 //! | `install` | `skep install` and `uninstall`: the node as a service of systemd |
 //! | `findings` | what `skep doctor` has found, as data, text, JSON and an exit code |
 //! | `doctor` | the checks of one machine, which a person asks for and which a node runs daily |
 //! | `helpers` | the entry of the shim, its helpers and the daily checks, also in a program that embeds a node |
-//! | `deploy` | the engine of `skep up`, `stack deploy` and `stack rollback`: builds, leases, writes, waits |
 //! | `cli` | the grammar of the command line, and the commands that operate a swarm |
 
 #[macro_use]
 extern crate skep_base;
 
 pub mod cli;
-#[cfg_attr(not(node), allow(dead_code, reason = "a node uses the rest"))]
-pub mod command;
 #[cfg(node)]
 pub(crate) mod daemon;
-pub(crate) mod deploy;
 #[cfg(node)]
 pub(crate) mod docker_api;
 #[cfg_attr(not(node), allow(dead_code, reason = "a node uses the rest"))]
@@ -46,8 +39,6 @@ pub(crate) mod helpers;
 pub(crate) mod install;
 #[cfg_attr(not(node), allow(dead_code, reason = "a node uses the rest"))]
 pub(crate) mod setup;
-pub mod stack;
-pub(crate) mod syntax;
 pub(crate) mod web;
 
 #[cfg(node)]

@@ -31,6 +31,7 @@ pub mod record;
 pub mod selector;
 pub mod session;
 pub mod size;
+pub mod start;
 pub mod user;
 pub mod workload;
 

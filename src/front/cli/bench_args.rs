@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use crate::command::parse;
 use skep_base::types::labels::duration::label_ms;
 use skep_base::types::workload::MAX_DESIRED_TASKS;
+use skep_deploy::command::parse;
 
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {

@@ -2,11 +2,11 @@
 
 use clap::Parser as _;
 
-pub use crate::command::address::check as address;
-pub use crate::command::exit::show_write_id;
-pub use crate::command::parse::*;
 pub use crate::daemon::advertise::choose as advertised;
 pub use crate::docker_api::fuzz as docker_api;
+pub use skep_deploy::command::address::check as address;
+pub use skep_deploy::command::exit::show_write_id;
+pub use skep_deploy::command::parse::*;
 pub use skep_worker::image::fuzz as image;
 pub use skep_worker::network::dns::fuzz as dns;
 

@@ -37,13 +37,13 @@ use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::{EnvCommand, ProjectCommand, RollbackArgs, StackCommand, UpArgs};
 use super::workload::volume::VolumeCommand;
 use super::{help, label_help};
-use crate::command::args::Common;
-use crate::command::context::OPTIONS_FILE;
-use crate::command::format::FormatArg;
-use crate::command::unlock_key::UnlockArgs;
 use crate::setup::install_args::{InstallArgs, UninstallArgs};
 use crate::setup::run_args::RunArgs;
 use crate::setup::shim_args::ShimArgs;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::OPTIONS_FILE;
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::unlock_key::UnlockArgs;
 
 /// Docker Swarm mode in one binary: run services across a group of machines
 #[derive(Clone, Debug, Parser)]

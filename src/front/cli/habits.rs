@@ -6,7 +6,7 @@ use clap::CommandFactory as _;
 use clap::error::{ContextKind, ErrorKind};
 
 use super::grammar::Cli;
-use crate::command::exit::Failure;
+use skep_deploy::command::exit::Failure;
 
 /// Returns a better error than clap's, if the command line is one of Compose.
 pub fn explain(error: &clap::Error, arguments: &[OsString]) -> Option<Failure> {

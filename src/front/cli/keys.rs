@@ -12,17 +12,17 @@ use super::workload::https::RouteCommand;
 use super::workload::project_args::ProjectArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::StackCommand;
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::output::Output;
-use crate::command::remote;
-use crate::deploy::project::LocatedProject;
-use crate::deploy::project::files::FileOptions;
-use crate::stack::NAMESPACE_LABEL;
 use skep_base::types::Code;
 use skep_base::types::api::Filter;
 use skep_base::types::object::Annotations;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::Output;
+use skep_deploy::command::remote;
+use skep_deploy::project::LocatedProject;
+use skep_deploy::project::files::FileOptions;
+use skep_deploy::stack::NAMESPACE_LABEL;
 
 /// Replaces the keys among the arguments. A command with a key also goes to the swarm that the project's files name.
 pub fn resolve(cli: &mut Cli) -> Result<(), Failure> {

@@ -18,7 +18,7 @@
 //!
 //! A log that the disk cannot deliver (SIGBUS) ends `run` with the file, the offset and exit code 5.
 //!
-//! Not here: the daemon (`front::daemon`), the installer (`front::install`), what all commands share (`front::command`),
+//! Not here: the daemon (`front::daemon`), the installer (`front::install`), what all commands share (`deploy::command`),
 //! and decisions. Whether a name is valid or a change allowed is for the manager to say; the command line refuses
 //! only what cannot be sent.
 //!
@@ -47,15 +47,15 @@ use std::process::ExitCode;
 
 use clap::CommandFactory as _;
 
-use crate::command::context::{CommandContext, require_local};
-use crate::command::error::CommandError;
-use crate::command::exit::{DONE, Ended};
-pub use crate::command::exit::{Exit, Failure};
-use crate::command::output::{self, Output, complain};
-use crate::command::{escape, remote, unlock_key};
 #[cfg(node)]
 pub use crate::daemon::lifecycle::{Daemon, Stopped};
 use skep_base::types::Kind;
+use skep_deploy::command::context::{CommandContext, require_local};
+use skep_deploy::command::error::CommandError;
+use skep_deploy::command::exit::{DONE, Ended};
+pub use skep_deploy::command::exit::{Exit, Failure};
+use skep_deploy::command::output::{self, Output, complain};
+use skep_deploy::command::{escape, remote, unlock_key};
 #[cfg(node)]
 pub use skep_node::Config as Options;
 

@@ -5,7 +5,7 @@
 use super::grammar::Command;
 use super::recovery_args::BackupCommand;
 use super::workload::network::NetworkCommand;
-use crate::command::exit::Failure;
+use skep_deploy::command::exit::Failure;
 
 /// Returns the error for a command that works only on a node's own machine, and `None` for any other.
 pub fn refusal(command: &Command) -> Option<Failure> {
@@ -41,7 +41,7 @@ mod tests {
 
     use super::*;
     use crate::cli::grammar::Cli;
-    use crate::command::exit::Exit;
+    use skep_deploy::command::exit::Exit;
 
     fn check(line: &str) -> Option<Failure> {
         refusal(&Cli::try_parse_from(["skep"].into_iter().chain(line.split(' '))).unwrap().command)
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     #[cfg(not(node))]
     fn without_a_swarm_the_client_looks_for_no_local_node() {
-        use crate::command::context::default_socket;
+        use skep_deploy::command::context::default_socket;
 
         let mut common = Cli::try_parse_from(["skep", "status"]).unwrap().common;
         common.data_dir = None;

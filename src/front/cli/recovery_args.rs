@@ -8,8 +8,8 @@ use crate::cli::swarm::backup::args::{ResumeArgs, SaveArgs};
 use crate::cli::workload::backup;
 use crate::cli::workload::backup::source::SourceArgs;
 use crate::cli::workload::volume::restore::pick::Moment;
-use crate::command::passphrase::PassphraseArgs;
-use crate::command::unlock_key::UnlockArgs;
+use skep_deploy::command::passphrase::PassphraseArgs;
+use skep_deploy::command::unlock_key::UnlockArgs;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum BackupCommand {

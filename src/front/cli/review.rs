@@ -14,7 +14,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
 
 use super::grammar::Cli;
 use super::help;
-use crate::syntax::values;
+use skep_deploy::syntax::values;
 
 /// The warnings for a valid command line.
 pub fn warnings(arguments: &[OsString]) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::any::TypeId;
 use clap::Parser as _;
 
 use super::*;
-use crate::command::format::Format;
+use skep_deploy::command::format::Format;
 
 #[test]
 fn the_grammar_holds_together() {

@@ -3,10 +3,10 @@
 use super::grammar::Command;
 use super::recovery_args::{BackupCommand, DebugCommand};
 use super::{bench, recovery};
-use crate::command::args::Common;
-use crate::command::exit::Ended;
-use crate::command::output::Output;
 use crate::{daemon, doctor, install};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::exit::Ended;
+use skep_deploy::command::output::Output;
 use skep_worker::linux::heap;
 
 /// Runs a command of a node. `dispatch` passes on no other.

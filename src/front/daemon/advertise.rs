@@ -3,11 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::command::exit::Failure;
-use crate::command::output::tell;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::sys::{links, lookup};
 use skep_base::types::Code;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::tell;
 use skep_node::{LinkAddress, addresses, link_addresses};
 
 /// The address to advertise: what was asked for; else `None` when `listen` names an interface, because the node then

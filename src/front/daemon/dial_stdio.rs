@@ -7,12 +7,12 @@ use std::os::fd::AsFd as _;
 
 use rustix::net::{RecvFlags, recv};
 
-use crate::command::args::Common;
-use crate::command::context::socket_of;
-use crate::command::exit::{DONE, Ended, Failure};
 use skep_base::sys::error::describe;
 use skep_base::sys::thread;
 use skep_base::types::{Code, Status};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::socket_of;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_transport::client::connect_control_socket;
 
 /// Ends when either side does, because the protocol has no half-close.

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::socket_links::{self, SocketLinks};
-use crate::command::context::{DOCKER_SOCKET_FILE, SOCKET_FILE};
 use crate::docker_api::{self, Accepting, Containers};
+use skep_deploy::command::context::{DOCKER_SOCKET_FILE, SOCKET_FILE};
 use skep_node::{Config, Node, SocketName, StartError, StartFailure};
 
 /// The socket of a node's Docker API. Dropping it stops listening and removes the file, if it was made.

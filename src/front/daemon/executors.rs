@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::server::ServerOptions;
-use crate::command::context::SYSTEM_DATA_DIR;
 use crate::setup::executor_args::{ContainersArg, EngineSocket, ExecutorArgs};
+use skep_deploy::command::context::SYSTEM_DATA_DIR;
 use skep_worker::docker::{self, Discovery};
 use skep_worker::executor::choice::ContainerKind;
 use skep_worker::oci::runtime;

@@ -3,9 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::command::exit::{DATA_LOSS, Exit, Failure};
-use skep_base::types::Code;
-use skep_node::{Node, StartError, StartFailure};
+use skep_deploy::command::exit::Exit;
+use skep_node::Node;
 
 /// A running node, as far as the command line deals with it.
 pub trait Daemon: Send + Sync {
@@ -28,18 +27,6 @@ pub struct Stopped {
     pub hint: String,
     /// How the process ends.
     pub exit: Exit,
-}
-
-impl From<StartError> for Failure {
-    fn from(error: StartError) -> Self {
-        let (exit, code) = match error.failure {
-            StartFailure::Internal => (Exit::Internal, Code::Internal.name()),
-            StartFailure::Refused => (Exit::Refused, Code::FailedPrecondition.name()),
-            StartFailure::Unavailable => (Exit::Unavailable, Code::Unavailable.name()),
-            StartFailure::Damaged => (Exit::Damaged, DATA_LOSS),
-        };
-        Self { attempted: error.what, code, message: error.why, hint: error.hint, exit, change: None }
-    }
 }
 
 impl Daemon for Node {

@@ -10,10 +10,10 @@ use env_logger::Target;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::OFlags;
 
-use crate::command::escape::clean;
-use crate::command::journal;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::journal;
 use skep_manager::notify;
 
 /// Installs it. A second call, and a program that has a logger already, keep the first one.

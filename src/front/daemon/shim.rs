@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use super::logger;
-use crate::command::args::Common;
-use crate::command::context::data_dir;
-use crate::command::exit::{Ended, Exit, Failure};
 use crate::setup::shim_args::ShimArgs;
 use skep_base::types::Code;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::data_dir;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
 use skep_worker::docker;
 use skep_worker::linux::heap;
 use skep_worker::network::firewall;

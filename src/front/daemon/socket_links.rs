@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::command::context::{DOCKER_SOCKET_FILE, SOCKET_FILE};
+use skep_deploy::command::context::{DOCKER_SOCKET_FILE, SOCKET_FILE};
 use skep_transport::client::connect_unix;
 
 /// Dropping it removes the links.

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use super::run;
 use super::server::Server;
-use crate::command::args::Common;
-use crate::command::exit::{Ended, Failure};
-use crate::command::output::warn;
 use crate::setup::run_args::RunArgs;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::exit::{Ended, Failure};
+use skep_deploy::command::output::warn;
 use skep_node::Config;
 use skep_transport::net::{Pages, Site};
 use skep_worker::linux::procfs;

@@ -10,9 +10,6 @@ use super::addresses::AddressFacts;
 use super::features::{BackupFacts, HttpsFacts, PlacementFacts, collect_alerts};
 use super::kernel::KernelFacts;
 use super::runtimes::{self, Flaw};
-use crate::command::args::Common;
-use crate::command::context::{self, OPTIONS_FILE};
-use crate::command::exit::Failure;
 use crate::daemon::run::STOPPED_FILE;
 use skep_base::pki::{self, Identity};
 use skep_base::sys::files::RealDisk;
@@ -22,6 +19,9 @@ use skep_base::types::finding::Judgement;
 use skep_base::types::workload::disk::{Content, Disk};
 use skep_base::types::{Code, Status};
 use skep_consensus::wal::{Found, WalError};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::{self, OPTIONS_FILE};
+use skep_deploy::command::exit::Failure;
 use skep_node::{repair, retired_logs};
 use skep_transport::client::Client;
 use skep_worker::data::{disks, usage};
@@ -458,8 +458,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::command::output::Output;
     use skep_base::types::api::Admin;
+    use skep_deploy::command::output::Output;
     use skep_node::{Config, Node};
 
     #[test]

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::facts::ManagerFacts;
-use crate::command::placement;
 use skep_base::sys::child::find_program;
 use skep_base::sys::error::describe;
 use skep_base::types::api::Filter;
@@ -14,6 +13,7 @@ use skep_base::types::workload::backup::status::BackupStatus;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
 use skep_base::types::workload::https::status::{Problem, Scope};
 use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
+use skep_deploy::command::placement;
 use skep_manager::https::judge;
 use skep_manager::notify::judgement;
 use skep_transport::client::Client;

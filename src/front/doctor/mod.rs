@@ -16,11 +16,11 @@ mod runtimes;
 
 pub use checks::examine;
 
-use crate::command::args::Common;
-use crate::command::escape::clean;
-use crate::command::exit::Ended;
-use crate::command::output::{Output, Written, tell};
 use crate::findings::{Finding, exit, line, rows};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Ended;
+use skep_deploy::command::output::{Output, Written, tell};
 
 /// Runs `skep doctor`.
 pub fn run(common: &Common, out: &mut Output) -> Ended {

@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::command::exit::Failure;
+use skep_deploy::command::exit::Failure;
 
 #[derive(Debug, Default)]
 pub struct Changes(Vec<(PathBuf, Before)>);

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 
 use super::systemd::{self, systemctl};
-use crate::command::exit::Failure;
 use skep_base::sys::child::find_program;
+use skep_deploy::command::exit::Failure;
 use skep_worker::network::overlay::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, PATCH_PREFIX, TUNNEL_PREFIX};
 
 pub struct Exception {

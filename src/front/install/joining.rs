@@ -6,10 +6,6 @@ use std::time::Duration;
 
 use super::firewall::members::saved_list;
 use super::firewall::{self, members};
-use crate::command::address;
-use crate::command::exit::Failure;
-use crate::command::output::{progress, warn};
-use crate::command::sudo::as_root;
 use crate::daemon::advertise;
 use crate::setup::options::Flags;
 use crate::setup::paths::verdict::Verdict;
@@ -21,6 +17,10 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, QueryKind, RaftState, StatusReport};
 use skep_base::types::workload::addresses::is_public;
 use skep_base::types::workload::path_test::PathTest;
+use skep_deploy::command::address;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{progress, warn};
+use skep_deploy::command::sudo::as_root;
 use skep_node::LinkAddress;
 use skep_transport::client::Client;
 

@@ -6,11 +6,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::systemd;
-use crate::command::exit::Failure;
-use crate::command::output::{progress, tell, warn};
-use crate::command::sudo::as_root;
 use skep_base::sys::child::find_program;
 use skep_base::sys::time::{Instant, monotonic};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{progress, tell, warn};
+use skep_deploy::command::sudo::as_root;
 use skep_worker::restic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use super::TOKEN_FILE;
-use crate::command::context::{OPTIONS_FILE, SHARED_DOCKER_SOCKET, SHARED_SOCKET, SYSTEM_DATA_DIR};
-use crate::command::exit::{Failure, refusal};
 use crate::setup::options::Flags;
+use skep_deploy::command::context::{OPTIONS_FILE, SHARED_DOCKER_SOCKET, SHARED_SOCKET, SYSTEM_DATA_DIR};
+use skep_deploy::command::exit::{Failure, refusal};
 use skep_node::Phase;
 
 /// The flags for the next start. `phase` is `None` for an empty directory. With `has_token`, [`TOKEN_FILE`] will exist.

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::packages::Package;
-use crate::command::context::SYSTEM_DATA_DIR;
 use crate::setup::options::Flags;
+use skep_deploy::command::context::SYSTEM_DATA_DIR;
 use skep_worker::executor::choice::ContainerKind;
 use skep_worker::network::sandbox::passage;
 use skep_worker::oci::trial;

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use rustix::fs::{FlockOperation, flock};
 
 use super::units::{DAEMON, UNIT_DIR, Unit};
-use crate::command::args::Common;
-use crate::command::context::SYSTEM_DATA_DIR;
-use crate::command::exit::{Failure, refusal};
 use skep_base::types::Code;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::SYSTEM_DATA_DIR;
+use skep_deploy::command::exit::{Failure, refusal};
 use skep_worker::shim::layout::Layout;
 
 /// Checks that this process can manage the units. Until the result is dropped, no other `install` or `uninstall` runs.

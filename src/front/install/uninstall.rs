@@ -12,12 +12,6 @@ use super::record::Record;
 use super::systemd::{self, UnitState, systemctl};
 use super::units::{self, DAEMON};
 use super::{CONFIG_DIR, TOKEN_FILE, exceptions, sudo};
-use crate::command::args::{Common, WriteArgs};
-use crate::command::context::{CommandContext, DOCKER_SOCKET_FILE, OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure, refusal};
-use crate::command::output::{Output, progress, warn};
-use crate::command::{live_data, nodes, question};
 use crate::setup::install_args::UninstallArgs;
 use crate::setup::options::{self, Flags};
 use crate::setup::{BACKUP_DIR, OWN_BINARY, PACKAGED_BINARY};
@@ -27,6 +21,12 @@ use skep_base::types::api::{Admin, Answer, Filter, QueryKind, RaftState, Reporte
 use skep_base::types::workload::volumes::VolumeSummary;
 use skep_base::types::workload::volumes::paths::MANAGED_ROOT;
 use skep_base::types::{Code, Kind, Object, Role};
+use skep_deploy::command::args::{Common, WriteArgs};
+use skep_deploy::command::context::{CommandContext, DOCKER_SOCKET_FILE, OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure, refusal};
+use skep_deploy::command::output::{Output, progress, warn};
+use skep_deploy::command::{live_data, nodes, question};
 use skep_worker::docker::{Discovery, Leftovers};
 use skep_worker::oci::volumes::Volumes;
 

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR};
-use crate::command::exit::{Failure, refusal};
 use crate::setup::PACKAGED_BINARY;
+use skep_deploy::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR};
+use skep_deploy::command::exit::{Failure, refusal};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Unit {

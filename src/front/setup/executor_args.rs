@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use ipnet::IpNet;
 
-use crate::command::exit::Failure;
 use skep_base::types::object::GenericResource;
 use skep_base::types::workload::addresses::TaskPortClients;
 use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use skep_deploy::command::exit::Failure;
 
 #[derive(Clone, Debug, Args)]
 pub struct ExecutorArgs {

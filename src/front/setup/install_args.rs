@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::run_args::RunArgs;
-use crate::command::firewall::Source;
+use skep_deploy::command::firewall::Source;
 
 #[derive(Clone, Debug, Args)]
 // `--http` may be among the stored flags.

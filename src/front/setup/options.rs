@@ -8,9 +8,9 @@ use clap::{ArgMatches, Args as _, Command};
 
 use super::install_args::InstallArgs;
 use super::run_args::RunArgs;
-use crate::command::args::Common;
-use crate::command::context::{SHARED_DOCKER_SOCKET, SHARED_SOCKET};
-use crate::command::exit::Failure;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::{SHARED_DOCKER_SOCKET, SHARED_SOCKET};
+use skep_deploy::command::exit::Failure;
 
 /// Flags by their long names. A flag without a value has an empty list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use std::path::{Component, Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::command::exit::Failure;
 use skep_base::sys::file_names::is_finder_file;
 use skep_base::sys::files::entries;
+use skep_deploy::command::exit::Failure;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RegistrySettings {

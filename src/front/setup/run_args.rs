@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 use super::executor_args::ExecutorArgs;
-use crate::command::parse;
-use crate::command::unlock_key::UnlockArgs;
 use skep_base::types::object::{Profile, Sensitive};
+use skep_deploy::command::parse;
+use skep_deploy::command::unlock_key::UnlockArgs;
 
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {

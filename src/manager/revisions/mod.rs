@@ -1,4 +1,4 @@
-//! Keeps the lease and the revisions of each stack. The client's side is `front::deploy`.
+//! Keeps the lease and the revisions of each stack. The client's side is `skep-deploy`.
 //!
 //! A command takes the stack's lease, changes services with ordinary writes, and gives the lease back. When the lease
 //! begins and when it ends, the leader compares the stack's services with its newest revision. If they differ, it adds

@@ -26,7 +26,7 @@ use skep_base::types::workload::{
     readiness, revision, stream, survey, trend, variables, volumes,
 };
 use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, preview, receiver, user};
-use skep_front::command::remote::Context;
+use skep_deploy::command::remote::Context;
 use skep_worker::https::protocol;
 use skep_worker::network::node_list::SavedList;
 

@@ -12,7 +12,7 @@ use skep_base::types::workload::pushed::{self, Blob, Version};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::wire::WorkloadWriteRequest;
 use skep_base::types::{ChangeId, Code, Kind, ObjectId, Status};
-use skep_front::stack::{Dialect, Files, Input, Project, Source, Warnings};
+use skep_deploy::stack::{Dialect, Files, Input, Project, Source, Warnings};
 use skep_manager::control::workload::decide;
 use skep_manager::records;
 use skep_manager::users::fields::{check_data, check_network, reaches_node};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::command::exit::Failure;
 use skep_base::types::api::{Answer, Call, Diagnosis};
+use skep_deploy::command::exit::Failure;
 use skep_transport::client::Client;
 
 /// One manager's cumulative counters at one moment.
@@ -25,7 +25,7 @@ impl Sample {
     pub fn take(socket: &Path, timeout: Duration) -> Result<Self, Failure> {
         match Client::local(socket, timeout)?.call(Call::Diagnose, &(), timeout)? {
             Answer::Diagnosis(diagnosis) => Ok(Self::of(&diagnosis)),
-            _ => Err(crate::command::context::unexpected()),
+            _ => Err(skep_deploy::command::context::unexpected()),
         }
     }
 

@@ -11,7 +11,6 @@ use mio::{Events, Poll, Token};
 use super::connection::{Connection, next_frame};
 use super::seen::Seen;
 use super::{BenchPlan, Measured, Work};
-use crate::command::exit::Failure;
 use skep_base::codec::envelope;
 use skep_base::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
 use skep_base::codec::request::{self, Ping};
@@ -24,6 +23,7 @@ use skep_base::types::api::{
 use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::object::Sensitive;
 use skep_base::types::{ChangeId, Code, Kind, Object, Revision, Status};
+use skep_deploy::command::exit::Failure;
 
 /// Runs the plan to its end, or until it is told to stop.
 pub fn drive(plan: &BenchPlan) -> Result<Measured, Failure> {

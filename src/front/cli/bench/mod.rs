@@ -19,13 +19,13 @@ use std::time::Duration;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::bench_args::{BenchArgs, BenchCommand, WatchBenchArgs, WriteBenchArgs};
-use crate::command::args::Common;
-use crate::command::context::{default_socket, unexpected};
-use crate::command::exit::{Exit, Failure};
-use crate::command::output::{Output, tell};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::types::api::{Answer, Write};
 use skep_base::types::{Kind, ObjectId};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::{default_socket, unexpected};
+use skep_deploy::command::exit::{Exit, Failure};
+use skep_deploy::command::output::{Output, tell};
 use skep_transport::client::Client;
 
 mod connection;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{BenchPlan, Histogram, Measured, Work};
-use crate::command::exit::Failure;
-use crate::command::output::{Output, table};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{Output, table};
 
 /// The width of a histogram's longest bar, in characters.
 const BAR: u64 = 40;

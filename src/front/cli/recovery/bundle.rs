@@ -16,16 +16,16 @@ use super::wal;
 use crate::cli::recovery_args::BundleArgs;
 use crate::cli::swarm::backup::save::check_replaced;
 use crate::cli::swarm::raft::events_text;
-use crate::command::args::Common;
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::Output;
-use crate::command::{objects, sudo};
 use crate::doctor::{self, facts};
 use crate::findings::rows;
 use skep_base::sys::files::RealDisk;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, QueryKind};
 use skep_base::types::{Code, Kind};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::Output;
+use skep_deploy::command::{objects, sudo};
 use skep_transport::client::Client;
 
 const README: &str = "\

@@ -4,14 +4,14 @@ use serde_json::{Value, json};
 
 use super::wal::key_for;
 use crate::cli::recovery_args::RecoverArgs;
-use crate::command::args::Common;
-use crate::command::context::data_dir;
-use crate::command::escape::clean;
-use crate::command::exit::{Ended, Exit};
-use crate::command::output::Output;
-use crate::command::{address, question};
 use crate::daemon::run::STOPPED_FILE;
 use skep_base::types::MemberRole;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::data_dir;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Ended, Exit};
+use skep_deploy::command::output::Output;
+use skep_deploy::command::{address, question};
 use skep_node::recover::{Basis, Found, Recovered, Recovery};
 
 /// `skep recover`.

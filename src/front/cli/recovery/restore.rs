@@ -9,12 +9,12 @@ use super::repository::{self, manager_addr};
 use crate::cli::recovery_args::RestoreArgs;
 use crate::cli::swarm::backup::inspect::open;
 use crate::cli::swarm::backup::save::{WITHOUT_IMAGES, is_stream, shown};
-use crate::command::args::Common;
-use crate::command::context::data_dir;
-use crate::command::escape::clean;
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::{Output, warn};
-use crate::command::{address, question};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::data_dir;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::{Output, warn};
+use skep_deploy::command::{address, question};
 use skep_manager::images::names;
 use skep_node::restore;
 

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use super::wal::{failed, key_for};
 use crate::cli::recovery_args::SnapshotCommand;
-use crate::command::args::Common;
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::Output;
 use skep_base::sys::files::RealDisk;
 use skep_base::types::{Code, Kind};
 use skep_consensus::store::{SnapshotDecoder, State};
 use skep_consensus::wal::{SnapshotFile, WalError};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::Output;
 use skep_node::repair::data_keys;
 
 /// `skep snapshot inspect`.
@@ -98,7 +98,7 @@ fn show(out: &mut Output, mut value: Value, state: &State) -> Result<(), Failure
     }));
     lines.extend(kinds.map(|kind| format!("  {kind}  {} objects, {} bytes", state.count(kind), state.bytes(kind))));
     for line in lines {
-        out.line(&crate::command::escape::clean(&line))?;
+        out.line(&skep_deploy::command::escape::clean(&line))?;
     }
     Ok(())
 }

@@ -9,16 +9,16 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::cli::recovery_args::WalCommand;
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::{Output, Written};
-use crate::command::question;
-use crate::command::unlock_key::{self, UnlockArgs};
 use crate::doctor::facts::first_damage;
 use skep_base::pki::UnlockKey;
 use skep_base::sys::files::RealDisk;
 use skep_base::types::Code;
 use skep_consensus::wal::repair::{CutOff, Plan};
 use skep_consensus::wal::{Found, WalError, inspect};
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::{Output, Written};
+use skep_deploy::command::question;
+use skep_deploy::command::unlock_key::{self, UnlockArgs};
 use skep_node::repair::{self, Repair};
 
 /// `skep wal`.

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::https::status::{RouteStatus, Scope, Severity};
 use skep_base::types::workload::{Convergence, ServiceSummary, TaskFilter};
 use skep_base::types::{Code, ObjectId};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
 use skep_manager::orchestrator::record::Record;
 
 /// The services that had running tasks. Jobs end by themselves, and are left out.
@@ -193,9 +193,9 @@ const LOOP_AGE_MS: u64 = 30_000;
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::command::exit::Exit;
     use skep_base::types::object::{Service, ServiceMode};
     use skep_base::types::workload::https::status::{Cause, Problem};
+    use skep_deploy::command::exit::Exit;
 
     /// Returns the service `web`, with the id 1.
     pub fn summary(running: u64, desired: u64) -> ServiceSummary {

@@ -6,13 +6,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::command::args::{Common, WriteArgs};
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::escape::clean;
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::nodes::resolve_all;
-use crate::command::output::{Output, Written, table, tell};
-use crate::command::text::TextFile;
 use skep_base::pki::root_digest;
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::time::{monotonic, wall_ms};
@@ -21,6 +14,13 @@ use skep_base::types::api::{
     Answer, Call, NewRoot, QueryKind, RootCaReport, RootCertificate, RotationNode, RotationReport, Write,
 };
 use skep_base::types::object::Standing;
+use skep_deploy::command::args::{Common, WriteArgs};
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::nodes::resolve_all;
+use skep_deploy::command::output::{Output, Written, table, tell};
+use skep_deploy::command::text::TextFile;
 use skep_transport::client::{given_root, own_root};
 
 #[derive(Clone, Debug, Subcommand)]

@@ -9,19 +9,19 @@ use super::init::{self, InitArgs};
 use super::unlock;
 use super::upgrade::reboot::{self, RebootArgs};
 use super::upgrade::{self, UpgradeArgs};
-use crate::command::args::{Common, VersionArg, WriteArgs, boolean};
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{Output, tell, tell_first};
-use crate::command::steps::{document, milliseconds, show_written, write_and_show};
-use crate::command::{parse, several};
-use crate::syntax::values;
 use skep_base::types::ObjectId;
 use skep_base::types::api::{Autolock, Write};
 use skep_base::types::object::Kind;
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::wire::WorkloadWrite;
+use skep_deploy::command::args::{Common, VersionArg, WriteArgs, boolean};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{Output, tell, tell_first};
+use skep_deploy::command::steps::{document, milliseconds, show_written, write_and_show};
+use skep_deploy::command::{parse, several};
+use skep_deploy::syntax::values;
 use skep_transport::client::Written;
 
 #[derive(Clone, Debug, Subcommand)]

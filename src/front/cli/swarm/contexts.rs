@@ -5,13 +5,13 @@ use std::path::Path;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::command::args::Common;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::FormatArg;
-use crate::command::output::{Output, tell, warn};
-use crate::command::remote::{self, Context, LOCAL, MAX_LINE_BYTES, MAX_MANAGERS, SavedContexts};
-use crate::command::{address, unlock_key};
 use skep_base::types::{ClusterId, Code};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::{Output, tell, warn};
+use skep_deploy::command::remote::{self, Context, LOCAL, MAX_LINE_BYTES, MAX_MANAGERS, SavedContexts};
+use skep_deploy::command::{address, unlock_key};
 use skep_transport::client::{Client, ManagerAddress, SshTarget};
 
 #[derive(Clone, Debug, Subcommand)]

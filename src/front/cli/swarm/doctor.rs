@@ -10,17 +10,17 @@ use std::time::Duration;
 use crate::findings::{Finding, Scope, Severity, exit, line, rows};
 use serde_json::json;
 
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::escape::clean;
-use crate::command::exit::{Ended, Failure};
-use crate::command::output::tell;
-use crate::command::outside;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, Filter, QueryKind};
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::workload::stream::DOCTOR_LEVEL;
 use skep_base::types::{Code, Kind, Object, Role, Status};
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Ended, Failure};
+use skep_deploy::command::output::tell;
+use skep_deploy::command::outside;
 use skep_manager::notify::judgement;
 
 /// What one node has found, or the finding that it has not answered.

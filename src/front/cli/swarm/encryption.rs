@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
-use crate::command::args::boolean;
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::{tell, warn};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_base::types::workload::wire::{EncryptionChange, WorkloadWrite};
 use skep_base::types::{Code, Kind, NodeId, Object, Revision};
+use skep_deploy::command::args::boolean;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{tell, warn};
 use skep_manager::encryption::{carries_traffic, faults, laggards, lasting_obstacle, peer, refuse_if_any};
 use skep_transport::client::Written;
 

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use crate::command::context::CommandContext;
-use crate::command::output::tell;
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Kind, MembershipState};
 use skep_base::types::{Object, Role};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::output::tell;
 use skep_manager::control::even_managers;
 
 /// Counts the nodes that are managers or about to become one, before a change. Needs no leader.

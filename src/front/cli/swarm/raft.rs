@@ -7,17 +7,17 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::nodes::{resolve_self, stop_tasks};
-use crate::command::output::{table, tell, warn, word};
-use crate::command::{live_data, question};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{
     Admin, Answer, Call, QueryKind, RaftEvent, RaftReport, RaftState, ReportedState, StatusReport,
 };
 use skep_base::types::duration::short_duration;
 use skep_base::types::{Code, MemberRole};
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::nodes::{resolve_self, stop_tasks};
+use skep_deploy::command::output::{table, tell, warn, word};
+use skep_deploy::command::{live_data, question};
 use skep_transport::client::connect_unix;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -6,22 +6,22 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use crate::cli::workload::service::{self, WaitArgs};
-use crate::command::args::{Common, LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
-use crate::command::context::{CommandContext, read_data};
-use crate::command::error::CommandError;
-use crate::command::escape::clean;
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::{Output, warn};
-use crate::command::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
-use crate::command::{labels, parse, several};
-use crate::stack::NAMESPACE_LABEL;
-use crate::stack::versions::FOLLOWED_LABEL;
-use crate::syntax::values;
 use skep_base::types::Code;
 use skep_base::types::api::Write;
 use skep_base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 use skep_base::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
 use skep_base::types::workload::wire::WorkloadWrite;
+use skep_deploy::command::args::{Common, LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
+use skep_deploy::command::context::{CommandContext, read_data};
+use skep_deploy::command::error::CommandError;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::{Output, warn};
+use skep_deploy::command::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
+use skep_deploy::command::{labels, parse, several};
+use skep_deploy::stack::NAMESPACE_LABEL;
+use skep_deploy::stack::versions::FOLLOWED_LABEL;
+use skep_deploy::syntax::values;
 
 // These are the subcommands of `config` too, whose help puts that word in place of "secret".
 #[derive(Clone, Debug, Subcommand)]

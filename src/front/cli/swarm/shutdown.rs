@@ -5,11 +5,11 @@ use std::process::Command;
 use clap::Args;
 use serde_json::json;
 
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended};
-use crate::command::nodes::stop_tasks;
-use crate::command::output::Output;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended};
+use skep_deploy::command::nodes::stop_tasks;
+use skep_deploy::command::output::Output;
 
 #[derive(Clone, Debug, Args)]
 pub struct ShutdownArgs {

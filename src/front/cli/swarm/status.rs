@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::escape::clean;
-use crate::command::exit::{Ended, Exit};
-use crate::command::output::{micros, table, warn, word};
-use crate::stack::name_list;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Code;
 use skep_base::types::api::{Answer, CertificateReport, QueryKind, RaftState, ReportedState, StatusReport};
 use skep_base::types::duration::short_duration;
 use skep_base::types::finding::{Judgement, SiteState};
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Ended, Exit};
+use skep_deploy::command::output::{micros, table, warn, word};
+use skep_deploy::stack::name_list;
 use skep_manager::notify::{judgement, open_alerts};
 use skep_transport::client::ClientError;
 

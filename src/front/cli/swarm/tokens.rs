@@ -9,18 +9,18 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::managers;
-use crate::command::args::{LsArgs, ObjectsArg, RoleArg, WriteArgs};
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::steps::{ids, inspect, list, milliseconds, pairs};
-use crate::command::{objects, parse, several};
-use crate::syntax::values;
 use skep_base::pki::JoinToken;
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, QueryKind, Write};
 use skep_base::types::object::{Kind, Sensitive};
 use skep_base::types::{Code, Object, ObjectId, Role, Timestamp};
+use skep_deploy::command::args::{LsArgs, ObjectsArg, RoleArg, WriteArgs};
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::steps::{ids, inspect, list, milliseconds, pairs};
+use skep_deploy::command::{objects, parse, several};
+use skep_deploy::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum TokenCommand {

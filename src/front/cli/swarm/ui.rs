@@ -7,12 +7,12 @@ use std::process::{Command, Stdio};
 use clap::Args;
 use serde_json::json;
 
-use crate::command::context::CommandContext;
-use crate::command::exit::{Ended, Failure};
-use crate::command::output::tell;
 use crate::web::LoopbackServer;
 use skep_base::sys::error::describe;
 use skep_base::sys::thread;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{Ended, Failure};
+use skep_deploy::command::output::tell;
 
 #[derive(Clone, Debug, Args)]
 pub struct UiArgs {

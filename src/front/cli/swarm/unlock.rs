@@ -3,15 +3,15 @@
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::command::args::WriteArgs;
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::tell_first;
 use skep_base::pki::UnlockKey;
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
 use skep_base::types::object::Sensitive;
 use skep_base::types::{Code, Revision};
+use skep_deploy::command::args::WriteArgs;
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::tell_first;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum UnlockKeyCommand {
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
     use crate::cli::grammar::{Cli, Command};
     use crate::cli::swarm::cluster;
-    use crate::command::output::Output;
+    use skep_deploy::command::output::Output;
     use skep_node::{Config, Node};
 
     #[test]

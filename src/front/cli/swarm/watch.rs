@@ -4,14 +4,14 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cli::workload::service::rows;
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{Written, is_read};
-use crate::command::{objects, parse};
 use skep_base::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
 use skep_base::types::object::Kind;
 use skep_base::types::{Code, Object, Revision};
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{Written, is_read};
+use skep_deploy::command::{objects, parse};
 
 #[derive(Clone, Debug, Args)]
 pub struct WatchArgs {

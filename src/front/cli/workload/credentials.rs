@@ -8,13 +8,13 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use crate::command::exit::Failure;
-use crate::command::output::warn;
-use crate::command::text::TextFile;
-use crate::stack::{Source, Warnings, read_credentials};
 use skep_base::sys::error::describe;
 use skep_base::types::Code;
 use skep_base::types::object::Sensitive;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::text::TextFile;
+use skep_deploy::stack::{Source, Warnings, read_credentials};
 
 /// The contents of a file of credentials.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::command::exit::{Exit, Failure};
-use crate::deploy::project::LocatedProject;
-use crate::deploy::project::files::FileOptions;
+use skep_deploy::command::exit::{Exit, Failure};
+use skep_deploy::project::LocatedProject;
+use skep_deploy::project::files::FileOptions;
 
 #[derive(Clone, Debug, Args)]
 pub struct ProjectArgs {

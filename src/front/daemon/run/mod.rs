@@ -13,13 +13,6 @@ use signal_hook::{flag, low_level};
 use super::lifecycle::{Daemon, Stopped};
 use super::notify::Notify;
 use super::{advertise, logger};
-use crate::command::args::Common;
-use crate::command::context::data_dir;
-use crate::command::escape::clean;
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::warn;
-use crate::command::text::TextFile;
-use crate::command::{address, unlock_key};
 use crate::setup::run_args::RunArgs;
 use skep_base::pki::JoinToken;
 use skep_base::sys::files::{self, RealDisk};
@@ -30,6 +23,13 @@ use skep_base::sys::signal::is_ignored;
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::object::{Profile, Sensitive};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::data_dir;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::warn;
+use skep_deploy::command::text::TextFile;
+use skep_deploy::command::{address, unlock_key};
 use skep_node::Config;
 
 /// Runs a node until it is told to stop or stops by itself.
@@ -350,7 +350,7 @@ pub fn token(args: &RunArgs, environment: Option<String>) -> Result<Option<Sensi
 fn read_token(path: &Path) -> Result<String, Failure> {
     let hint = "on a manager, `skep token show --role worker` prints a token alone, and so does `--role manager`";
     // A token has 85 characters; a file that is much longer is another file.
-    let data = crate::command::context::read_data(path, 4096).map(Sensitive);
+    let data = skep_deploy::command::context::read_data(path, 4096).map(Sensitive);
     let data = data.map_err(|failure| if failure.exit == Exit::Refused { failure.with_hint(hint) } else { failure })?;
     TextFile::decode(String::new(), &data.0)
         .map(|file| file.value().as_str().to_owned())

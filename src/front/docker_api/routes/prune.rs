@@ -6,10 +6,10 @@ use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
 use super::standalone;
 use crate::docker_model::error::{ApiError, Result};
-use crate::syntax::values;
 use skep_base::types::Code;
 use skep_base::types::api::Filter;
 use skep_base::types::object::Network;
+use skep_deploy::syntax::values;
 use skep_transport::client::ClientError;
 
 pub fn networks(call: &mut Call<'_>) -> Result<Reply> {

@@ -1,11 +1,11 @@
 //! The checks of the daemon: whether it runs, its state, its certificate and its limits.
 
 use super::{DAY_MS, Found, Severity, damage, disk, fail, manager, ok, status, warn};
-use crate::command::exit::Exit;
 use crate::doctor::facts::{Facts, JOINING, NoReport};
 use skep_base::types::api::{ReportedState, StatusReport};
 use skep_base::types::duration::short_duration;
 use skep_base::types::workload::legacy::reports::{ShimFailure, WarningKind, is_about_tunnel};
+use skep_deploy::command::exit::Exit;
 use skep_manager::control::even_managers;
 
 pub(super) fn daemon(facts: &Facts) -> Vec<Found> {

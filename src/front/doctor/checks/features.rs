@@ -3,11 +3,11 @@
 //! Most of them only warn, because the node itself may be well.
 
 use super::{Facts, Found, Severity, fail, ok, warn};
-use crate::command::placement::{ADD_RUNTIME, rebalance_advice};
 use skep_base::types::duration::short_duration;
 use skep_base::types::finding::{Cause, Finding};
 use skep_base::types::workload::backup::status::BackupStatus;
 use skep_base::types::workload::https::status::{self, Problem};
+use skep_deploy::command::placement::{ADD_RUNTIME, rebalance_advice};
 
 /// Shows the swarm's findings, except those about receivers.
 pub(super) fn open_alerts(facts: &Facts) -> Vec<Found> {

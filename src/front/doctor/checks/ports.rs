@@ -1,8 +1,8 @@
 //! The checks of ports, subnets and addresses.
 
 use super::{Facts, Found, manager, warn};
-use crate::command::port_warnings::SKIPPED_RULE_REMEDY;
 use skep_base::types::workload::host_ports::{self, Port};
+use skep_deploy::command::port_warnings::SKIPPED_RULE_REMEDY;
 
 pub(super) fn published(facts: &Facts) -> Vec<Found> {
     let old = facts.addresses.notes.old_publish_ip.iter().flat_map(|ip| {

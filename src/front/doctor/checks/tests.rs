@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::command::exit::Exit;
 use crate::doctor::facts::{DirFacts, NoReport, ProcessFacts};
 use crate::doctor::kernel::Table;
 use crate::doctor::lines;
@@ -15,6 +14,7 @@ use skep_base::types::api::{
 use skep_base::types::finding;
 use skep_base::types::workload::disk::{Content, Disk, Space};
 use skep_base::types::{ClusterId, Index, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
+use skep_deploy::command::exit::Exit;
 use skep_manager::control::OUTLIVED;
 
 const NOW: u64 = 1_800_000_000_000;

@@ -9,14 +9,14 @@ use std::fs;
 use std::path::Path;
 
 use super::{FirewallChange, Opened};
-use crate::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR};
-use crate::command::exit::Failure;
-use crate::command::firewall::Source;
 use crate::install::changes::Changes;
 use crate::install::record::Record;
 use crate::install::systemd;
 use crate::setup::options;
 use skep_base::sys::lookup;
+use skep_deploy::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::firewall::Source;
 use skep_worker::network::node_list::SavedList;
 use skep_worker::shim::layout::Layout;
 

@@ -19,15 +19,15 @@ use serde::{Deserialize, Serialize};
 use self::program::Action;
 pub use self::rules::Purpose;
 use self::rules::Rule;
-use crate::command::address;
-use crate::command::context::SYSTEM_DATA_DIR;
-use crate::command::exit::{Failure, refusal};
-use crate::command::firewall::{Firewall, LocalFirewall, Source, has_manual_vrrp_rule};
-use crate::command::sudo::as_root;
 use crate::daemon::advertise;
 use crate::setup::options::Flags;
 use skep_base::sys::lookup;
 use skep_base::types::labels::FIREWALL;
+use skep_deploy::command::address;
+use skep_deploy::command::context::SYSTEM_DATA_DIR;
+use skep_deploy::command::exit::{Failure, refusal};
+use skep_deploy::command::firewall::{Firewall, LocalFirewall, Source, has_manual_vrrp_rule};
+use skep_deploy::command::sudo::as_root;
 use skep_worker::linux::programs;
 use skep_worker::network::input::{self, Opening};
 use skep_worker::shim;
@@ -71,7 +71,7 @@ impl Opened {
     /// Removes skep's rules. The next [`FirewallChange::follow`] adds them again.
     pub fn close(&mut self) -> Result<(), Failure> {
         self.wanted.clear();
-        self.firewall.change(Action::Remove, &std::mem::take(&mut self.added))
+        program::change(&self.firewall, Action::Remove, &std::mem::take(&mut self.added))
     }
 }
 
@@ -93,7 +93,7 @@ impl FirewallChange {
         follows: bool,
     ) -> Result<Option<Self>, Failure> {
         let own = own_addresses(flags);
-        let Some((firewall, _)) = Firewall::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
+        let Some((firewall, _)) = program::active(link_of(&own).as_deref(), &own) else { return Ok(None) };
         let asked = &supported_purposes(&firewall, asked)?;
         let earlier = before.iter().flat_map(|it| &it.sources);
         let sources = Source::merged(neighbours(&own).chain(earlier.chain(further).copied()));
@@ -132,7 +132,7 @@ impl FirewallChange {
     }
 
     fn towards(before: Option<&Opened>, mut opened: Opened, settled: &BTreeSet<Rule>) -> Result<Self, Failure> {
-        let add = opened.firewall.lacking(&opened.wanted - settled)?;
+        let add = program::lacking(&opened.firewall, &opened.wanted - settled)?;
         let kept =
             before.filter(|it| it.firewall == opened.firewall).map(|it| &it.added & &opened.wanted).unwrap_or_default();
         opened.added = &kept | &add;
@@ -146,19 +146,19 @@ impl FirewallChange {
     /// Returns lines for the operator.
     pub fn apply(&self) -> Result<Vec<String>, Failure> {
         let firewall = &self.opened.firewall;
-        firewall.change(Action::Add, &self.add)?;
+        program::change(firewall, Action::Add, &self.add)?;
         let mut lines: Vec<_> =
             rules::describe(&self.add).map(|ports| format!("opened in {firewall}: {ports}")).collect();
         if let Some((former, rules)) = &self.remove {
-            former.change(Action::Remove, rules)?;
+            program::change(former, Action::Remove, rules)?;
             lines.extend(rules::describe(rules).map(|ports| format!("removed from {former}: {ports}")));
         }
         Ok(lines)
     }
 
     pub fn undo(&self) -> Result<(), Failure> {
-        self.opened.firewall.change(Action::Remove, &self.add)?;
-        self.remove.iter().try_for_each(|(former, rules)| former.change(Action::Add, rules))
+        program::change(&self.opened.firewall, Action::Remove, &self.add)?;
+        self.remove.iter().try_for_each(|(former, rules)| program::change(former, Action::Add, rules))
     }
 
     /// What stays closed, and what to type.
@@ -223,7 +223,7 @@ fn ports_of_other_programs(flags: &Flags) -> BTreeSet<u16> {
 /// added that rule by hand.
 fn supported_purposes(firewall: &Firewall, asked: &BTreeSet<Purpose>) -> Result<BTreeSet<Purpose>, Failure> {
     let mut supported = asked.clone();
-    if asked.contains(&Purpose::Vrrp) && !firewall.knows_vrrp() {
+    if asked.contains(&Purpose::Vrrp) && !program::knows_vrrp(firewall) {
         if !has_manual_vrrp_rule() {
             return Err(refusal(
                 "--floating needs a rule for VRRP, which ufw before 0.36.2 cannot add; nothing was changed",
@@ -278,7 +278,7 @@ fn closes_by_link(rule: &str) -> bool {
 }
 
 fn machine_firewall() -> Option<(Firewall, String)> {
-    Firewall::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[])
+    program::active(link_of(&own_addresses(&Flags::default())).as_deref(), &[])
 }
 
 /// Those at which other nodes reach this one, as the daemon will choose them.

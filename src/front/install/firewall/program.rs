@@ -11,10 +11,10 @@ use std::path::Path;
 use ipnet::IpNet;
 
 use super::rules::{self, Rule};
-use crate::command::exit::Failure;
-use crate::command::firewall::{FIREWALL_CMD, Firewall};
 use crate::install::systemd;
 use skep_base::sys::child::find_program;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::firewall::{FIREWALL_CMD, Firewall};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -22,99 +22,98 @@ pub enum Action {
     Remove,
 }
 
-impl Firewall {
-    /// The one that refuses packets from this link unless a rule admits them, with its listing. The packets come from
-    /// the neighbours of the addresses `own`.
-    pub fn active(link: Option<&str>, own: &[IpAddr]) -> Option<(Self, String)> {
-        // Both programs are slow to start, so the files come first.
-        let is_ufw_enabled = fs::read_to_string("/etc/ufw/ufw.conf").is_ok_and(|settings| {
-            settings.lines().any(|line| line.starts_with("ENABLED=") && line.to_ascii_lowercase().contains("yes"))
+/// Returns the firewall that refuses packets from this link unless a rule admits them, with its listing. The packets come from
+/// the neighbours of the addresses `own`.
+pub fn active(link: Option<&str>, own: &[IpAddr]) -> Option<(Firewall, String)> {
+    // Both programs are slow to start, so the files come first.
+    let is_ufw_enabled = fs::read_to_string("/etc/ufw/ufw.conf").is_ok_and(|settings| {
+        settings.lines().any(|line| line.starts_with("ENABLED=") && line.to_ascii_lowercase().contains("yes"))
+    });
+    let status = if is_ufw_enabled { run("ufw", &["status", "verbose"]).ok() } else { None };
+    if let Some(status) = status.filter(|it| it.contains("Status: active") && !it.contains("allow (incoming)")) {
+        return Some((Firewall::Ufw, status));
+    }
+    if !is_firewalld_running() {
+        return None;
+    }
+    let bound = zone_of(&run(FIREWALL_CMD, &["--get-active-zones"]).unwrap_or_default(), link, own);
+    let zone = bound.or_else(|| run(FIREWALL_CMD, &["--get-default-zone"]).ok())?;
+    let listing = run(FIREWALL_CMD, &[&format!("--zone={zone}"), "--list-all"]).ok()?;
+    (!listing.contains("target: ACCEPT")).then_some((Firewall::Firewalld { zone }, listing))
+}
+
+/// Returns whether the firewall's command can add a rule for VRRP. ufw can from 0.36.2 on (its ChangeLog, LP #1996636).
+pub fn knows_vrrp(firewall: &Firewall) -> bool {
+    *firewall != Firewall::Ufw || run("ufw", &["--dry-run", "allow", "from", "192.0.2.1", "proto", "vrrp"]).is_ok()
+}
+
+/// The rules for which the firewall has none with the same source and ports, whatever its verdict.
+pub fn lacking(firewall: &Firewall, mut rules: BTreeSet<Rule>) -> Result<BTreeSet<Rule>, Failure> {
+    let present = match firewall {
+        _ if rules.is_empty() => String::new(),
+        Firewall::Ufw => run("ufw", &["show", "added"])?,
+        Firewall::Firewalld { zone } => {
+            firewalld_permanent(is_firewalld_running(), zone, &["--list-rich-rules".to_owned()])?
+        }
+    };
+    let lacks_ipv6 = |settings: String| settings.lines().any(|line| line.replace('"', "").trim() == "IPV6=no");
+    if *firewall == Firewall::Ufw && fs::read_to_string("/etc/default/ufw").is_ok_and(lacks_ipv6) {
+        // It would refuse them.
+        rules.retain(|rule| rule.from.is_none_or(|from| from.is_ipv4()));
+    }
+    rules.retain(|rule| !present.lines().any(|line| is_about(firewall, line, rule)));
+    Ok(rules)
+}
+
+fn is_about(firewall: &Firewall, line: &str, rule: &Rule) -> bool {
+    match firewall {
+        Firewall::Ufw => {
+            let words = line.split(' ').skip(2).take_while(|word| *word != "comment");
+            words.filter(|word| !["log", "log-all"].contains(word)).eq(rule_text(firewall, rule).split(' '))
+        }
+        Firewall::Firewalld { .. } => line.starts_with(&rule_text(firewall, rule)),
+    }
+}
+
+/// Adds or removes rules, also in a firewall that has been turned off. One that has been uninstalled has no rules to remove.
+pub fn change(firewall: &Firewall, action: Action, rules: &BTreeSet<Rule>) -> Result<(), Failure> {
+    let program = if *firewall == Firewall::Ufw { "ufw" } else { FIREWALL_CMD };
+    if rules.is_empty() || action == Action::Remove && find_program(program).is_err() {
+        return Ok(());
+    }
+    let Firewall::Firewalld { zone } = firewall else {
+        return rules.iter().try_for_each(|rule| {
+            let line = match action {
+                Action::Add => format!("allow {} comment skep", rule_text(firewall, rule)),
+                Action::Remove => format!("delete allow {}", rule_text(firewall, rule)),
+            };
+            run("ufw", &line.split(' ').collect::<Vec<_>>()).map(drop)
         });
-        let status = if is_ufw_enabled { run("ufw", &["status", "verbose"]).ok() } else { None };
-        if let Some(status) = status.filter(|it| it.contains("Status: active") && !it.contains("allow (incoming)")) {
-            return Some((Self::Ufw, status));
-        }
-        if !is_firewalld_running() {
-            return None;
-        }
-        let bound = zone_of(&run(FIREWALL_CMD, &["--get-active-zones"]).unwrap_or_default(), link, own);
-        let zone = bound.or_else(|| run(FIREWALL_CMD, &["--get-default-zone"]).ok())?;
-        let listing = run(FIREWALL_CMD, &[&format!("--zone={zone}"), "--list-all"]).ok()?;
-        (!listing.contains("target: ACCEPT")).then_some((Self::Firewalld { zone }, listing))
-    }
+    };
+    let verb = if action == Action::Add { "add" } else { "remove" };
+    let flags: Vec<_> =
+        rules.iter().map(|rule| format!("--{verb}-rich-rule={} accept", rule_text(firewall, rule))).collect();
+    let is_running = is_firewalld_running();
+    firewalld_permanent(is_running, zone, &flags)?;
+    if is_running { run_in_zone(FIREWALL_CMD, &[], zone, &flags).map(drop) } else { Ok(()) }
+}
 
-    /// Returns whether the firewall's command can add a rule for VRRP. ufw can from 0.36.2 on (its ChangeLog, LP #1996636).
-    pub fn knows_vrrp(&self) -> bool {
-        *self != Self::Ufw || run("ufw", &["--dry-run", "allow", "from", "192.0.2.1", "proto", "vrrp"]).is_ok()
-    }
-
-    /// The rules for which the firewall has none with the same source and ports, whatever its verdict.
-    pub fn lacking(&self, mut rules: BTreeSet<Rule>) -> Result<BTreeSet<Rule>, Failure> {
-        let present = match self {
-            _ if rules.is_empty() => String::new(),
-            Self::Ufw => run("ufw", &["show", "added"])?,
-            Self::Firewalld { zone } => {
-                firewalld_permanent(is_firewalld_running(), zone, &["--list-rich-rules".to_owned()])?
-            }
-        };
-        let lacks_ipv6 = |settings: String| settings.lines().any(|line| line.replace('"', "").trim() == "IPV6=no");
-        if *self == Self::Ufw && fs::read_to_string("/etc/default/ufw").is_ok_and(lacks_ipv6) {
-            // It would refuse them.
-            rules.retain(|rule| rule.from.is_none_or(|from| from.is_ipv4()));
-        }
-        rules.retain(|rule| !present.lines().any(|line| self.is_about(line, rule)));
-        Ok(rules)
-    }
-
-    fn is_about(&self, line: &str, rule: &Rule) -> bool {
-        match self {
-            Self::Ufw => {
-                let words = line.split(' ').skip(2).take_while(|word| *word != "comment");
-                words.filter(|word| !["log", "log-all"].contains(word)).eq(self.text(rule).split(' '))
-            }
-            Self::Firewalld { .. } => line.starts_with(&self.text(rule)),
-        }
-    }
-
-    /// It also works on a firewall that has been turned off. One that has been uninstalled has no rules to remove.
-    pub fn change(&self, action: Action, rules: &BTreeSet<Rule>) -> Result<(), Failure> {
-        let program = if *self == Self::Ufw { "ufw" } else { FIREWALL_CMD };
-        if rules.is_empty() || action == Action::Remove && find_program(program).is_err() {
-            return Ok(());
-        }
-        let Self::Firewalld { zone } = self else {
-            return rules.iter().try_for_each(|rule| {
-                let line = match action {
-                    Action::Add => format!("allow {} comment skep", self.text(rule)),
-                    Action::Remove => format!("delete allow {}", self.text(rule)),
-                };
-                run("ufw", &line.split(' ').collect::<Vec<_>>()).map(drop)
-            });
-        };
-        let verb = if action == Action::Add { "add" } else { "remove" };
-        let flags: Vec<_> = rules.iter().map(|rule| format!("--{verb}-rich-rule={} accept", self.text(rule))).collect();
-        let is_running = is_firewalld_running();
-        firewalld_permanent(is_running, zone, &flags)?;
-        if is_running { run_in_zone(FIREWALL_CMD, &[], zone, &flags).map(drop) } else { Ok(()) }
-    }
-
-    /// A rule without its verdict, in the form in which the firewall lists it.
-    fn text(&self, rule: &Rule) -> String {
-        let protocol = rule.protocol.name();
-        let is_vrrp = rule.protocol == rules::Protocol::Vrrp;
-        match (self, rule.from) {
-            (Self::Ufw, Some(from)) if is_vrrp => format!("from {from} proto {protocol}"),
-            (Self::Ufw, None) => format!("{}/{protocol}", rule.ports(':')),
-            (Self::Ufw, Some(from)) => format!("from {from} to any port {} proto {protocol}", rule.ports(':')),
-            (Self::Firewalld { .. }, from) => {
-                let source = from
-                    .map(|it| format!(r#" family="ipv{}" source address="{it}""#, if it.is_ipv4() { 4 } else { 6 }));
-                let source = source.unwrap_or_default();
-                let ports = rule.ports('-');
-                match is_vrrp {
-                    true => format!(r#"rule{source} protocol value="{protocol}""#),
-                    false => format!(r#"rule{source} port port="{ports}" protocol="{protocol}""#),
-                }
+/// A rule without its verdict, in the form in which the firewall lists it.
+fn rule_text(firewall: &Firewall, rule: &Rule) -> String {
+    let protocol = rule.protocol.name();
+    let is_vrrp = rule.protocol == rules::Protocol::Vrrp;
+    match (firewall, rule.from) {
+        (Firewall::Ufw, Some(from)) if is_vrrp => format!("from {from} proto {protocol}"),
+        (Firewall::Ufw, None) => format!("{}/{protocol}", rule.ports(':')),
+        (Firewall::Ufw, Some(from)) => format!("from {from} to any port {} proto {protocol}", rule.ports(':')),
+        (Firewall::Firewalld { .. }, from) => {
+            let source =
+                from.map(|it| format!(r#" family="ipv{}" source address="{it}""#, if it.is_ipv4() { 4 } else { 6 }));
+            let source = source.unwrap_or_default();
+            let ports = rule.ports('-');
+            match is_vrrp {
+                true => format!(r#"rule{source} protocol value="{protocol}""#),
+                false => format!(r#"rule{source} port port="{ports}" protocol="{protocol}""#),
             }
         }
     }

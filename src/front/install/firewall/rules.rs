@@ -11,11 +11,11 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::complete;
-use crate::command::address;
-use crate::command::firewall::Source;
 use crate::setup::options::Flags;
 use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
 use skep_base::types::workload::{addresses, tunnel};
+use skep_deploy::command::address;
+use skep_deploy::command::firewall::Source;
 
 /// Admits packets to a range of ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

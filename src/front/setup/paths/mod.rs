@@ -11,8 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::verdict::Verdict;
-use crate::command::exit::Failure;
-use crate::command::output::{progress, warn};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::monotonic;
@@ -22,6 +20,8 @@ use skep_base::types::object::{Kind, Node, Object};
 use skep_base::types::workload::node_list::{self, ListedNode, NodeList};
 use skep_base::types::workload::path_test::{PathReport, PathTest};
 use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{progress, warn};
 use skep_manager::dispatcher;
 use skep_transport::client::Client;
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::command::exit::Failure;
-use crate::command::firewall::admit_command;
 use skep_base::types::workload::addresses::is_public;
 use skep_base::types::workload::node_list::{ListedNode, NodeList};
 use skep_base::types::workload::path_test::{PathReport, Probe, Reply};
 use skep_base::types::{Code, NodeId};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::firewall::admit_command;
 
 /// The judgement of one test.
 #[derive(Debug, Default)]
@@ -189,7 +189,7 @@ const NAMED_NODES: usize = 5;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::exit::Exit;
+    use skep_deploy::command::exit::Exit;
 
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);

@@ -14,16 +14,16 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cli::bench_args::SwarmBenchArgs;
-use crate::command::args::Common;
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::exit::{Exit, Failure};
-use crate::command::output::{Output, tell};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::limits::allow_open_files;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::{Answer, Call, Filter, QueryKind, Write};
 use skep_base::types::object::{Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig};
 use skep_base::types::{Code, Kind, ObjectId, Role, Status};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::exit::{Exit, Failure};
+use skep_deploy::command::output::{Output, tell};
 use skep_transport::client::{Client, ClientError};
 
 mod dial;

@@ -7,10 +7,10 @@ use flate2::read::GzDecoder;
 
 use super::host::{Host, quote};
 use super::machine::{Processor, processor_of};
-use crate::command::context::read_data_with_hint;
-use crate::command::exit::Failure;
 use crate::setup::{OWN_BINARY, VERSION};
 use skep_base::image::digest::Digest;
+use skep_deploy::command::context::read_data_with_hint;
+use skep_deploy::command::exit::Failure;
 
 /// A program for Linux. Only a machine with its processor can tell whether it is skep, and can run a node.
 pub struct Binary {

@@ -3,10 +3,10 @@
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Command, Stdio};
 
-use crate::command::escape::clean;
-use crate::command::exit::{Failure, refusal};
-use crate::command::output::progress;
 use skep_base::types::Code;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Failure, refusal};
+use skep_deploy::command::output::progress;
 use skep_transport::client::{SSH_FAILED, SshStage, SshUser, last_lines};
 
 pub struct Host<'a> {

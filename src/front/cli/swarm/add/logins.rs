@@ -5,11 +5,11 @@
 use std::path::Path;
 
 use super::host::quote;
-use crate::command::context::{CommandContext, SHARED_SOCKET};
-use crate::command::exit::{Failure, refusal};
-use crate::command::remote::{MAX_MANAGERS, SavedContexts};
 use crate::setup::options::Flags;
 use skep_base::sys::time::monotonic;
+use skep_deploy::command::context::{CommandContext, SHARED_SOCKET};
+use skep_deploy::command::exit::{Failure, refusal};
+use skep_deploy::command::remote::{MAX_MANAGERS, SavedContexts};
 use skep_transport::client::{Client, SshTarget};
 
 /// Returns the destinations of the managers that the command reaches by `ssh://`.

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
-use crate::command::exit::{Failure, refusal};
+use skep_deploy::command::exit::{Failure, refusal};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {

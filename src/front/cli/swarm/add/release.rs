@@ -11,13 +11,13 @@ use ureq::http::{Request, Response, StatusCode, Uri};
 use ureq::{Agent, Body};
 
 use super::binary::Binary;
-use crate::command::exit::{Failure, refusal};
 use skep_base::image::digest::Digest;
 use skep_base::image::transport::{header, host, is_plain, join};
 use skep_base::outbound::dial::is_loopback;
 use skep_base::outbound::proxy::Proxies;
 use skep_base::outbound::{self, tls};
 use skep_base::types::Code;
+use skep_deploy::command::exit::{Failure, refusal};
 
 /// The address of all releases.
 pub struct Releases {

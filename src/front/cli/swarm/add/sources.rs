@@ -13,9 +13,9 @@ use super::binary::{Binary, MAX_BYTES, is_version};
 use super::host::{Host, Logins, quote};
 use super::machine::Machine;
 use super::release::{self, Releases};
-use crate::command::exit::{Failure, refusal};
-use crate::command::output::{progress, tell, warn};
 use crate::setup::VERSION;
+use skep_deploy::command::exit::{Failure, refusal};
+use skep_deploy::command::output::{progress, tell, warn};
 
 #[derive(Clone, Debug, Args)]
 pub struct SourceArgs {

@@ -4,11 +4,6 @@ use serde_json::{Value, json};
 
 use super::receivers::{STANDBY, is_on_standby};
 use super::{read_all, silence};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Exit, Failure};
-use crate::command::format::FormatArg;
-use crate::command::output::{table, warn};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
 use skep_base::types::alert::{Alert, AlertKind, AlertSettings};
@@ -16,6 +11,11 @@ use skep_base::types::api::{Answer, QueryKind};
 use skep_base::types::duration::{ago, short_duration};
 use skep_base::types::finding::Finding;
 use skep_base::types::receiver::{Delivery, Format, Receiver, Silence};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Exit, Failure};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::{table, warn};
 use skep_manager::notify::{judgement, open_alerts};
 
 /// Everything that the command shows.

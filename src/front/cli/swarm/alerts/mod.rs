@@ -11,15 +11,15 @@ use serde_json::{Value, json};
 
 use self::receivers::AddArgs;
 use self::silence::ScopeArgs;
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::FormatArg;
-use crate::command::output::Output;
-use crate::command::parse;
 use skep_base::types::alert::AlertSettings;
 use skep_base::types::record::Record;
 use skep_base::types::{Expect, receiver};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::Output;
+use skep_deploy::command::parse;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum AlertCommand {

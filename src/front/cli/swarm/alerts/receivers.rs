@@ -9,12 +9,6 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use serde_json::{Value, json};
 
 use super::print_result;
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{tell, warn};
-use crate::command::parse;
-use crate::command::several::at_name;
-use crate::command::text::TextFile;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::finding::Impact;
@@ -22,6 +16,12 @@ use skep_base::types::object::Sensitive;
 use skep_base::types::receiver::{Delivery, Format, Receiver};
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::{Code, Expect, ObjectId, Status};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::parse;
+use skep_deploy::command::several::at_name;
+use skep_deploy::command::text::TextFile;
 use skep_manager::notify::endpoint::{Endpoint, MAX_URL_BYTES};
 use skep_manager::notify::rules::{MAX_ROOTS_BYTES, check_name, check_receiver};
 

@@ -7,10 +7,6 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use serde_json::{Value, json};
 
 use super::{print_result, read_all};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{Ended, Failure};
-use crate::command::nodes::resolve_self;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::alert::AlertKind;
 use skep_base::types::api::{Answer, Filter, QueryKind};
@@ -18,6 +14,10 @@ use skep_base::types::receiver::{Silence, SilenceScope};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, Kind, Object, Timestamp};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Ended, Failure};
+use skep_deploy::command::nodes::resolve_self;
 
 #[derive(Clone, Debug, Args)]
 #[group(multiple = false)]

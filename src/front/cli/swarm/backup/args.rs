@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::command::passphrase::PassphraseArgs;
+use skep_deploy::command::passphrase::PassphraseArgs;
 
 #[derive(Clone, Debug, Args)]
 pub struct SaveArgs {

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use super::opened::{Opened, failed};
 use super::save::{is_stream, shown};
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::Output;
-use crate::command::passphrase::{Passphrase, PassphraseArgs};
 use skep_base::types::Code;
 use skep_consensus::backup::BackupError;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::Output;
+use skep_deploy::command::passphrase::{Passphrase, PassphraseArgs};
 
 /// Runs `skep backup inspect`.
 pub fn run(file: &Path, passphrase: &PassphraseArgs, out: Output) -> Ended {

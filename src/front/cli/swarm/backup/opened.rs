@@ -4,12 +4,12 @@ use std::io::Read;
 
 use serde_json::{Value, json};
 
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
 use skep_base::types::api::BackupInfo;
 use skep_base::types::{Code, Kind};
 use skep_consensus::backup::{self, BackupError, Reader};
 use skep_consensus::store::State;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
 
 /// A backup that was read to its end, with the state that it holds.
 pub struct Opened {

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, RenameFlags, linkat, renameat_with};
 
-use crate::command::exit::Failure;
-use crate::command::sudo;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::files;
 use skep_base::types::Code;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::sudo;
 
 /// A file that gets its name only when it is complete.
 ///

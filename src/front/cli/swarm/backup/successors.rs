@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::args::ResumeArgs;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::stack::NODE_CONSTRAINT;
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Availability, MembershipState, Node, NodeState, Service};
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::volumes::VolumeSummary;
 use skep_base::types::{Code, NodeId, Role};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::stack::NODE_CONSTRAINT;
 use skep_manager::constraint::{Constraint, has_platform};
 
 /// The swarm on standby, as `skep backup resume` has read it.

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::view::View;
 use crate::cli::swarm::baseline::Baseline;
-use crate::command::exit::{Failure, refusal};
 use skep_base::types::MemberRole;
 use skep_base::types::object::{MountKind, Node, NodeState, Service, Task};
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::{STACK_LABEL, is_shared, path_name, system};
+use skep_deploy::command::exit::{Failure, refusal};
 use skep_manager::constraint::{Constraint, has_platform};
 use skep_manager::volumes;
 

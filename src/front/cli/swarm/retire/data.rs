@@ -6,15 +6,15 @@ use super::room::{Room, listed_reasons, mounts_any};
 use super::view::View;
 use crate::cli::workload::volume::nodes::Peer;
 use crate::cli::workload::volume::relocate;
-use crate::command::backup_jobs::{self, Runner, SHARE_DIRECTORY, can_be_asked};
-use crate::command::context::CommandContext;
-use crate::command::exit::{Failure, refusal};
 use skep_base::sys::order::Order as _;
 use skep_base::types::NodeId;
 use skep_base::types::object::Task;
 use skep_base::types::workload::backup::Cause;
 use skep_base::types::workload::backup::order::{Job, Outcome};
 use skep_base::types::workload::volumes::{STACK_LABEL, VolumeSummary};
+use skep_deploy::command::backup_jobs::{self, Runner, SHARE_DIRECTORY, can_be_asked};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{Failure, refusal};
 
 /// One `skep volume move`.
 pub struct Move {

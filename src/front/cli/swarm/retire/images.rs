@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::exit::{Failure, refusal};
-use crate::command::output::progress;
-use crate::deploy::images::upload;
 use skep_base::sys::time::monotonic;
 use skep_base::types::NodeId;
 use skep_base::types::workload::pushed::{PushedImage, Version};
 use skep_base::types::workload::stream::Message;
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::exit::{Failure, refusal};
+use skep_deploy::command::output::progress;
+use skep_deploy::images::upload;
 use skep_transport::client::of_manager;
 
 pub fn hand_over(context: &mut CommandContext, retiring: NodeId) -> Result<(), Failure> {

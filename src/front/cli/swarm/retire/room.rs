@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::view::View;
-use crate::command::exit::{Failure, refusal};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::object::{Node, Task};
 use skep_base::types::{Lineage, NodeId};
 use skep_consensus::store::State;
+use skep_deploy::command::exit::{Failure, refusal};
 use skep_manager::scheduler::{Needs, NodeLoad, holds_resources};
 use skep_manager::volumes;
 

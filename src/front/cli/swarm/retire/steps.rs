@@ -10,16 +10,16 @@ use super::view::{BASELINE_LABEL, View};
 use crate::cli::swarm::baseline::{Baseline, Services, Settling};
 use crate::cli::workload::service::drain;
 use crate::cli::workload::volume::relocate;
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{Exit, Failure};
-use crate::command::output::progress;
-use crate::deploy::wait::{WaitOptions, Waiter};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{QueryKind, Write};
 use skep_base::types::object::{Availability, Node};
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::{Code, Kind, ObjectId};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{Exit, Failure};
+use skep_deploy::command::output::progress;
+use skep_deploy::wait::{WaitOptions, Waiter};
 use skep_transport::client::ClientError;
 
 /// Takes the data and the tasks off the node, and waits until the services run elsewhere. Returns the moves that it has made.

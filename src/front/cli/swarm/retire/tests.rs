@@ -5,7 +5,6 @@ use super::view::{BASELINE_LABEL, View, idle_tasks};
 use super::{checks, dns};
 use crate::cli::swarm::baseline::Services;
 use crate::cli::swarm::baseline::tests::summary;
-use crate::command::exit::Failure;
 use skep_base::types::api::MemberReport;
 use skep_base::types::object::{
     Availability, ContainerSpec, Mount, MountKind, Node, NodeState, Placement, Runtime, Task, TaskState,
@@ -15,6 +14,7 @@ use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::status::{EntryStatus, HttpsStatus, RouteStatus};
 use skep_base::types::workload::volumes::{Claim, VolumeSummary};
 use skep_base::types::{MemberRole, NodeId, ObjectId, RaftId, Role};
+use skep_deploy::command::exit::Failure;
 
 /// The first node retires, and runs one task of `web`. A name with `m` is a manager, and one with `u` a manager that is unreachable.
 fn view(names: &str) -> View {

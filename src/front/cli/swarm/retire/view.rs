@@ -3,10 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cli::swarm::baseline::{Baseline, Services};
-use crate::command::backup_jobs;
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::nodes::member_reports;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::MemberReport;
 use skep_base::types::object::{Availability, Node, Service, Task, TaskState};
@@ -14,6 +10,10 @@ use skep_base::types::workload::https::status::HttpsStatus;
 use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL, VolumeSummary};
 use skep_base::types::workload::{Convergence, TaskFilter, TaskSummary};
 use skep_base::types::{Code, NodeId, ObjectId};
+use skep_deploy::command::backup_jobs;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::nodes::member_reports;
 
 /// The label of a node that holds the [`Baseline`] of its retirement.
 pub const BASELINE_LABEL: &str = "skep.retiring";

@@ -6,8 +6,8 @@ use super::plan::{self, Progress, unready};
 use super::run::{Before, Run};
 use super::target::Target;
 use super::view::{Seat, Swarm, tasks_on};
-use crate::command::exit::{Exit, Failure, refusal};
 use skep_base::types::NodeId;
+use skep_deploy::command::exit::{Exit, Failure, refusal};
 
 pub struct Upgrade<'a> {
     pub version: &'a str,

@@ -12,12 +12,12 @@ use std::path::PathBuf;
 use rustix::fs::{FlockOperation, flock};
 
 use super::view::activity;
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::nodes::member_reports;
-use crate::command::output::warn;
 use skep_base::types::api::{Filter, Write};
 use skep_base::types::{Code, Kind, Object};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::nodes::member_reports;
+use skep_deploy::command::output::warn;
 
 pub struct Lock {
     holder: String,

@@ -38,13 +38,13 @@ use super::add::sources::{SourceArgs, Sources};
 use super::add::{destination, logins};
 use super::backup::save::save_verified;
 use super::unlock;
-use crate::command::args::Common;
-use crate::command::context::{CommandContext, SYSTEM_DATA_DIR};
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{progress, table, warn};
-use crate::command::several::refuse;
 use crate::setup::BACKUP_DIR;
 use skep_base::types::Code;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::{CommandContext, SYSTEM_DATA_DIR};
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{progress, table, warn};
+use skep_deploy::command::several::refuse;
 
 mod install;
 mod lock;

@@ -16,15 +16,15 @@ use super::{COLUMNS, conclude, rows};
 use crate::cli::swarm::add::destination;
 use crate::cli::swarm::baseline::{Baseline, Services, Settling};
 use crate::cli::swarm::unlock;
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{progress, table, warn};
-use crate::command::pinned;
-use crate::command::several;
 use skep_base::types::NodeId;
 use skep_base::types::api::ReportedState;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::TaskFilter;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{progress, table, warn};
+use skep_deploy::command::pinned;
+use skep_deploy::command::several;
 use skep_manager::volumes;
 
 #[derive(Clone, Debug, Args)]

@@ -11,13 +11,13 @@ use super::lock::Lock;
 use super::plan::{self, Plan, Progress, unready};
 use super::target::Target;
 use super::view::{Member, Swarm, Tasks, activity, tasks_on};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::progress;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Admin;
 use skep_base::types::{Code, NodeId};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::progress;
 
 pub struct Run<'a> {
     context: &'a mut CommandContext,

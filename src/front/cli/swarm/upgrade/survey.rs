@@ -4,10 +4,10 @@ use super::plan::{self, Candidate};
 use super::target::Target;
 use super::view::Swarm;
 use crate::cli::swarm::add::sources::Sources;
-use crate::command::exit::{Failure, refusal};
-use crate::command::output::warn;
 use crate::setup::VERSION;
 use skep_base::types::NodeId;
+use skep_deploy::command::exit::{Failure, refusal};
+use skep_deploy::command::output::warn;
 
 /// The machines that have answered, and what is wrong with the others. The first two lists have the same order.
 #[derive(Default)]

@@ -8,12 +8,12 @@ use zeroize::Zeroizing;
 use crate::cli::swarm::add::binary::{Binary, Copied, in_directory, is_version};
 use crate::cli::swarm::add::host::{Host, Logins, quote};
 use crate::cli::swarm::add::machine::{Access, Machine, PROBE};
-use crate::command::exit::{Exit, Failure, refusal};
-use crate::command::unlock_key::read_unseen;
 use crate::setup::PACKAGED_BINARY;
 use skep_base::image::digest::Digest;
 use skep_base::types::api::ReportedState;
 use skep_base::types::{ClusterId, Index, NodeId};
+use skep_deploy::command::exit::{Exit, Failure, refusal};
+use skep_deploy::command::unlock_key::read_unseen;
 
 pub struct Target<'a> {
     pub host: Host<'a>,

@@ -2,9 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::exit::{Failure, refusal};
-use crate::command::nodes::member_reports;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, DiskLevel, Filter, QueryKind, RaftState};
 use skep_base::types::object::{Cluster, Node, NodeState, TaskState};
@@ -12,6 +9,9 @@ use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_base::types::workload::{Convergence, TaskFilter, TaskSummary};
 use skep_base::types::{ClusterId, Code, Index, Kind, MemberRole, NodeId, Object, ObjectId};
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::exit::{Failure, refusal};
+use skep_deploy::command::nodes::member_reports;
 use skep_manager::orchestrator::progress::CRASH_LOOP_MS;
 use skep_manager::orchestrator::record::Record;
 

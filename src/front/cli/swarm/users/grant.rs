@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::output::warn;
 use skep_base::types::Code;
 use skep_base::types::preview::{self, Preview};
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::user::{self, User, UserRole};
 use skep_base::types::workload::https::route::syntax::Inherited;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
 
 /// The value of `--host`.
 #[derive(Clone, Debug)]

@@ -4,14 +4,14 @@ use clap::{ArgGroup, Args};
 
 use super::grant::{self, HostGrant, stack};
 use super::{LIST_HINT, document, find, name, role, warn_of_access_to_nodes, write_failure};
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{tell, warn};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::preview::host_pattern;
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::user::{UPDATE_LEVEL, User, UserRole};
 use skep_base::types::{Code, Timestamp};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{tell, warn};
 
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("change").required(true).multiple(true)))]

@@ -8,16 +8,16 @@ use super::key::KeyFile;
 use super::source::SourceArgs;
 use super::trial::Trial;
 use super::{list, tried};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{tell, warn};
-use crate::command::parse;
-use crate::command::steps::milliseconds;
 use skep_base::types::labels::schedule::{Schedule, time_zone};
 use skep_base::types::workload::backup::repository::Location;
 use skep_base::types::workload::backup::{APPEND_ONLY_LEVEL, BackupSettings, HOURLY_LEVEL, Retention, trial};
 use skep_base::types::{Code, Expect};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::parse;
+use skep_deploy::command::steps::milliseconds;
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {

@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::source::SourceArgs;
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{tell, warn};
-use crate::command::sudo;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::error::describe;
 use skep_base::sys::files;
 use skep_base::types::Code;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::backup::repository::RecoveryKey;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::sudo;
 
 /// A recovery key, and the path of its file.
 pub struct KeyFile {

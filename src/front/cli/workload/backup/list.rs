@@ -3,12 +3,6 @@
 use serde_json::{Value, json};
 
 use super::{claim_name, find, not_found, tried, with_hint};
-use crate::command::backup_jobs::{describe_progress, list_copies};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended};
-use crate::command::format::FormatArg;
-use crate::command::output::{self, tell, word};
 use skep_base::sys::order::Order as _;
 use skep_base::types::duration::{ago, short_duration};
 use skep_base::types::size::binary_size;
@@ -17,6 +11,12 @@ use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
 use skep_base::types::workload::backup::{Method, Work};
 use skep_base::types::workload::volumes::{is_name, path_of};
+use skep_deploy::command::backup_jobs::{describe_progress, list_copies};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::{self, tell, word};
 use skep_manager::backup::not_enabled;
 
 /// Runs `skep backup ls` without a name. Shows each part with its last good copy, and then the data that has no backup.

@@ -13,19 +13,19 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::FormatArg;
-use crate::command::output::{Output, tell};
-use crate::command::question;
 use skep_base::types::Code;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
 use skep_base::types::workload::backup::{BackupSettings, Work};
 use skep_base::types::workload::volumes::{path_name, path_of};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::{Output, tell};
+use skep_deploy::command::question;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {

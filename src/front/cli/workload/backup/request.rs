@@ -9,12 +9,6 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{find, list, names, not_found, tried, with_hint};
-use crate::command::backup_jobs::describe_progress;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{tell, warn};
-use crate::command::progress::Progress;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::monotonic;
 use skep_base::types::Code;
@@ -24,6 +18,12 @@ use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
 use skep_base::types::workload::backup::trial::{Trial, TrialResult};
 use skep_base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Work};
+use skep_deploy::command::backup_jobs::describe_progress;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::progress::Progress;
 use skep_manager::backup::not_enabled;
 use skep_transport::client::ClientError;
 

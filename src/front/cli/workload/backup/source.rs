@@ -7,13 +7,13 @@ use clap::Args;
 use zeroize::Zeroizing;
 
 use super::super::credentials::{Credentials, Meaning, Reader};
-pub use crate::command::backup_jobs::local_path;
-use crate::command::context::read_data;
-use crate::command::exit::Failure;
-use crate::command::output::warn;
 use skep_base::types::Code;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::backup::repository::{Location, RecoveryKey};
+pub use skep_deploy::command::backup_jobs::local_path;
+use skep_deploy::command::context::read_data;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct SourceArgs {

@@ -7,11 +7,6 @@ use serde_json::{Value, json};
 
 use super::key::KeyFile;
 use super::source::local_path;
-use crate::command::backup_jobs::{self, Runner, can_be_asked, failure_on};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::{tell, warn};
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::workload::backup::order::{Access, Job, Outcome};
@@ -19,6 +14,11 @@ use skep_base::types::workload::backup::repository::{Location, Part};
 use skep_base::types::workload::backup::status::BackupStatus;
 use skep_base::types::workload::backup::{Cause, Fault, Limits};
 use skep_base::types::{Code, Role};
+use skep_deploy::command::backup_jobs::{self, Runner, can_be_asked, failure_on};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{tell, warn};
 use skep_manager::volumes::search::may_have_volumes;
 
 /// A test of whether the nodes can use a repository.

@@ -1,14 +1,14 @@
 //! Puts the results of trials into words, for `skep backup ls` and `skep backup test`.
 
 use super::with_hint;
-use crate::command::backup_jobs::describe_progress;
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
 use skep_base::types::duration::{ago, short_duration};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
 use skep_base::types::workload::backup::trial::{LEVEL, Trial, TrialResult};
 use skep_base::types::workload::backup::{Attempt, BackupSettings, Cause};
+use skep_deploy::command::backup_jobs::describe_progress;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
 
 /// Fails if the swarm is too old for trials.
 pub fn check_level(context: &mut CommandContext) -> Result<(), Failure> {

@@ -3,13 +3,13 @@
 use serde_json::json;
 
 use super::{POLL, cannot, not_found, request_failed, wait_deadline};
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::tree;
 use skep_base::sys::time::monotonic;
 use skep_base::types::Code;
 use skep_base::types::record::Versioned;
 use skep_base::types::workload::https::certificate::AcmeAccount;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::tree;
 
 pub fn run(context: &mut CommandContext, is_rotating: bool) -> Ended {
     let account = if is_rotating {

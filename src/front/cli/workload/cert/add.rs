@@ -6,11 +6,6 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 use super::changes::{self, Changes, Usage};
-use crate::command::context::{CommandContext, read_data};
-use crate::command::exit::{Ended, Failure};
-use crate::command::output::{tell, warn};
-use crate::command::question;
-use crate::command::text::TextFile;
 use skep_base::pki::site::{Assembled, Parts, subject_of};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::Filter;
@@ -18,6 +13,11 @@ use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::https::FRONT_LIMITS_LEVEL;
 use skep_base::types::workload::https::certificate::{Certificate, Source};
 use skep_base::types::{Code, Timestamp};
+use skep_deploy::command::context::{CommandContext, read_data};
+use skep_deploy::command::exit::{Ended, Failure};
+use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::question;
+use skep_deploy::command::text::TextFile;
 
 /// Assembles a certificate from the files, and warns if its chain may be incomplete or it is not valid yet.
 pub fn read(files: &[PathBuf], is_json: bool) -> Result<Certificate, Failure> {

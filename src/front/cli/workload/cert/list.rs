@@ -5,9 +5,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended};
-use crate::command::format::FormatArg;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::Filter;
 use skep_base::types::record::Record;
@@ -16,6 +13,9 @@ use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::renewal::{RenewalAdvice, renewal_time};
 use skep_base::types::workload::https::{HttpsSettings, mounted, route};
 use skep_base::types::{Code, Timestamp};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended};
+use skep_deploy::command::format::FormatArg;
 use skep_transport::client::{Client, ClientError};
 
 /// Prints a row for each certificate, and for each order whose host has no certificate yet.

@@ -12,13 +12,6 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::FormatArg;
-use crate::command::output::Output;
-use crate::command::several::at_name;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::Code;
 use skep_base::types::record::Versioned;
@@ -26,6 +19,13 @@ use skep_base::types::workload::https::certificate::{Certificate, Order};
 use skep_base::types::workload::https::dns::wildcard_over;
 use skep_base::types::workload::https::renewal::FormerCertificates;
 use skep_base::types::workload::https::route;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::Output;
+use skep_deploy::command::several::at_name;
 use skep_transport::client::ClientError;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -6,15 +6,15 @@ use clap::Args;
 use serde_json::json;
 
 use super::{POLL, cannot, not_found, request_failed, wait_deadline};
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::tell;
-use crate::command::parse;
-use crate::command::steps::milliseconds;
 use skep_base::sys::time::monotonic;
 use skep_base::types::Code;
 use skep_base::types::record::Versioned;
 use skep_base::types::workload::https::certificate::{Certificate, PrivateRoot};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::tell;
+use skep_deploy::command::parse;
+use skep_deploy::command::steps::milliseconds;
 
 #[derive(Clone, Debug, Args)]
 pub struct RootArgs {

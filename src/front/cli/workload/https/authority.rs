@@ -7,12 +7,6 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::NAMED_SITES;
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::warn;
-use crate::command::question;
-use crate::command::text::TextFile;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::Filter;
 use skep_base::types::object::Sensitive;
@@ -21,6 +15,12 @@ use skep_base::types::workload::https::certificate::{
 };
 use skep_base::types::workload::https::{HttpsSettings, mounted};
 use skep_base::types::{Kind, Object, Timestamp};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::question;
+use skep_deploy::command::text::TextFile;
 
 #[derive(Clone, Debug, Args)]
 pub struct BindingArgs {

@@ -6,16 +6,16 @@ use std::time::Duration;
 use clap::Args;
 
 use super::super::credentials::{Credentials, Meaning, Reader};
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::output::warn;
-use crate::command::parse;
-use crate::command::steps::milliseconds;
 use skep_base::types::duration::short_duration;
 use skep_base::types::record::{UPGRADE_HINT, Versioned};
 use skep_base::types::workload::https::dns::{self, DnsSettings, DnsStatus};
 use skep_base::types::workload::https::status::{Cause, Problem, Severity};
 use skep_base::types::{Code, Expect};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::parse;
+use skep_deploy::command::steps::milliseconds;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct DnsArgs {

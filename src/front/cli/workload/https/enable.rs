@@ -10,21 +10,21 @@ use clap::{Args, ValueEnum};
 
 use super::authority::{self, BindingArgs};
 use super::{dns, status};
-use crate::command::args::boolean;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{tell, warn};
-use crate::command::port_warnings::warn_of_closed_entry;
-use crate::command::steps::milliseconds;
-use crate::command::text::TextFile;
-use crate::command::{parse, question};
 use skep_base::sys::time::monotonic;
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::https::certificate::PRIVATE_DOMAINS;
 use skep_base::types::workload::https::status::{Cause, HttpsStatus, Problem, Severity};
 use skep_base::types::workload::https::{Cidr, FRONT_LIMITS_LEVEL, FloatingIp, HttpsSettings, forwarding_header};
 use skep_base::types::{Code, Expect};
+use skep_deploy::command::args::boolean;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::port_warnings::warn_of_closed_entry;
+use skep_deploy::command::steps::milliseconds;
+use skep_deploy::command::text::TextFile;
+use skep_deploy::command::{parse, question};
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {

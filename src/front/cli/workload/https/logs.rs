@@ -10,12 +10,6 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::objects::SHORT_ID;
-use crate::command::output::{Written, is_read, warn};
-use crate::deploy::wait::is_transient;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
@@ -23,6 +17,12 @@ use skep_base::types::workload::https::entry::{AccessLine, AccessPage};
 use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::stream::{AccessQuery, MAX_ACCESS_LINES};
 use skep_base::types::{Code, NodeId, Timestamp};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::objects::SHORT_ID;
+use skep_deploy::command::output::{Written, is_read, warn};
+use skep_deploy::wait::is_transient;
 use skep_transport::client::ask_nodes;
 
 #[derive(Clone, Debug, Args)]

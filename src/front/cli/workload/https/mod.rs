@@ -13,16 +13,16 @@ mod vacancy;
 
 use clap::Subcommand;
 
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended};
-use crate::command::output::tell;
-use crate::command::question;
 use skep_base::sys::order::Order as _;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::https::status::{Problem, Severity};
 use skep_base::types::workload::https::{Cidr, HttpsSettings};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended};
+use skep_deploy::command::output::tell;
+use skep_deploy::command::question;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum HttpsCommand {

@@ -5,10 +5,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::command::context::CommandContext;
-use crate::command::error::repeatable;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::warn;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
 use skep_base::types::record::UPGRADE_HINT;
@@ -17,6 +13,10 @@ use skep_base::types::workload::https::maintenance::{LEVEL, Pause};
 use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::https::{Cidr, route};
 use skep_base::types::{Code, Revision};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::repeatable;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::warn;
 
 /// Parses a host, which may be written as the URL that `route ls` shows.
 pub fn host(text: &str) -> Result<String, String> {

@@ -4,15 +4,15 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{describe, distinct};
-use crate::command::context::CommandContext;
-use crate::command::exit::{DONE, Ended};
-use crate::command::format::FormatArg;
-use crate::command::output::{tell, word};
-use crate::command::parse::{self, FilterTerm};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::short_duration;
 use skep_base::types::workload::https::route::Scheme;
 use skep_base::types::workload::https::status::{RouteStatus, state};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::{DONE, Ended};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::{tell, word};
+use skep_deploy::command::parse::{self, FilterTerm};
 
 #[derive(Clone, Debug, Args)]
 pub struct LsArgs {

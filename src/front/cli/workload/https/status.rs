@@ -5,10 +5,6 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{describe, distinct, dns};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Exit};
-use crate::command::output;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::dns::DnsStatus;
@@ -16,6 +12,10 @@ use skep_base::types::workload::https::route::Scheme;
 use skep_base::types::workload::https::status::{
     Cause, EntryStatus, HttpsStatus, Problem, RouteStatus, Scope, Severity, WHY_HTTP1, state,
 };
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Exit};
+use skep_deploy::command::output;
 
 pub fn run(context: &mut CommandContext) -> Ended {
     let status = context.client.https_status(context.stale, context.timeout)?;

@@ -8,17 +8,17 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::error::{cannot, repeatable};
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::FormatArg;
-use crate::command::output::{Output, tell};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::pushed::{self, ImageSummary};
 use skep_base::types::workload::stream::Request;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Timestamp};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::{cannot, repeatable};
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::{Output, tell};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ImageCommand {

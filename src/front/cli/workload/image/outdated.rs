@@ -9,14 +9,6 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::format::FormatArg;
-use crate::command::heartbeat::Heartbeat;
-use crate::command::output::{Output, warn};
-use crate::deploy::images::pin::are_lookups_disabled;
-use crate::deploy::queries;
-use crate::stack::images::lookup::NAMES_AT_ONCE;
 use skep_base::image::digest::Digest;
 use skep_base::image::outdated::{self, Answer, Questions};
 use skep_base::image::reference::Reference;
@@ -28,6 +20,14 @@ use skep_base::types::workload::image::{split, without_digest};
 use skep_base::types::workload::outdated::ImageState;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, Kind, Object};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::heartbeat::Heartbeat;
+use skep_deploy::command::output::{Output, warn};
+use skep_deploy::images::pin::are_lookups_disabled;
+use skep_deploy::queries;
+use skep_deploy::stack::images::lookup::NAMES_AT_ONCE;
 use skep_manager::outdated::select;
 
 #[derive(Clone, Debug, Args)]

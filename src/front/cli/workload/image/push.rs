@@ -8,12 +8,6 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::command::context::CommandContext;
-use crate::command::error::{cannot, repeatable};
-use crate::command::exit::Failure;
-use crate::command::output::warn;
-use crate::command::progress::Progress;
-use crate::deploy::images::upload::{offer, send};
 use skep_base::image::reference::Reference;
 use skep_base::image::saved::{Saved, SavedImage};
 use skep_base::sys::error::describe;
@@ -22,6 +16,12 @@ use skep_base::types::api::Filter;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::pushed::{self, Version};
 use skep_base::types::workload::wire::WorkloadWrite;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::{cannot, repeatable};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::progress::Progress;
+use skep_deploy::images::upload::{offer, send};
 use skep_manager::images::names::check_name;
 
 pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_quiet: bool) -> Result<(), Failure> {

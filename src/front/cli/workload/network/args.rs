@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::command::args::WriteArgs;
-use crate::command::format::FormatArg;
-use crate::command::parse::{self, FilterTerm};
-use crate::syntax::values;
 use skep_base::types::workload::network::OVERLAY_DRIVER;
+use skep_deploy::command::args::WriteArgs;
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::parse::{self, FilterTerm};
+use skep_deploy::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum NetworkCommand {

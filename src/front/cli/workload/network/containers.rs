@@ -8,11 +8,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::args::ContainerArgs;
-use crate::command::context::{CommandContext, DOCKER_SOCKET_FILE};
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
 use skep_base::http::{Body, Request, Response, encode_path};
 use skep_base::types::Code;
+use skep_deploy::command::context::{CommandContext, DOCKER_SOCKET_FILE};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_transport::client::connect_unix;
 
 pub fn connect(context: &CommandContext, target: &ContainerArgs, aliases: &[String], ip: Option<Ipv4Addr>) -> Ended {

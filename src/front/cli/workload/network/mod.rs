@@ -8,15 +8,6 @@ use args::{CreateArgs, ListArgs, NetworkFilter};
 
 use serde_json::{Value, json};
 
-use crate::command::args::WriteArgs;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::rows;
-use crate::command::objects::SHORT_ID;
-use crate::command::output::warn;
-use crate::command::steps::{ids, pairs};
-use crate::command::{parse, several};
 use skep_base::sys::order::Order as _;
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
@@ -24,6 +15,15 @@ use skep_base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
 use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, Object};
+use skep_deploy::command::args::WriteArgs;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::rows;
+use skep_deploy::command::objects::SHORT_ID;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::steps::{ids, pairs};
+use skep_deploy::command::{parse, several};
 use skep_manager::settings;
 
 pub fn network(context: &mut CommandContext, command: &NetworkCommand) -> Ended {

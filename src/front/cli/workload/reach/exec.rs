@@ -13,12 +13,6 @@ use signal_hook::iterator::Signals;
 
 use super::target::Target;
 use crate::cli::workload::service::session_args::SessionArgs;
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::Failure;
-use crate::command::output::{Output, tell};
-use crate::command::terminal::{self, RawMode};
 use skep_base::sys::error::describe;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::bounded;
@@ -29,6 +23,12 @@ use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::object::Task;
 use skep_base::types::workload::stream::{ExecSpec, Message, TaskAction, exit_code_of_failed_start};
 use skep_base::types::{Code, Status};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{Output, tell};
+use skep_deploy::command::terminal::{self, RawMode};
 use skep_transport::client::of_manager;
 use skep_transport::stream::{Stream, unexpected};
 

@@ -12,16 +12,16 @@ use socket2::SockRef;
 
 use super::target::Target;
 use crate::cli::workload::project_args::ProjectArgs;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::{Ended, Exit, Failure};
-use crate::command::output::warn;
 use skep_base::sys::error::describe;
 use skep_base::sys::limits::allow_open_files;
 use skep_base::sys::thread;
 use skep_base::types::object::Task;
 use skep_base::types::workload::stream::{Message, TaskAction};
 use skep_base::types::{Code, Status};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::{Ended, Exit, Failure};
+use skep_deploy::command::output::warn;
 use skep_transport::client::{ClientError, Dialer, of_manager};
 use skep_transport::stream::{join_socket, unexpected};
 

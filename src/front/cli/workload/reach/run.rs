@@ -4,14 +4,6 @@ use std::time::Duration;
 
 use super::exec::{self, FAILED};
 use crate::cli::workload::service::session_args::OneOffArgs;
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::{Output, tell};
-use crate::command::progress::Progress;
-use crate::deploy::tools;
 use skep_base::sys::error::describe;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
@@ -23,6 +15,14 @@ use skep_base::types::workload::TaskSummary;
 use skep_base::types::workload::one_off::{DETACH_LEVEL, LEASE_MS, Overrides, Step};
 use skep_base::types::workload::stream::TaskAction;
 use skep_base::types::{Code, ObjectId};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{Output, tell};
+use skep_deploy::command::progress::Progress;
+use skep_deploy::tools;
 use skep_transport::client::{Client, of_manager};
 
 /// Returns the command's exit code, or an error with the code for it.

@@ -1,12 +1,12 @@
 //! Finds the running task that `SERVICE`, `SERVICE.SLOT` or a task's id names.
 
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
 use skep_base::sys::order::Order as _;
 use skep_base::types::Code;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::{TaskFilter, TaskSummary};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
 
 pub struct Target {
     pub task: TaskSummary,

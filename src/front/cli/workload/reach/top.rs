@@ -11,15 +11,15 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGWINCH};
 
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::output::{table, warn};
-use crate::command::terminal::{self, RawMode};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::ready::{self, Interest};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::size::binary_size;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::output::{table, warn};
+use skep_deploy::command::terminal::{self, RawMode};
 use skep_transport::client::{Figures, UsageReport, UsageSampler};
 
 #[derive(Clone, Debug, Args)]

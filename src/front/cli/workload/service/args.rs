@@ -4,13 +4,13 @@ use clap::{Args, Subcommand};
 
 use super::session_args::OneOffArgs;
 use super::spec::{CreateFlags, UpdateFlags};
-use crate::command::args::{LsArgs, VersionArg, WriteArgs};
-use crate::command::exit::Failure;
-use crate::command::format::FormatArg;
-use crate::command::parse::{self, FilterTerm};
-use crate::deploy::wait::WaitOptions;
-use crate::syntax::values;
 use skep_base::types::object::TaskState;
+use skep_deploy::command::args::{LsArgs, VersionArg, WriteArgs};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::parse::{self, FilterTerm};
+use skep_deploy::syntax::values;
+use skep_deploy::wait::WaitOptions;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ServiceCommand {

@@ -9,13 +9,6 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::WaitArgs;
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::error::{CommandError, cannot};
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::{tell, warn};
-use crate::deploy::wait::{Goal, Target, Waiter};
-use crate::stack::versions::{self, FOLLOWED_LABEL, StoredData, VERSION_OF_LABEL};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, Filter, QueryKind, Write};
@@ -24,6 +17,13 @@ use skep_base::types::object::{Annotations, ConfigSpec, SecretSpec, Sensitive, S
 use skep_base::types::workload::revision::StackHistory;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, Object};
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::error::{CommandError, cannot};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{tell, warn};
+use skep_deploy::stack::versions::{self, FOLLOWED_LABEL, StoredData, VERSION_OF_LABEL};
+use skep_deploy::wait::{Goal, Target, Waiter};
 use skep_transport::client::ClientError;
 
 /// Runs `skep secret update NAME FILE` or `skep config update NAME FILE`. If `wait` is `None`, it returns right after

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::Failure;
-use crate::deploy::wait::{WaitOptions, Waiter, is_transient};
 use skep_base::types::ObjectId;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::TaskFilter;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::wait::{WaitOptions, Waiter, is_transient};
 use skep_transport::client::Client;
 
 /// Waits until every task on the node has ended. `reference` selects the node, and `node` is its name in messages.

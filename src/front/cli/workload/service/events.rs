@@ -8,15 +8,15 @@ use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::{Value, json};
 
 use super::args::{Tail, tail};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::{Format, FormatArg};
-use crate::command::output::{Output, Written, is_read, tell, warn};
-use crate::syntax::values;
 use skep_base::sys::thread;
 use skep_base::types::event::{Event, Gap, Item, Kind, Level, Query};
 use skep_base::types::{ObjectId, Timestamp};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::{Format, FormatArg};
+use skep_deploy::command::output::{Output, Written, is_read, tell, warn};
+use skep_deploy::syntax::values;
 
 #[derive(Clone, Debug, Args)]
 pub struct EventsArgs {

@@ -13,13 +13,13 @@ use time::macros::format_description;
 
 use super::args::LogArgs;
 use super::past;
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::objects::SHORT_ID;
-use crate::command::output::{Output, Written, is_read, warn};
-use crate::command::tasks::sanitize;
 use skep_base::types::ObjectId;
 use skep_base::types::workload::{LogLine, LogStream, TaskFilter};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::objects::SHORT_ID;
+use skep_deploy::command::output::{Output, Written, is_read, warn};
+use skep_deploy::command::tasks::sanitize;
 use skep_transport::client::{LogEvent, LogOptions};
 
 /// Prints the lines of the tasks that `filter` selects.
@@ -120,7 +120,7 @@ fn timestamp(time_ns: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::syntax::values::time_ns as since_ns;
+    use skep_deploy::syntax::values::time_ns as since_ns;
 
     #[test]
     fn since_takes_times_and_durations() {

@@ -25,14 +25,14 @@ pub use read::node_ps;
 
 use serde_json::Value;
 
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::error::{CommandError, cannot};
-use crate::command::exit::{Exit, Failure};
-use crate::command::output::Output;
-use crate::command::tasks::of_task;
-use crate::deploy::wait::{Goal, Target, Waiter};
 use skep_base::types::workload::TaskFilter;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::{CommandError, cannot};
+use skep_deploy::command::exit::{Exit, Failure};
+use skep_deploy::command::output::Output;
+use skep_deploy::command::tasks::of_task;
+use skep_deploy::wait::{Goal, Target, Waiter};
 
 /// Runs a subcommand of `skep service`.
 pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result<Exit, CommandError> {
@@ -68,7 +68,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
             read::tasks(&mut open()?, TaskFilter::default().with_services(services.clone()), list)?;
         }
         ServiceCommand::Inspect { services } => {
-            return Ok(crate::command::several::show(&mut open()?, services, read::service_document)?);
+            return Ok(skep_deploy::command::several::show(&mut open()?, services, read::service_document)?);
         }
         ServiceCommand::Run(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
         ServiceCommand::Why(arg) => why::service(&mut open()?, &arg.service)?,
@@ -85,7 +85,7 @@ pub fn task(context: &mut CommandContext, command: &TaskCommand) -> Result<Exit,
     match command {
         TaskCommand::Ls(args) => read::tasks(context, TaskFilter::default(), args)?,
         TaskCommand::Inspect { tasks } => {
-            return crate::command::several::show(context, tasks, read::task_document);
+            return skep_deploy::command::several::show(context, tasks, read::task_document);
         }
         TaskCommand::Why(arg) => why::task(context, &arg.task)?,
         TaskCommand::Logs { task, options } => {

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::{NodeId, ObjectId, Timestamp};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
 
 /// Returns the ids of the ended tasks among those that `filter` selects. The last ended task of a slot is not returned
 /// if it has just failed, or if the slot has no started task. A person looks for the cause of the trouble in that task.

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::context::CommandContext;
 use skep_base::types::object::{PublishMode, ServiceSpec, TaskState};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::host_ports::{self, Reach};
+use skep_deploy::command::context::CommandContext;
 use skep_manager::settings;
 
 /// Returns a line that says where the service's ports with fixed numbers are open, or `None` if it has none.

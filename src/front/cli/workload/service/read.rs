@@ -6,15 +6,6 @@ use serde_json::{Value, json};
 
 use super::args::{TaskFilterTerm, TaskListArgs};
 use super::rows;
-use crate::command::args::LsArgs;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::Failure;
-use crate::command::nodes::resolve_self;
-use crate::command::output::word;
-use crate::command::steps::ids;
-use crate::command::tasks::task_order;
-use crate::command::{format, objects, parse};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::Filter;
@@ -24,6 +15,15 @@ use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::https::route::{self, HttpRoute};
 use skep_base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
 use skep_base::types::{Kind, NodeId, Object, ObjectId};
+use skep_deploy::command::args::LsArgs;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::nodes::resolve_self;
+use skep_deploy::command::output::word;
+use skep_deploy::command::steps::ids;
+use skep_deploy::command::tasks::task_order;
+use skep_deploy::command::{format, objects, parse};
 
 /// Runs `skep service ls`.
 pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failure> {
@@ -327,7 +327,7 @@ const MAX_NAMED_NODES: usize = 32;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::parse::FilterTerm;
+    use skep_deploy::command::parse::FilterTerm;
 
     #[test]
     fn a_filter_narrows_the_labels_of_the_scope_and_never_replaces_them() {

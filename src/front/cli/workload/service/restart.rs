@@ -2,17 +2,17 @@
 
 use super::args::ChangeArgs;
 use super::change::{show, target};
-use crate::command::args::WriteArgs;
-use crate::command::context::CommandContext;
-use crate::command::error::{CommandError, cannot};
-use crate::command::exit::Failure;
-use crate::deploy::wait::{Goal, Waiter};
 use skep_base::sys::time::monotonic;
 use skep_base::types::Code;
 use skep_base::types::labels::{SCHEDULE, STOPPED};
 use skep_base::types::object::{Service, ServiceSpec, UpdateState};
 use skep_base::types::workload::revision::comparable;
 use skep_base::types::workload::wire::WorkloadWrite;
+use skep_deploy::command::args::WriteArgs;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::{CommandError, cannot};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::wait::{Goal, Waiter};
 use skep_transport::client::Written;
 
 /// Restarts the services, and waits for their updates. All names are checked before the first restart, so that a typing

@@ -4,8 +4,8 @@
 use clap::Args;
 
 use crate::cli::workload::project_args::ProjectArgs;
-use crate::command::args::boolean;
-use crate::syntax::values::{Words, words};
+use skep_deploy::command::args::boolean;
+use skep_deploy::syntax::values::{Words, words};
 
 #[derive(Clone, Debug, Args)]
 pub struct OneOffArgs {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::heartbeat;
-use crate::command::output::{tell, tell_json, warn};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::https::status::{Cause, Problem, RouteStatus, Scope, Severity, state};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::heartbeat;
+use skep_deploy::command::output::{tell, tell_json, warn};
 
 /// Prints the routes of the services that `filter` selects, and returns them. If the command `has_waited` for the
 /// tasks, this also waits a little for the certificates. It never fails, because the deploy has already succeeded.

@@ -8,11 +8,6 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::events;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::tasks::{describe_reason, last_lines};
 use skep_base::sys::order::Order as _;
 use skep_base::types::ObjectId;
 use skep_base::types::api::{Answer, QueryKind};
@@ -20,6 +15,11 @@ use skep_base::types::event::Event;
 use skep_base::types::finding::Finding;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::{Explanation, TaskFilter, TaskSummary};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::tasks::{describe_reason, last_lines};
 use skep_manager::notify::judgement;
 
 /// The last lines that one task has printed.

@@ -6,12 +6,12 @@ use clap::{Args, Subcommand};
 
 use crate::cli::workload::project_args::ProjectArgs;
 use crate::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
-use crate::command::args::LsArgs;
-use crate::command::format::FormatArg;
-use crate::deploy::options::RolloutOptions;
-use crate::deploy::project::files::FileOptions;
-use crate::deploy::rollback::RollbackOptions;
-use crate::stack::images::PullPolicy;
+use skep_deploy::command::args::LsArgs;
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::options::RolloutOptions;
+use skep_deploy::project::files::FileOptions;
+use skep_deploy::rollback::RollbackOptions;
+use skep_deploy::stack::images::PullPolicy;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum StackCommand {

@@ -10,22 +10,22 @@ use serde_json::json;
 
 use super::project::open_stack;
 use crate::cli::workload::project_args::ProjectArgs;
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::FormatArg;
-use crate::command::output::{Output, progress};
-use crate::command::text::TextFile;
-use crate::deploy::observer::with_warnings;
-use crate::deploy::project::files::process_environment;
-use crate::deploy::queries::{deployed_inputs, is_preview, services_of};
-use crate::deploy::variables::{self, Values};
-use crate::stack::{Action, MAX_FILE_BYTES, Source, Warnings, read_dotenv};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::types::Code;
 use skep_base::types::workload::variables::{check, configures_client};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::{Output, progress};
+use skep_deploy::command::text::TextFile;
+use skep_deploy::observer::with_warnings;
+use skep_deploy::project::files::process_environment;
+use skep_deploy::queries::{deployed_inputs, is_preview, services_of};
+use skep_deploy::stack::{Action, MAX_FILE_BYTES, Source, Warnings, read_dotenv};
+use skep_deploy::variables::{self, Values};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum EnvCommand {

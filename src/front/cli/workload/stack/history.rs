@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::format::FormatArg;
-use crate::deploy::queries::no_history;
 use skep_base::types::Timestamp;
 use skep_base::types::workload::image;
 use skep_base::types::workload::revision::{
     DeployOutcome, Purpose, ServiceAction, ServiceChange, StackHistory, StackLease, StackRevision,
 };
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::queries::no_history;
 
 /// Prints the revisions of a stack, oldest first. A deploy or rollback that is still running comes last.
 pub fn list(context: &mut CommandContext, stack: &str, format: &FormatArg) -> Result<(), Failure> {

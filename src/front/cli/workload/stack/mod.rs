@@ -1,6 +1,6 @@
 //! `skep stack`: parses the arguments of the stack commands, and prints their output.
 //!
-//! The code that changes a stack is in [`crate::deploy`].
+//! The code that changes a stack is in [`skep_deploy`].
 
 mod args;
 mod env;
@@ -18,25 +18,25 @@ use self::project::down;
 use self::report::StepReport;
 use super::service::{logs, read, sites};
 use super::volume::restore::stack::StackRestore;
-use crate::command::args::Common;
-use crate::command::context::CommandContext;
-use crate::command::error::{CommandError, cannot};
-use crate::command::exit::{Exit, Failure};
-use crate::command::format::{FormatArg, rows};
-use crate::command::heartbeat::Heartbeat;
-use crate::command::output::Output;
-use crate::command::parse::FilterTerm;
-use crate::command::{protections, remote};
-use crate::deploy::observer::with_warnings;
-use crate::deploy::project::LocatedProject;
-use crate::deploy::project::files::{self, FileOptions};
-use crate::deploy::queries::{require, services_of, tasks_of};
-use crate::deploy::start_stop::{self, Switch};
-use crate::deploy::{data_rollback, git, removal, rollback, rollout};
-use crate::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 use skep_base::types::api::Filter;
 use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::https::route;
+use skep_deploy::command::args::Common;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::{CommandError, cannot};
+use skep_deploy::command::exit::{Exit, Failure};
+use skep_deploy::command::format::{FormatArg, rows};
+use skep_deploy::command::heartbeat::Heartbeat;
+use skep_deploy::command::output::Output;
+use skep_deploy::command::parse::FilterTerm;
+use skep_deploy::command::{protections, remote};
+use skep_deploy::observer::with_warnings;
+use skep_deploy::project::LocatedProject;
+use skep_deploy::project::files::{self, FileOptions};
+use skep_deploy::queries::{require, services_of, tasks_of};
+use skep_deploy::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
+use skep_deploy::start_stop::{self, Switch};
+use skep_deploy::{data_rollback, git, removal, rollback, rollout};
 
 pub use args::{RollbackArgs, StackCommand};
 pub use env::{EnvCommand, env};

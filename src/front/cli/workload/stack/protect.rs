@@ -2,17 +2,17 @@
 
 use serde_json::json;
 
-use crate::command::context::CommandContext;
-use crate::command::error::{cannot, repeatable};
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::warn;
-use crate::command::protections::is_protected;
-use crate::command::question::ask;
-use crate::deploy::queries::{read_history, require};
 use skep_base::types::Code;
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::protected::ProtectedStack;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::{cannot, repeatable};
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::protections::is_protected;
+use skep_deploy::command::question::ask;
+use skep_deploy::queries::{read_history, require};
 
 /// Turns the protection of a stack on or off. Doing that twice is no error.
 pub fn set(context: &mut CommandContext, stack: &str, protects: bool) -> Result<(), Failure> {

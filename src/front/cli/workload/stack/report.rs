@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::deploy::mounts;
-use crate::deploy::observer::Observer;
-use crate::stack::{DeployPlan, MountRow, Step};
 use skep_base::types::Kind;
 use skep_base::types::object::Service;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::mounts;
+use skep_deploy::observer::Observer;
+use skep_deploy::stack::{DeployPlan, MountRow, Step};
 
 /// Prints a line for each step. With `--json` it prints an array of the steps at the end.
 #[derive(Default)]

@@ -3,15 +3,15 @@
 use serde_json::json;
 
 use super::{nodes, print_result};
-use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::warn;
 use skep_base::types::Code;
 use skep_base::types::workload::survey::{self, Query};
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::Absence;
 use skep_base::types::workload::wire::WorkloadWrite;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
 
 /// Accepts the loss that the volume's claim records. Without one, it accepts that the volume is gone or was emptied.
 pub fn run(context: &mut CommandContext, reference: &str) -> Result<(), Failure> {

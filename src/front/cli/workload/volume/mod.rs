@@ -15,15 +15,6 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::command::args::WriteArgs;
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::error::cannot;
-use crate::command::escape::clean;
-use crate::command::exit::{DONE, Ended, Failure};
-use crate::command::format::FormatArg;
-use crate::command::nodes::resolve_self;
-use crate::command::output::warn;
-use crate::command::question;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
@@ -36,6 +27,15 @@ use skep_base::types::workload::survey::Query;
 use skep_base::types::workload::volumes::{Claim, VolumeSummary, path_of, transfer};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, NodeId, Object, record};
+use skep_deploy::command::args::WriteArgs;
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::nodes::resolve_self;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::question;
 use skep_manager::volumes::holds::under_way;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -5,10 +5,6 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-use crate::command::backup_jobs::Runner;
-use crate::command::context::{CommandContext, unexpected};
-use crate::command::exit::Failure;
-use crate::command::nodes::resolve_self;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::bounded;
 use skep_base::sys::thread;
@@ -18,6 +14,10 @@ use skep_base::types::workload::stream::{Message, Request, VolumeAction};
 use skep_base::types::workload::volumes::transfer::{Action, Inspection, Plan, Subject};
 use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, is_name, path_name, path_of};
 use skep_base::types::{Code, Kind, NodeId, Object, Status};
+use skep_deploy::command::backup_jobs::Runner;
+use skep_deploy::command::context::{CommandContext, unexpected};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::nodes::resolve_self;
 use skep_manager::volumes::search::may_have_volumes;
 use skep_transport::client::{Dialer, of_manager};
 use skep_transport::stream::{self, Stream};

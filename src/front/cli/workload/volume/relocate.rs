@@ -12,13 +12,6 @@ use super::nodes::{Peer, locate, not_found, resolve_name, subject};
 use super::print_result;
 use super::replaced;
 use super::session::{Session, Upload, check_writers, listed};
-use crate::command::backup_jobs::{self, Runner, SHARE_DIRECTORY};
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::warn;
-use crate::command::question;
 use skep_base::types::workload::backup::order::{Job, Outcome};
 use skep_base::types::workload::stream::Message;
 use skep_base::types::workload::volumes::transfer::{
@@ -26,6 +19,13 @@ use skep_base::types::workload::volumes::transfer::{
 };
 use skep_base::types::workload::volumes::{Claim, path_of};
 use skep_base::types::{Code, Status};
+use skep_deploy::command::backup_jobs::{self, Runner, SHARE_DIRECTORY};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::question;
 use skep_transport::client::of_manager;
 use skep_transport::stream::{Stream, unexpected};
 

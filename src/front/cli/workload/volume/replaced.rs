@@ -6,14 +6,6 @@ use serde_json::{Value, json};
 
 use super::nodes::{Peer, ask_each, history, resolve_name, subject};
 use super::session::Session;
-use crate::command::backup_jobs::nodes;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::format::FormatArg;
-use crate::command::output::{warn, word};
-use crate::command::question;
 use skep_base::sys::order::Order as _;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::BackupState;
@@ -21,6 +13,14 @@ use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::volumes::transfer::{Action, COPY_LEVEL, Replaced, Retired, Step, Subject};
 use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX};
 use skep_base::types::{Code, Role, Timestamp};
+use skep_deploy::command::backup_jobs::nodes;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::output::{warn, word};
+use skep_deploy::command::question;
 
 /// Asks each node with an outdated copy to set it aside. No task uses such a copy, so a failure is only a warning.
 ///

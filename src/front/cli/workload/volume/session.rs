@@ -11,13 +11,6 @@ use std::time::Duration;
 
 use super::nodes::Peer;
 use crate::cli::workload::service::ports;
-use crate::command::context::CommandContext;
-use crate::command::error::CommandError;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::warn;
-use crate::command::progress::Progress;
-use crate::deploy::wait::{Goal, Target, WaitOptions, Waiter};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
@@ -30,6 +23,13 @@ use skep_base::types::workload::volumes::transfer::{
 };
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Status};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::CommandError;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::warn;
+use skep_deploy::command::progress::Progress;
+use skep_deploy::wait::{Goal, Target, WaitOptions, Waiter};
 use skep_manager::volumes::holds::under_way;
 use skep_manager::volumes::search::stop_command;
 use skep_transport::client::{ClientError, of_manager};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::target::{Found, Setup, Status, not_installed};
 use super::view::{Member, Seat, Swarm, activity};
-use crate::command::exit::{Failure, refusal};
 use crate::setup::is_newer;
 use skep_base::sys::order::Order as _;
 use skep_base::types::api::ReportedState;
 use skep_base::types::size::binary_size;
 use skep_base::types::{Index, NodeId};
+use skep_deploy::command::exit::{Failure, refusal};
 
 /// A machine that has answered.
 #[derive(Clone, Debug)]

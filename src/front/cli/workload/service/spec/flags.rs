@@ -7,15 +7,15 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::networks::{self, NetworkFlag};
-use crate::command::parse;
-use crate::syntax::mounts;
-use crate::syntax::ports::{self, Ports};
-use crate::syntax::values::{self, FileReference, Words};
 use skep_base::types::object::{
     CredentialSpec, FailureAction, GenericResource, Isolation, Mount, ResolutionMode, RestartCondition, ServiceMode,
     Ulimit, UpdateOrder,
 };
 use skep_base::types::workload::devices::Device;
+use skep_deploy::command::parse;
+use skep_deploy::syntax::mounts;
+use skep_deploy::syntax::ports::{self, Ports};
+use skep_deploy::syntax::values::{self, FileReference, Words};
 
 /// What `service create` takes.
 #[derive(Clone, Debug, Args)]

@@ -1,15 +1,15 @@
 //! Adapts a single service to the platforms and volumes of its new image, by the same rules as a deploy
-//! (`front::stack::images`).
+//! (`deploy::stack::images`).
 
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::stack::Swarm;
-use crate::stack::images::volumes::{self, Difference};
-use crate::stack::images::{KnownImages, image_of, placement};
 use skep_base::types::Code;
 use skep_base::types::object::{ContainerSpec, MountKind, Node, ServiceMode, ServiceSpec};
 use skep_base::types::workload::image::{IMAGE_LABEL, without_digest};
 use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::stack::Swarm;
+use skep_deploy::stack::images::volumes::{self, Difference};
+use skep_deploy::stack::images::{KnownImages, image_of, placement};
 use skep_manager::constraint::has_platform;
 
 /// Gives `spec` the platforms and the new volumes of its image, unless `old` has the same image. Returns warnings.

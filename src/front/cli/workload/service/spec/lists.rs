@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use super::flags::{Additions, Removals};
 use super::{container_of, edit, edit_access, routes};
-use crate::command::environment::{self, name_of};
-use crate::command::exit::Failure;
-use crate::syntax::ports::Ports;
-use crate::syntax::values::{self, FileReference};
 use skep_base::sys::order::Order as _;
 use skep_base::types::ObjectId;
 use skep_base::types::object::{
     ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement,
     ResourceRequirements, ResourceReservations, SecretReference, ServiceSpec,
 };
+use skep_deploy::command::environment::{self, name_of};
+use skep_deploy::command::exit::Failure;
+use skep_deploy::syntax::ports::Ports;
+use skep_deploy::syntax::values::{self, FileReference};
 use skep_manager::settings::limits;
 
 impl<const UPDATE: bool> Additions<UPDATE> {

@@ -18,10 +18,10 @@ mod warnings;
 
 pub use flags::{CreateFlags, UpdateFlags};
 
-use crate::command::exit::Failure;
 use skep_base::types::Code;
 use skep_base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use skep_base::types::workload::devices::HostAccess;
+use skep_deploy::command::exit::Failure;
 use skep_manager::settings::gaps::Gaps;
 use skep_manager::settings::limits;
 

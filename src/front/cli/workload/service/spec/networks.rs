@@ -1,11 +1,11 @@
 //! Parses and applies `--network`, `--network-add` and `--network-rm`. A flag has the name of a network, and a spec has
 //! its id.
 
-use crate::command::exit::Failure;
-use crate::syntax::values::{fields, pair};
 use skep_base::types::ObjectId;
 use skep_base::types::object::{NetworkAttachmentConfig, ServiceSpec};
 use skep_base::types::workload::network::BRIDGE_NETWORK;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::syntax::values::{fields, pair};
 use skep_manager::settings::warnings::BRIDGE_WITH_OTHERS;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::exit::Failure;
 use skep_base::types::Code;
 use skep_base::types::workload::https::route::{self, HttpRoute, syntax};
+use skep_deploy::command::exit::Failure;
 
 type Labels = BTreeMap<String, String>;
 

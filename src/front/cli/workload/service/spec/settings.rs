@@ -2,12 +2,12 @@
 
 use super::flags::{ContainerFlags, HealthFlags, ProcessFlags, SchedulingFlags, SettingFlags};
 use super::{container_of, edit, edit_access, invalid};
-use crate::command::exit::Failure;
-use crate::deploy::images::credentials;
 use skep_base::types::object::{
     ContainerSpec, Driver, EndpointSpec, HealthConfig, Placement, ResourceLimits, ResourceRequirements,
     ResourceReservations, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig,
 };
+use skep_deploy::command::exit::Failure;
+use skep_deploy::images::credentials;
 
 impl SettingFlags {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Failure> {

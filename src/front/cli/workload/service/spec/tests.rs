@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::cli::grammar::{Cli, Command};
 use crate::cli::workload::service::ServiceCommand;
-use crate::syntax::values;
+use skep_deploy::syntax::values;
 
 fn parse(line: &str) -> Result<ServiceCommand, String> {
     let words = shlex::split(&format!("skep service {line}")).unwrap();

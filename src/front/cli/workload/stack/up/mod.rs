@@ -1,6 +1,6 @@
 //! `skep up`: parses the command's arguments, and prints its output.
 //!
-//! The code that builds, pushes and deploys is in [`crate::deploy`].
+//! The code that builds, pushes and deploys is in [`skep_deploy`].
 
 mod view;
 
@@ -10,16 +10,16 @@ use clap::Args;
 
 use self::view::UpView;
 use super::args::pull_policy;
-use crate::command::args::Common;
-use crate::command::error::CommandError;
-use crate::command::exit::Exit;
-use crate::command::output::Output;
-use crate::deploy::images::build::BuildOptions;
-use crate::deploy::options::RolloutOptions;
-use crate::deploy::prepare::{self, Prepared, UpOptions};
-use crate::deploy::project::files::FileOptions;
-use crate::deploy::wait::WaitOptions;
-use crate::deploy::{rollout, unloaded};
+use skep_deploy::command::args::Common;
+use skep_deploy::command::error::CommandError;
+use skep_deploy::command::exit::Exit;
+use skep_deploy::command::output::Output;
+use skep_deploy::images::build::BuildOptions;
+use skep_deploy::options::RolloutOptions;
+use skep_deploy::prepare::{self, Prepared, UpOptions};
+use skep_deploy::project::files::FileOptions;
+use skep_deploy::wait::WaitOptions;
+use skep_deploy::{rollout, unloaded};
 
 #[derive(Clone, Debug, Args)]
 pub struct UpArgs {

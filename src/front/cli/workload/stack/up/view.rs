@@ -7,22 +7,22 @@ use serde_json::{Value, json};
 
 use super::UpArgs;
 use crate::cli::workload::service::{ports, sites};
-use crate::command::context::CommandContext;
-use crate::command::error::CommandError;
-use crate::command::escape::clean;
-use crate::command::exit::Failure;
-use crate::command::output::{tell, warn};
-use crate::command::outside;
-use crate::command::progress::Board;
-use crate::deploy::mounts;
-use crate::deploy::observer::Observer;
-use crate::deploy::wait::{Target, Waiter};
-use crate::stack::{Action, Change, DeployPlan, MountRow, Stack, Step, Warnings, stack_labels};
 use skep_base::types::Kind;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::RouteStatus;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::CommandError;
+use skep_deploy::command::escape::clean;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::outside;
+use skep_deploy::command::progress::Board;
+use skep_deploy::mounts;
+use skep_deploy::observer::Observer;
+use skep_deploy::stack::{Action, Change, DeployPlan, MountRow, Stack, Step, Warnings, stack_labels};
+use skep_deploy::wait::{Target, Waiter};
 
 /// Shows the deploy of `skep up`. The progress lines (`board`) are on the terminal only while the deploy waits for
 /// services. At any other time the deploy can print warnings without disturbing them.

@@ -10,10 +10,6 @@ use super::super::replaced;
 use super::super::session::{Session, StagedData, check_writers, listed};
 use super::loading::Loading;
 use super::{dump, job};
-use crate::command::backup_jobs::nodes;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::Failure;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::short_duration;
 use skep_base::types::size::binary_size;
@@ -23,6 +19,10 @@ use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::volumes::transfer::{Action, Intent, Plan, RELOAD_LEVEL, Staging, Subject};
 use skep_base::types::workload::volumes::{Claim, path_of};
 use skep_base::types::{Code, NodeId, Timestamp};
+use skep_deploy::command::backup_jobs::nodes;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::Failure;
 
 /// The claims that are restored together on one node.
 pub struct Group {

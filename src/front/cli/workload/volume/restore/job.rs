@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::super::nodes::Peer;
 use super::super::session::{Session, StagedData};
-use crate::command::backup_jobs::{OpenJob, describe_progress, failure_on};
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
 use skep_base::types::Status;
 use skep_base::types::workload::backup::order::{Event, Job, Outcome, Progress, Reply};
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::{BackupState, Cause, Fault};
+use skep_deploy::command::backup_jobs::{OpenJob, describe_progress, failure_on};
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
 use skep_transport::stream::unexpected;
 
 /// Runs a [`Job::Restore`] until the node has staged the backup. Dropping the result makes the node delete the staged

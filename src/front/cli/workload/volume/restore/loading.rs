@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use super::dump::change;
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::command::steps::milliseconds;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
 use skep_base::types::Timestamp;
 use skep_base::types::workload::volumes::transfer::RELOAD_LEVEL;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::steps::milliseconds;
 
 /// Renews `BackupState::loading_until` of some volumes, until it is dropped.
 pub struct Loading {

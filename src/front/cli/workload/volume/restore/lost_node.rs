@@ -8,13 +8,13 @@ use super::group::Group;
 use super::pick::Moment;
 use super::sets::{self, ReplicaSet};
 use super::{RestoreArgs, Siblings, confirm, install, prepare, start};
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::Failure;
 use skep_base::types::Code;
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::volumes::paths::quoted;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::Failure;
 
 pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<(), Failure> {
     if let Some(Moment::Id(_)) = args.at {

@@ -28,17 +28,17 @@ use self::sets::ReplicaSet;
 use super::nodes::{Peer, ask_each, claim_of, history, resolve_name, subject};
 use super::print_result;
 use super::session::{Session, listed};
-use crate::command::backup_jobs::failure_on;
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::Failure;
-use crate::command::question;
 use skep_base::sys::order::Order as _;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, Standby};
 use skep_base::types::workload::volumes::is_name;
 use skep_base::types::workload::volumes::transfer::{Action, Inspection, Intent};
 use skep_base::types::{Code, NodeId};
+use skep_deploy::command::backup_jobs::failure_on;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::question;
 use skep_manager::backup::not_enabled;
 
 #[derive(Clone, Debug, Args)]

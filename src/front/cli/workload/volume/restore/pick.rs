@@ -5,11 +5,11 @@
 
 use std::str::FromStr;
 
-use crate::syntax::values::time_ns;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
 use skep_base::types::workload::backup::repository::GoodCopy;
+use skep_deploy::syntax::values::time_ns;
 
 /// The value of `--at`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,15 +8,15 @@ use super::super::session::Session;
 use super::group::Group;
 use super::pick::{self, Moment};
 use super::{RestoreArgs, Siblings, confirm, install, prepare};
-use crate::command::context::CommandContext;
-use crate::command::error::cannot;
-use crate::command::exit::Failure;
-use crate::deploy::start_stop::set_stopped;
 use skep_base::types::Code;
 use skep_base::types::api::Filter;
 use skep_base::types::labels::STOPPED;
 use skep_base::types::object::Service;
 use skep_base::types::workload::volumes::paths::quoted;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::cannot;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::start_stop::set_stopped;
 use skep_manager::volumes::{replicas, slots};
 
 /// A service whose replicas copy each other's data.

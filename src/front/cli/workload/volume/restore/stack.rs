@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::session::{Session, StagedData};
 use super::group::{Group, Mode};
 use super::{dump, find_target};
-use crate::command::context::CommandContext;
-use crate::command::exit::Failure;
-use crate::deploy::data_rollback::DataRestore;
 use skep_base::types::Code;
 use skep_base::types::workload::backup::deploy::DeployBackup;
 use skep_base::types::workload::volumes::transfer::Intent;
+use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::data_rollback::DataRestore;
 
 /// The restore of all volumes and paths of one stack.
 pub struct StackRestore {

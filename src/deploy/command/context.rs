@@ -137,7 +137,7 @@ impl CommandContext {
     }
 
     /// Returns whether all managers have this feature level. The connected manager alone may be newer than its leader.
-    pub(crate) fn swarm_has_level(&mut self, level: u32) -> Result<bool, ClientError> {
+    pub fn swarm_has_level(&mut self, level: u32) -> Result<bool, ClientError> {
         let has_level = |object| matches!(object, Object::Cluster(cluster) if cluster.feature_level >= level);
         let clusters = self.client.list_as(Kind::Cluster, &Filter::default(), self.stale, self.timeout, has_level)?;
         Ok(clusters.contains(&true))

@@ -51,7 +51,7 @@ pub struct DeployPlan {
     /// Whether the plan is that of a deployer, who may not read the state of backups.
     pub(crate) is_of_deployer: bool,
     /// Whether the deploy can succeed only if an unfinished restore loads its dump meanwhile.
-    pub(crate) awaits_dump: bool,
+    pub awaits_dump: bool,
     /// The ids of the stack's networks that exist, by name.
     pub(super) networks: BTreeMap<String, ObjectId>,
 }

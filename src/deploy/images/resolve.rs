@@ -6,7 +6,7 @@ use super::pin;
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
 use crate::command::output::warn;
-use crate::deploy::queries::{services_of, swarm};
+use crate::queries::{services_of, swarm};
 use crate::stack::images::{PullPolicy, image_of};
 use crate::stack::{IMAGE_LABEL, Stack};
 use skep_base::types::object::ServiceSpec;

@@ -62,7 +62,7 @@ pub fn no_history(stack: &str) -> Failure {
         .with_hint("`skep stack ls` lists the stacks; a history begins with the next `skep stack deploy`")
 }
 
-/// Lends the command's connection to the planner of `front::stack`.
+/// Lends the command's connection to the planner of `stack`.
 pub fn swarm(context: &mut CommandContext) -> Swarm<'_> {
     Swarm { client: &mut context.client, timeout: context.timeout }
 }

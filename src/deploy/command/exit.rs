@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use super::escape::clean;
+use skep_base::types::start::{StartError, StartFailure};
 use skep_base::types::workload::legacy::refusals::RefusalCause;
 use skep_base::types::{Code, Status};
 use skep_transport::client::{ClientError, WriteId};
@@ -182,6 +183,18 @@ impl From<Status> for Failure {
                 .with_hint("upgrade every manager, one at a time; `skep members` lists them");
         }
         Self::refused(status.code, status.message).with_hint(status.hint)
+    }
+}
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        let (exit, code) = match error.failure {
+            StartFailure::Internal => (Exit::Internal, Code::Internal.name()),
+            StartFailure::Refused => (Exit::Refused, Code::FailedPrecondition.name()),
+            StartFailure::Unavailable => (Exit::Unavailable, Code::Unavailable.name()),
+            StartFailure::Damaged => (Exit::Damaged, DATA_LOSS),
+        };
+        Self { attempted: error.what, code, message: error.why, hint: error.hint, exit, change: None }
     }
 }
 

@@ -259,7 +259,7 @@ impl Files for Disk {
     }
 }
 
-/// Converts the failure to read a file into the error type of `front::stack`.
+/// Converts the failure to read a file into the error type of `stack`.
 fn status(failure: Failure) -> Status {
     // Replace the hint for an unreadable file. The original hint is meant for paths on the command line.
     let is_unreadable = failure.code == Code::Internal.name();

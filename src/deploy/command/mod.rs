@@ -64,7 +64,7 @@ pub mod pinned;
 pub mod placement;
 pub mod port_warnings;
 pub mod progress;
-pub(crate) mod protections;
+pub mod protections;
 pub mod question;
 pub mod remote;
 pub mod several;

@@ -1,4 +1,6 @@
-//! Deploys: the engine of `skep up`, `stack deploy`, `stack rollback`, `stack rm`, `stack stop` and `stack start`.
+//! Deploys: Compose files, and the engine of `skep up`, `stack deploy`, `stack rollback`, `stack rm`, `stack stop` and
+//! `stack start`. The crate is part of the client, and knows nothing of a node's code. It also holds `command`, because a
+//! deploy connects, asks and fails as every other command does.
 //!
 //! A deploy runs in the client. The swarm sees only ordinary writes, and a lease that keeps other commands away from
 //! the stack. The leader records a revision when the lease ends (`manager::revisions`).
@@ -15,7 +17,7 @@
 //! What callers may rely on:
 //!
 //! - Options are plain structs. Nothing here knows the grammar of the command line.
-//! - The result of a command goes to its [`observer::Observer`], which prints it. This folder itself writes only to
+//! - The result of a command goes to its [`observer::Observer`], which prints it. The engine itself writes only to
 //!   standard error: warnings, questions and progress.
 //! - A dry run takes no lease, pushes no image and writes no object.
 //! - The writes are not one transaction. After a failure or an interruption, the same command does what is left.
@@ -31,13 +33,16 @@
 //!   Before that it judges what `skep up` has written, and undoes it if it fails (`manager::finisher`).
 //! - A deploy is rolled back only if it has failed, and not if the command has merely lost its manager.
 //!
-//! Not here: what a Compose file means and how it differs from the swarm (`front::stack`), whether a deploy is good
+//! Not here: what a Compose file means and how it differs from the swarm (`stack`), whether a deploy is good
 //! (`manager::verdict`), and flags and tables (`front::cli`).
 //!
 //! A part may import only from parts above it.
 //!
 //! | part | charter |
 //! |---|---|
+//! | `syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags, filters and stack files |
+//! | `stack` | Compose files: reading, merging and checking them, and planning the writes that deploy them |
+//! | `command` | what all commands share: flags, the connection, input, output, exit codes |
 //! | `queries` | reads the services, the tasks and the history of a stack |
 //! | `variables` | reads and changes the variables that the swarm keeps for a stack |
 //! | `wait` | waits until services have converged; the commands about services and volumes use it too |
@@ -65,8 +70,12 @@
 //! | `start_stop` | stops and starts the services of a stack |
 //! | `data_rollback` | returns a stack to an earlier revision with its data |
 
+#[macro_use]
+extern crate skep_base;
+
 pub mod apply;
 mod backups;
+pub mod command;
 pub mod data_rollback;
 pub mod git;
 pub mod images;
@@ -85,7 +94,9 @@ pub mod rollback;
 pub mod rollout;
 mod saving;
 pub mod sites;
+pub mod stack;
 pub mod start_stop;
+pub mod syntax;
 pub mod tools;
 pub mod unloaded;
 mod untouched;

@@ -20,7 +20,7 @@ use skep_transport::client::ClientError;
 
 /// How far the command line has agreed to the losses.
 #[derive(Clone, Copy)]
-pub(crate) enum Consent<'a> {
+pub enum Consent<'a> {
     /// Nobody is asked, as with `--yes` or in a dry run.
     Given,
     /// The flags name the change. A person is still asked, and a script goes on.
@@ -34,7 +34,7 @@ pub(crate) enum Consent<'a> {
 impl<'a> Consent<'a> {
     /// Returns the consent to a change of `stack`, or of a service outside any stack. `otherwise` applies if the command
     /// has no `--yes`, and the stack is not protected.
-    pub(crate) fn of(
+    pub fn of(
         context: &mut CommandContext,
         stack: Option<&str>,
         assumes_yes: bool,
@@ -49,7 +49,7 @@ impl<'a> Consent<'a> {
 }
 
 /// Returns the names of the protected stacks that the user may see. An older swarm has none.
-pub(crate) fn protected_stacks(context: &mut CommandContext) -> Result<Vec<String>, ClientError> {
+pub fn protected_stacks(context: &mut CommandContext) -> Result<Vec<String>, ClientError> {
     if !context.swarm_has_level(ProtectedStack::FEATURE_LEVEL)? {
         return Ok(Vec::new());
     }
@@ -57,17 +57,12 @@ pub(crate) fn protected_stacks(context: &mut CommandContext) -> Result<Vec<Strin
     Ok(records.into_iter().map(|record| record.value.stack).collect())
 }
 
-pub(crate) fn is_protected(context: &mut CommandContext, stack: &str) -> Result<bool, ClientError> {
+pub fn is_protected(context: &mut CommandContext, stack: &str) -> Result<bool, ClientError> {
     Ok(protected_stacks(context)?.iter().any(|name| name == stack))
 }
 
 /// Asks before a command does `verb` to services of the `protected` stacks. A tool of `skep service run` is exempt.
-pub(crate) fn confirm_services(
-    json: bool,
-    verb: &str,
-    services: &[ServiceSpec],
-    protected: &[String],
-) -> Result<(), Failure> {
+pub fn confirm_services(json: bool, verb: &str, services: &[ServiceSpec], protected: &[String]) -> Result<(), Failure> {
     for stack in protected {
         let is_guarded =
             |spec: &&ServiceSpec| spec.annotations.labels.get(NAMESPACE_LABEL) == Some(stack) && !is_run_only(spec);
@@ -83,18 +78,13 @@ pub(crate) fn confirm_services(
 }
 
 /// Calls [`confirm_losses`] for the protections that routes lose.
-pub(crate) fn confirm(
-    json: bool,
-    lost: &[protection::Loss],
-    question: &str,
-    consent: Consent<'_>,
-) -> Result<(), Status> {
+pub fn confirm(json: bool, lost: &[protection::Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
     let losses: Vec<Loss> = lost.iter().map(Loss::from).collect();
     confirm_losses(json, &losses, question, consent)
 }
 
 /// Warns of the losses, and returns whether the command may go on. `question` is put to a person.
-pub(crate) fn confirm_losses(json: bool, losses: &[Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
+pub fn confirm_losses(json: bool, losses: &[Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
     let is_person = !json && stdin().is_terminal() && stderr().is_terminal();
     let to_confirm: Vec<&Loss> = losses.iter().filter(|loss| needs_answer(loss.kind, consent, is_person)).collect();
     let Some(first) = to_confirm.first() else {

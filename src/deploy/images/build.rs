@@ -12,7 +12,7 @@ use crate::command::exit::Failure;
 use crate::command::heartbeat;
 use crate::command::output::{tell, tell_json, warn};
 use crate::command::progress::Board;
-use crate::deploy::queries::{read_history, services_of, swarm};
+use crate::queries::{read_history, services_of, swarm};
 use crate::stack::images::{Declared, image_of};
 use crate::stack::{BuildSecret, BuiltImage, Stack};
 use skep_base::image::platform::Platform;

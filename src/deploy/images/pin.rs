@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::command::context::CommandContext;
 use crate::command::exit::{Failure, refusal};
-use crate::deploy::queries::swarm;
+use crate::queries::swarm;
 use crate::stack::images::lookup::NAMES_AT_ONCE;
 use skep_base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use skep_base::types::workload::image::{added_digest, is_pinned, pinned};
