@@ -9,10 +9,10 @@
 SECTIONS {
     /* Every start but that of a shim runs this code, which builds the grammar and reads the command line. */
     .text.grammar : {
-        *(.text.*12clap_builder* .text.*3cli4main* .text.*3cli8dispatch* .text.*3cli9this_node* .text.*3cli7grammar*)
-        *(.text.*3cli6review* .text.*3cli4keys* .text.*3cli4help6common* .text.*7service4args* .text.*5users4role*)
+        *(.text.*12clap_builder* .text.*8skep_cli4main* .text.*8skep_cli8dispatch* .text.*8skep_cli9this_node* .text.*8skep_cli7grammar*)
+        *(.text.*8skep_cli6review* .text.*8skep_cli4keys* .text.*8skep_cli4help6common* .text.*7service4args* .text.*5users4role*)
         *(.text.*7silence5kinds* .text.*9receivers7formats* .text.*9receivers7impacts* .text.*10docker_api6server*)
-        *(.text.*10skep_front7helpers*)
+        *(.text.*11skep_daemon7helpers*)
     }
     /* B-trees run this code only when they shrink from more than one node, and sorts only for more than 20 items. */
     .text.large : {
@@ -33,8 +33,8 @@ SECTIONS {
     }
     /* A node without the optional features never runs this code. */
     .text.optional : {
-        *(.text.*3cli* .text.*10skep_front7install* .text.*10skep_front3web*)
-        *(.text.*10skep_front6doctor* .text.*10docker_api* .text.*12docker_model* .text.*7command6format* .text.*7command5steps*)
+        *(.text.*8skep_cli* .text.*11skep_daemon7install* .text.*11skep_daemon3web*)
+        *(.text.*11skep_daemon6doctor* .text.*10docker_api* .text.*12docker_model* .text.*7command6format* .text.*7command5steps*)
         *(.text.*11skep_deploy*)
         *(.text.*11skep_worker6backup* .text.*6restic* .text.*9skep_node8recovery* .text.*12skep_manager5users* .text.*12certificates4acme*)
         *(.text.*6docker8networks* .text.*6docker4task* .text.*4data8transfer* .text.*7network7sandbox* .text.*3dns4zone*)

@@ -3,12 +3,12 @@
 //! The crates of skep make more public than this, because they use each other. A module that has such items lists its exports
 //! by name. `scripts/record-api --unreleased` fails if an item gets out through a module that is exported whole.
 
+pub use skep_cli as cli;
 pub use skep_consensus::apply;
 pub use skep_consensus::backup;
 pub use skep_consensus::raft;
-pub use skep_front::cli;
 #[cfg(node)]
-pub use skep_front::{Server, ServerOptions, run_helper_if_asked};
+pub use skep_daemon::{Server, ServerOptions, run_helper_if_asked};
 pub use skep_manager::ca;
 pub use skep_manager::term;
 #[cfg(node)]

@@ -93,7 +93,8 @@
 //! | `skep-worker` | runs tasks, with their networks, images and volumes; knows nothing of `skep-manager` |
 //! | `skep-node` | wires all of it: start, leader term, shutdown order |
 //! | `skep-deploy` | Compose files, the engine of deploys, and what all commands share; knows nothing of a node |
-//! | `skep-front` | the command line, the daemon and its installer, the Docker API and the status page |
+//! | `skep-daemon` | `skep run` with its Docker API and status page, the installer, and the checks of `doctor` |
+//! | `skep-cli` | the grammar of the command line, and the commands that operate a swarm |
 //! | `skep-simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 //!
 //! The code of a node is behind `cfg(node)`, which `scripts/build.rs` sets for Linux. A build for macOS, or one with

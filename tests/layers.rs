@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 /// The crates whose table binds their tests too.
-const CRATES: &[&str] = &["base", "consensus", "transport", "manager", "worker", "deploy", "front"];
+const CRATES: &[&str] = &["base", "consensus", "transport", "manager", "worker", "deploy", "daemon"];
 
 /// The other modules that have a table.
 const LAYERED: &[&str] = &[
@@ -31,32 +31,45 @@ const LAYERED: &[&str] = &[
     "worker/container",
     "deploy/command",
     "deploy/images",
-    "front/cli",
-    "front/setup",
-    "front/daemon",
-    "front/cli/workload",
-    "front/cli/recovery",
-    "front/cli/swarm",
-    "front/cli/swarm/backup",
+    "daemon/setup",
+    "cli",
+    "cli/workload",
+    "cli/recovery",
+    "cli/swarm",
+    "cli/swarm/backup",
 ];
 
-/// The modules of `front` that need a node's code or work on its files. The rest of `front` is the client.
+/// The crates of which the client has a part.
+const MIXED_CRATES: &[&str] = &["daemon", "cli"];
+
+/// The modules of those crates that need a node's code or work on its files. The rest is the client.
 const NODE_SIDE: &[&str] = &[
-    "front/daemon",
-    "front/docker_api",
-    "front/doctor",
-    "front/helpers",
-    "front/install",
-    "front/web/server",
-    "front/web/visitors",
-    "front/cli/bench",
-    "front/cli/fuzz",
-    "front/cli/recovery",
-    "front/cli/this_node",
+    "daemon/advertise",
+    "daemon/dial_stdio",
+    "daemon/docker_api",
+    "daemon/docker_socket",
+    "daemon/doctor",
+    "daemon/executors",
+    "daemon/helpers",
+    "daemon/install",
+    "daemon/lifecycle",
+    "daemon/logger",
+    "daemon/notify",
+    "daemon/run",
+    "daemon/server",
+    "daemon/shim",
+    "daemon/socket_links",
+    "daemon/start",
+    "daemon/web/server",
+    "daemon/web/visitors",
+    "cli/bench",
+    "cli/fuzz",
+    "cli/recovery",
+    "cli/this_node",
 ];
 
 /// The files that name both sides: one calls every command, and the others have exports.
-const BOTH_SIDES: &[&str] = &["front/cli/mod.rs", "front/lib.rs", "front/web/mod.rs"];
+const BOTH_SIDES: &[&str] = &["cli/lib.rs", "daemon/lib.rs", "daemon/web/mod.rs"];
 
 /// A path that begins with the folder of its crate, such as `["consensus", "raft"]`.
 type ModulePath = Vec<String>;
@@ -222,10 +235,19 @@ fn a_worker_names_nothing_of_a_manager() {
     }
 }
 
+/// The client has all of that crate, and Cargo can compile it beside the worker.
+#[test]
+fn a_deploy_names_nothing_of_a_node() {
+    let manifest = fs::read_to_string(src().join("deploy/Cargo.toml")).unwrap();
+    for other in ["skep-worker", "skep-node"] {
+        assert!(!manifest.contains(other), "what deploys and nodes share belongs in src/base");
+    }
+}
+
 /// Cargo leaves the features of dev-dependencies out of a build of the binary.
 #[test]
 fn only_tests_turn_on_the_helpers_for_tests() {
-    for folder in CRATES.iter().chain(&["node", "simulation", ".."]) {
+    for folder in CRATES.iter().chain(&["node", "cli", "simulation", ".."]) {
         let manifest = fs::read_to_string(src().join(folder).join("Cargo.toml")).unwrap();
         for table in manifest.split("\n[").filter(|table| !table.starts_with("dev-dependencies]")) {
             assert!(!table.contains("testing\""), "src/{folder}/Cargo.toml turns on `testing` in [{table}");
@@ -238,8 +260,9 @@ fn only_tests_turn_on_the_helpers_for_tests() {
 fn the_client_names_nothing_of_a_node() {
     let node_code: Vec<_> = ["worker", "node"].iter().chain(NODE_SIDE).map(|module| split(module)).collect();
     let is_node_code = |path: &ModulePath| node_code.iter().any(|module| path.starts_with(module));
-    check("move what a client needs to src/base, src/transport, src/deploy or src/front/setup", |source| {
-        let is_client = source.module[0] == "front" && !is_node_code(&source.module);
+    check("move what a client needs to src/base, src/transport, src/deploy or src/daemon/setup", |source| {
+        let is_client = source.module.first().is_some_and(|name| MIXED_CRATES.contains(&name.as_str()))
+            && !is_node_code(&source.module);
         if !is_client || BOTH_SIDES.contains(&source.file.as_str()) {
             return Vec::new();
         }

@@ -58,6 +58,6 @@ jobs:
         run: |
           . scripts/lib.sh
           export_protoc
-          cargo test --locked --lib -p skep-front
+          cargo test --locked --lib -p skep-deploy -p skep-daemon -p skep-cli
           cargo test --locked --lib -p skep-transport -- client:: stream::
           cargo test --locked --lib -p skep-base -- sys:: image::

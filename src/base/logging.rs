@@ -43,18 +43,18 @@ pub fn target(module_path: &str) -> String {
 }
 
 /// The crates that were one module in a release. Their targets keep the name of that module.
-const NAMED_CRATES: &[&str] = &["deploy", "node"];
+const NAMED_CRATES: &[&str] = &["cli", "deploy", "node"];
 
 /// The modules that log and have moved since a release, each with its released target.
 const MOVED: &[(&str, &str)] = &[
     ("consensus::wal::preallocate", "wal::ahead"),
-    ("front::daemon::advertise", "cli::advertise"),
-    ("front::daemon::docker_socket", "cli::docker_socket"),
-    ("front::daemon::notify", "cli::notify"),
-    ("front::daemon::run", "cli::run"),
-    ("front::daemon::server", "cli::shim"),
-    ("front::daemon::socket_links", "cli::socket_links"),
-    ("front::doctor::facts", "cli::doctor::facts"),
+    ("daemon::advertise", "cli::advertise"),
+    ("daemon::docker_socket", "cli::docker_socket"),
+    ("daemon::doctor::facts", "cli::doctor::facts"),
+    ("daemon::notify", "cli::notify"),
+    ("daemon::run", "cli::run"),
+    ("daemon::server", "cli::shim"),
+    ("daemon::socket_links", "cli::socket_links"),
     ("manager::ca::gc", "ca::janitor"),
     ("node::common::startup_server", "node::lobby"),
     ("node::common::stop", "node::stop"),

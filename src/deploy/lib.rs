@@ -34,7 +34,7 @@
 //! - A deploy is rolled back only if it has failed, and not if the command has merely lost its manager.
 //!
 //! Not here: what a Compose file means and how it differs from the swarm (`stack`), whether a deploy is good
-//! (`manager::verdict`), and flags and tables (`front::cli`).
+//! (`manager::verdict`), and flags and tables (`skep-cli`).
 //!
 //! A part may import only from parts above it.
 //!

@@ -1,6 +1,6 @@
 //! What a command knows of the firewall of its own machine.
 //!
-//! Only a node has the code that runs ufw or firewalld (`front::install::firewall`). A command reaches that code through
+//! Only a node has the code that runs ufw or firewalld (`daemon::install::firewall`). A command reaches that code through
 //! [`LocalFirewall`], so that it compiles without it.
 
 use std::collections::BTreeSet;
