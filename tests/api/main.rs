@@ -34,3 +34,6 @@ mod release_490d203e;
 
 #[rustfmt::skip]
 mod release_8d9152fc;
+
+#[rustfmt::skip]
+mod release_98c38cb4;

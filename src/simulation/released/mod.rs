@@ -18,7 +18,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
-const RELEASES: [&str; 3] = ["0.3.0", "0.4.0", "0.5.0"];
+const RELEASES: [&str; 4] = ["0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 /// These releases have records, contexts, a history of events and backup repositories.
 const RELEASES_FROM_LEVEL_5: &[&str] = RELEASES.split_at(1).1;
 
