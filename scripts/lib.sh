@@ -73,6 +73,9 @@ debian_mirror() {
 
 ## The binary
 
+# Up to 0.6.0 the debug build had a twin with this name.
+[ "${SKEP_PROFILE:-}" != fast ] || SKEP_PROFILE=debug
+
 # sha256 [FILE...]: `sha256sum`, which an older macOS lacks.
 sha256() {
     if command -v sha256sum >/dev/null; then sha256sum "$@"; else shasum -a 256 "$@"; fi
@@ -98,16 +101,21 @@ skep_path() { echo "${SKEP_BIN:-$target_dir/${SKEP_PROFILE:-$1}/skep}"; }
 # build_skep DEFAULT-PROFILE: builds SKEP_PROFILE (debug, or a profile of Cargo.toml) unless SKEP_BIN is set. Then exports the binary's
 # absolute path as SKEP_BIN, so that child scripts use the same binary.
 build_skep() {
-    local profile=${SKEP_PROFILE:-$1} path
+    local profile=${SKEP_PROFILE:-$1} path options
     path=$(skep_path "$1")
     if [ -n "${SKEP_BIN:-}" ]; then
         [ -x "$path" ] || die "SKEP_BIN=$path is not an executable"
     else
         command -v cargo >/dev/null || die "cargo is not installed" "install Rust 1.88 or newer, see https://rustup.rs"
         command -v cc >/dev/null || die "no C compiler is installed" "apt-get install gcc libc6-dev"
-        [ -x "$path" ] || echo "building skep ($profile): the first time takes a few minutes"
-        [ "$profile" != debug ] || profile=dev
-        cargo build --locked --quiet --bin skep --manifest-path "$root/Cargo.toml" --profile "$profile"
+        # Naming any test makes Cargo turn on the features that the tests use, so scripts/check can reuse all of this build.
+        if [ "$profile" = debug ]; then options=(--test layers); else options=(--profile "$profile"); fi
+        if [ -x "$path" ]; then
+            options+=(--quiet)
+        else
+            say "building skep ($profile): the first time takes several minutes; SKEP_BIN names a binary to use instead"
+        fi
+        cargo build --locked --bin skep --manifest-path "$root/Cargo.toml" "${options[@]}"
     fi
     SKEP_BIN=$(realpath -s "$path")
     export SKEP_BIN
