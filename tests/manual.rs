@@ -11,9 +11,9 @@ const WORD_BUDGETS: &[(&str, usize)] = &[
     ("README.md", 700),
     ("docs/SUMMARY.md", 300),
     ("docs/start", 5_300),
-    ("docs/guides", 17_600),
-    ("docs/reference", 42_300),
-    ("docs/internals", 9_200),
+    ("docs/guides", 17_650),
+    ("docs/reference", 42_150),
+    ("docs/internals", 9_300),
     ("docs/releases", 4_600),
 ];
 
