@@ -37,6 +37,7 @@ impl ExecutorArgs {
         node.task_port_clients = self.task_ports_allow.clone();
         node.task_ports = self.task_ports.clone();
         node.tunnel_port = self.tunnel_port;
+        node.boots_alone = self.boot_alone == Some(true);
         node.is_installed = data_dir == Path::new(SYSTEM_DATA_DIR);
         node.streams = StreamOptions { refuses_exec: self.no_exec, ..StreamOptions::default() };
         let is_engine_named =

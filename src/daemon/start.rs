@@ -2,9 +2,13 @@
 
 use std::path::PathBuf;
 
+use zeroize::Zeroizing;
+
 use super::run;
 use super::server::Server;
 use crate::setup::run_args::RunArgs;
+use skep_base::pki::seal::{DataKey, SALT_BYTES};
+use skep_base::sys::error::describe;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::exit::{Ended, Failure};
 use skep_deploy::command::output::warn;
@@ -28,8 +32,28 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         options.docker_socket.clone_from(&args.docker_socket);
         options.node.site = site(args, &config)?;
         options.node.is_advertise_guessed = args.advertise.is_none();
+        if options.node.boots_alone {
+            options.node.boot_key = boot_key()?;
+        }
         Ok(server.insert(Server::start_waiting(config, options, Some(while_waiting))?).node.clone())
     })
+}
+
+/// Returns the key from the service manager's credential, if the unit has that (systemd.exec(5), `LoadCredentialEncrypted=`).
+fn boot_key() -> Result<Option<DataKey>, Failure> {
+    let Some(dir) = std::env::var_os("CREDENTIALS_DIRECTORY") else { return Ok(None) };
+    let path = PathBuf::from(dir).join(BOOT_KEY_CREDENTIAL);
+    let secret = match std::fs::read(&path) {
+        Ok(secret) => Zeroizing::new(secret),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(Failure::internal(format!("cannot read {}: {}", path.display(), describe(&error)))),
+    };
+    if secret.len() < SHORTEST_BOOT_KEY_BYTES {
+        let why = format!("the credential {BOOT_KEY_CREDENTIAL} has fewer than {SHORTEST_BOOT_KEY_BYTES} bytes");
+        return Err(Failure::usage(why).with_hint("make it from `head -c 32 /dev/urandom`"));
+    }
+    // The secret is random, so one round is enough.
+    Ok(Some(DataKey::from_passphrase(&secret, &[0; SALT_BYTES], 1)))
 }
 
 fn site(args: &RunArgs, config: &Config) -> Result<Site, Failure> {
@@ -44,3 +68,6 @@ fn status_page(args: &RunArgs, config: &Config) -> Result<Pages, Failure> {
     crate::web::start(&socket, args.executors.task_ports_allow.clone())
         .map_err(|error| Failure::internal(format!("cannot start the status page: {error}")))
 }
+
+const BOOT_KEY_CREDENTIAL: &str = "skep-boot-key";
+const SHORTEST_BOOT_KEY_BYTES: usize = 16;

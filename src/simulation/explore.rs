@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::check::{is_refused, replaces_nothing, updates_have_ended};
+use super::node::{BOOT_WAIT_MS, Power};
 use super::spec::{GIB, Program, SERVE, Spec};
 use super::world::{DOWN_AFTER_MS, World};
 use skep_base::types::Kind;
@@ -188,6 +189,34 @@ fn crash_without_leader(world: &mut World, number: usize) {
     world.run(span_ms);
 }
 
+/// Boots a node with or without a leader, or cuts its power between two of its next effects.
+fn random_boot(world: &mut World) {
+    let number = 1 + world.random.below(NODES) as usize;
+    let span_ms = pick(world, &[3000, BOOT_WAIT_MS + 10, 12_000, DOWN_AFTER_MS + 5000]);
+    match world.random.below(5) {
+        0 => world.reboot(number),
+        1 => {
+            world.change_leader(span_ms);
+            world.reboot(number);
+        }
+        2 => {
+            world.cut(number);
+            world.reboot(number);
+        }
+        _ => {
+            world.node(number).power = Power::OffAfter(world.random.below(6));
+            let victim = world.node(number).live().next().map(|process| process.task.id);
+            if let Some(task) = victim {
+                world.node(number).kill(task);
+            }
+        }
+    }
+    world.run(span_ms);
+    if world.random.below(2) == 0 {
+        world.reconnect(number);
+    }
+}
+
 /// Separates a node from the managers, in one direction or in both.
 fn partition(world: &mut World, number: usize) {
     let faults: [fn(&mut World, usize); 4] = [World::cut, World::cut_incoming, World::cut_outgoing, World::freeze];
@@ -214,8 +243,8 @@ fn passing_troubles(world: &mut World) {
     }
 }
 
-/// Returns how many tasks were restarted in place.
-fn explore(seed: u64) -> u64 {
+/// Returns how many tasks were restarted in place, or with `boots_alone` how many have resumed after a boot.
+fn explore(seed: u64, boots_alone: bool) -> u64 {
     let mut world = World::new(seed, NODES.into());
     let history = WorkloadWrite::UpdateCluster {
         heartbeat_period_ms: None,
@@ -229,6 +258,9 @@ fn explore(seed: u64) -> u64 {
     // The last node keeps an older version.
     for number in 1..NODES as usize {
         world.change_node(number, |node| node.description.state_feature_level());
+        if boots_alone {
+            world.let_boot_alone(number);
+        }
     }
     world.create_secret("key");
     for name in NETWORKS {
@@ -240,6 +272,8 @@ fn explore(seed: u64) -> u64 {
     for _ in 0..75 {
         if world.random.below(5) < 2 {
             random_write(&mut world, &mut specs)
+        } else if boots_alone && world.random.below(3) == 0 {
+            random_boot(&mut world)
         } else {
             random_fault(&mut world)
         }
@@ -250,6 +284,7 @@ fn explore(seed: u64) -> u64 {
         world.remove_node(NODES as usize);
     }
     for number in 1..=NODES as usize {
+        world.node(number).power = Power::On;
         world.reconnect(number);
     }
     world.trouble = 0;
@@ -297,17 +332,26 @@ fn explore(seed: u64) -> u64 {
             world.update(&reordered(spec));
         }
     });
-    world.checker.outages.restarts
+    if boots_alone { world.checker.outages.resumptions } else { world.checker.outages.restarts }
 }
 
 #[test]
 fn random_runs_keep_every_promise() {
+    check(false);
+}
+
+#[test]
+fn random_runs_keep_every_promise_on_nodes_that_boot_alone() {
+    check(true);
+}
+
+fn check(boots_alone: bool) {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let seeds = number("SKEP_SIM_SEED").map_or(0..number("SKEP_SIM_SEEDS").unwrap_or(20), |seed| seed..seed + 1);
     let mut failed = Vec::new();
     let mut restarts = 0;
     for seed in seeds.clone() {
-        match std::panic::catch_unwind(|| explore(seed)) {
+        match std::panic::catch_unwind(|| explore(seed, boots_alone)) {
             Ok(count) => restarts += count,
             Err(_) => failed.push(seed),
         }

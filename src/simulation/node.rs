@@ -17,11 +17,13 @@ use skep_base::types::workload::survey::{Found, Survey};
 use skep_base::types::workload::wire::{Assignment, StatusBatch};
 use skep_base::types::workload::{DOCKER_EXECUTOR, IngressPort, PROCESS_EXECUTOR};
 use skep_base::types::{NodeId, ObjectId, Timestamp};
-use skep_worker::executor::Reports;
+use skep_worker::executor::{Launch, Reports};
 use skep_worker::network::state::TunnelState;
-use skep_worker::tasks::{Effect, Machine, PullKey};
+use skep_worker::tasks::{BootMemo, Effect, Machine, PullKey};
 
 pub const PULL_MS: u64 = 3000;
+/// How long a node that boots alone waits for a leader.
+pub const BOOT_WAIT_MS: u64 = 10_000;
 /// No program can start with a secret that has this text.
 pub const BROKEN_FILE: &str = "broken";
 
@@ -64,6 +66,38 @@ pub struct SimNode {
     memo: Option<Sensitive>,
     /// The tasks that it has restarted in place, until the checker takes them.
     pub restarted: Vec<Task>,
+    /// What its disk has, if it boots alone.
+    pub boot_memo: Option<BootMemo>,
+    /// How often it has written that.
+    pub boot_memo_writes: usize,
+    /// A planted fault: it writes that only after it has sent its reports.
+    pub saves_late: bool,
+    boots: u64,
+    pub power: Power,
+    /// In its present step it has made a request to an executor, or sent a report.
+    pub has_acted: bool,
+}
+
+/// A node can lose its power between any two of its effects: a write of its boot memo, a request to an executor, or a report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Power {
+    On,
+    /// It goes off after this many more effects.
+    OffAfter(u64),
+    /// The world boots the node at the end of this step.
+    Off,
+}
+
+impl Power {
+    /// Counts an effect, and returns whether it happens.
+    pub const fn spend(&mut self) -> bool {
+        *self = match *self {
+            Self::On => Self::On,
+            Self::OffAfter(0) | Self::Off => Self::Off,
+            Self::OffAfter(left) => Self::OffAfter(left - 1),
+        };
+        !matches!(self, Self::Off)
+    }
 }
 
 /// How a node reports statuses.
@@ -121,8 +155,14 @@ impl SimNode {
             can_restart: true,
             memo: None,
             restarted: Vec::new(),
+            boot_memo: None,
+            boot_memo_writes: 0,
+            saves_late: false,
+            boots: 0,
+            power: Power::On,
+            has_acted: false,
         };
-        node.restart_daemon();
+        node.restart_daemon(0);
         node
     }
 
@@ -140,9 +180,14 @@ impl SimNode {
         self.stream.is_some() && !self.is_deaf && self.unread.is_empty()
     }
 
-    pub fn restart_daemon(&mut self) {
+    pub fn restart_daemon(&mut self, now_ms: u64) {
         self.is_frozen = false;
-        self.machine = machine(self.id).with_restarts([self.can_restart; 2]);
+        let mut machine = machine(self.id).with_restarts([self.can_restart; 2]);
+        if let Some(memo) = &self.boot_memo {
+            let resume_at = Instant::from_nanos((now_ms + BOOT_WAIT_MS) * 1_000_000);
+            machine = machine.with_boot_memo(memo.clone(), self.boots.to_string(), resume_at);
+        }
+        self.machine = machine;
         if let Some(memo) = &self.memo {
             self.machine.recall(memo);
         }
@@ -197,6 +242,11 @@ impl SimNode {
     /// Returns the tasks that ran.
     pub fn end_by_reboot(&mut self, now_ms: u64) -> Vec<ObjectId> {
         self.memo = None;
+        self.boots += 1;
+        self.ingress_ports.clear();
+        self.overlays.clear();
+        self.entry = None;
+        self.power = Power::On;
         self.fail_all(now_ms, &sentences::ended_by_reboot())
     }
 
@@ -248,6 +298,7 @@ impl SimNode {
     /// Lets time pass, and carries out what the task manager asks. Returns the tasks that it started.
     pub fn run(&mut self, now_ms: u64) -> Vec<Task> {
         let wall_ms = now_ms.saturating_add_signed(self.clock_error_ms);
+        self.has_acted = false;
         let mut changed = Vec::new();
         for (id, process) in &mut self.processes {
             if let Some((_, state)) = process.next.take_if(|(at_ms, _)| *at_ms <= now_ms) {
@@ -264,24 +315,31 @@ impl SimNode {
         }
         self.pulls.retain(|_, (at_ms, _)| *at_ms > now_ms);
         let mut started = Vec::new();
-        for effect in self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), wall_ms) {
+        let effects = self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), wall_ms);
+        if !self.saves_late {
+            self.save_boot_memo();
+        }
+        for effect in effects {
+            if !self.power.spend() {
+                break;
+            }
+            self.has_acted = true;
             match effect {
                 Effect::Start(_, launch) if launch.restart.is_some() => {
-                    let process = self.processes.get_mut(&launch.task.id).unwrap();
-                    assert!(launch.restart.as_ref().unwrap().follows(process.status.state, process.status.timestamp));
-                    self.restarted.push(launch.task.clone());
-                    let run = Process::start(now_ms, launch.task);
-                    *process = Process { was_given_up: process.was_given_up, restarts: process.restarts + 1, ..run };
+                    let mut run = self.launch(now_ms, &launch);
+                    // Without a record, nothing tells whether the swarm has given the task up.
+                    run.was_given_up = true;
+                    if let Some(former) = self.processes.get(&launch.task.id) {
+                        assert!(launch.restart.as_ref().unwrap().follows(former.status.state, former.status.timestamp));
+                        run.was_given_up = former.was_given_up;
+                        run.restarts = former.restarts + 1;
+                    }
+                    self.processes.insert(launch.task.id, run);
+                    self.restarted.push(launch.task);
                 }
                 Effect::Start(_, launch) => {
-                    for attachment in skep_base::types::workload::network::overlays_of(&launch.task) {
-                        let overlay = self.overlays.iter().find(|it| it.id == attachment.network_id).unwrap();
-                        assert!(overlay.nodes.iter().any(|node| node.id == self.id), "the node has no address");
-                    }
                     started.push(launch.task.clone());
-                    let secrets = launch.secrets.iter().map(|file| String::from_utf8_lossy(&file.data.0).into_owned());
-                    let mut process =
-                        Process { secrets: secrets.collect(), ..Process::start(now_ms, launch.task.clone()) };
+                    let mut process = self.launch(now_ms, &launch);
                     if process.secrets.iter().any(|text| text == BROKEN_FILE) {
                         process.next = Some((now_ms, TaskState::Rejected));
                     }
@@ -313,6 +371,24 @@ impl SimNode {
             self.memo = Some(memo).filter(|memo| !memo.0.is_empty());
         }
         started
+    }
+
+    fn launch(&self, now_ms: u64, launch: &Launch) -> Process {
+        for attachment in skep_base::types::workload::network::overlays_of(&launch.task) {
+            let overlay = self.overlays.iter().find(|it| it.id == attachment.network_id).unwrap();
+            assert!(overlay.nodes.iter().any(|node| node.id == self.id), "the node has no address");
+        }
+        let secrets = launch.secrets.iter().map(|file| String::from_utf8_lossy(&file.data.0).into_owned());
+        Process { secrets: secrets.collect(), ..Process::start(now_ms, launch.task.clone()) }
+    }
+
+    pub fn save_boot_memo(&mut self) {
+        if let Some(memo) = self.machine.take_boot_memo()
+            && self.power.spend()
+        {
+            self.boot_memo = Some(memo.clone());
+            self.boot_memo_writes += 1;
+        }
     }
 
     pub fn next_deadline(&self) -> Option<u64> {

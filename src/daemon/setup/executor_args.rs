@@ -50,6 +50,9 @@ pub struct ExecutorArgs {
     /// Refuse `skep exec` and `docker exec` in this node's tasks
     #[arg(long)]
     pub no_exec: bool,
+    /// After a boot without a leader, run the tasks that ran before; this keeps their secrets on the disk, encrypted
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub boot_alone: Option<bool>,
     /// Never start a shim: a service manager runs `skep shim --stay`
     #[arg(long)]
     pub external_shim: bool,
@@ -109,6 +112,9 @@ impl ExecutorArgs {
         let ExecutorChoice { process, docker } = self.choice();
         if !docker && !process && !self.publish_addr.is_empty() {
             return Some("--publish-addr has no effect: a node without executors serves no published ports");
+        }
+        if !docker && !process && self.boot_alone == Some(true) {
+            return Some("--boot-alone has no effect: a node without executors runs no tasks");
         }
         (!docker && matches!(self.task_ports_allow, Some(TaskPortClients::Nodes(_)))).then_some(
             "--task-ports-allow has no effect without containers: close the ports of processes in the host's firewall",

@@ -121,7 +121,7 @@ impl Flags {
                 if value.contains(|c: char| c.is_control() || "\"'\\\u{fffd}".contains(c)) {
                     return Err(format!("--{name} must be text without quotes, backslashes and control characters"));
                 }
-                let separator = if value.starts_with('-') { '=' } else { ' ' };
+                let separator = if value.starts_with('-') || SWITCHES.contains(&name.as_str()) { '=' } else { ' ' };
                 let quote = if value.is_empty() || value.contains([' ', '#']) { "\"" } else { "" };
                 words.push(format!("--{name}{separator}{quote}{value}{quote}"));
             }
@@ -129,6 +129,9 @@ impl Flags {
         Ok(words.join(" "))
     }
 }
+
+/// The flags whose value is optional, and therefore must follow an equals sign.
+const SWITCHES: &[&str] = &["boot-alone"];
 
 /// The flags in the text of an options file.
 pub fn read(text: &str) -> Result<Flags, String> {

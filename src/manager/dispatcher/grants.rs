@@ -7,6 +7,7 @@ use crate::orchestrator::record::Record;
 use crate::traffic::is_awaited;
 use crate::{settings, volumes};
 use skep_base::codec::envelope;
+use skep_base::types::labels::DISCONNECT_WAIT;
 use skep_base::types::object::{RestartCondition, Task};
 use skep_base::types::workload::restart::Terms;
 use skep_consensus::store::State;
@@ -45,5 +46,20 @@ pub fn fingerprint(state: &State, task: &Task, terms: &Terms) -> u64 {
     for claim in volumes::claims(state, task) {
         data.push((claim.name, claim.exists, claim.mount_point));
     }
-    xxh3_64(&envelope::encode_v2(&(terms, data)))
+    xxh3_64(&envelope::encode_v2(&(terms, data, disconnect_wait(state, task))))
+}
+
+/// Gives a task its service's present `skep.disconnect.wait`, by which a node decides whether the task resumes after a boot.
+/// A change of that label replaces no task.
+pub fn labelled(state: &State, mut task: Task) -> Task {
+    let key = DISCONNECT_WAIT.key.to_owned();
+    match disconnect_wait(state, &task).cloned() {
+        Some(wait) => task.service_annotations.labels.insert(key, wait),
+        None => task.service_annotations.labels.remove(&key),
+    };
+    task
+}
+
+fn disconnect_wait<'a>(state: &'a State, task: &Task) -> Option<&'a String> {
+    state.service(task.service_id?)?.spec.annotations.labels.get(DISCONNECT_WAIT.key)
 }

@@ -408,7 +408,7 @@ impl Stream {
 /// Returns the task as its node needs it for a start.
 fn whole(state: &State, task: &Task) -> Box<Task> {
     let task = names::labelled(state, docker_socket::guarded(mounted::with_secrets(task.clone())));
-    Box::new(isolation::applied(volumes::labelled(state, task)))
+    Box::new(isolation::applied(volumes::labelled(state, grants::labelled(state, task))))
 }
 
 fn takes_grants(node: &Node) -> bool {

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use skep_base::pki::seal::DataKey;
 use skep_base::types::object::GenericResource;
 use skep_base::types::workload::addresses::TaskPortClients;
 use skep_transport::access::witness::WitnessSlot;
@@ -45,6 +46,12 @@ pub struct Options {
     /// The node is the machine's installed service, whose firewall may follow the swarm's list of nodes.
     #[doc(hidden)]
     pub is_installed: bool,
+    /// The node resumes its tasks if it boots without a leader.
+    #[doc(hidden)]
+    pub boots_alone: bool,
+    /// The key of the file that such a node keeps. The default is the node's own data key.
+    #[doc(hidden)]
+    pub boot_key: Option<DataKey>,
 }
 
 impl Options {

@@ -31,7 +31,7 @@ use skep_worker::agent::{Link, SharedIdentity};
 use skep_worker::executor::{Detach, NodeInfo};
 use skep_worker::linux::procfs::boot_id;
 use skep_worker::shim::ManagerAccess;
-use skep_worker::tasks::{Connector, Doctor, StartTasks, TaskManager};
+use skep_worker::tasks::{BootAlone, Connector, Doctor, StartTasks, TaskManager, TaskOptions};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -83,6 +83,7 @@ impl TaskHost {
         config: &Config,
         mut options: Options,
         start_tasks: Option<StartTasks>,
+        boot_alone: Option<BootAlone>,
         is_worker: bool,
         own: &SharedIdentity,
         metrics: &Metrics,
@@ -117,6 +118,7 @@ impl TaskHost {
                 // The leader asks a node's task manager whether the node still runs.
                 facts.instance = Some(instance);
                 facts.wants_node_list = options.is_installed;
+                facts.boots_alone = boot_alone.is_some();
             }
         });
         let uplink = Uplink {
@@ -134,16 +136,11 @@ impl TaskHost {
         let node = NodeInfo::new(id, hostname, config.data_dir.clone(), addresses.task_ip, addresses.exposure);
         let executors = options.executors.clone();
         let connector = Box::new(uplink.clone());
+        let task_options = TaskOptions { streams: options.streams, tunnel_port: options.tunnel_port, boot_alone };
         let manager = match start_tasks {
-            Some(start) if !executors.is_empty() => Some(Arc::new(start(
-                &node,
-                fields,
-                executors,
-                connector,
-                options.streams,
-                options.tunnel_port,
-                metrics,
-            )?)),
+            Some(start) if !executors.is_empty() => {
+                Some(Arc::new(start(&node, fields, executors, connector, task_options, metrics)?))
+            }
             _ => None,
         };
         let reporter = uplink.clone();

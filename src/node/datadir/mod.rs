@@ -8,6 +8,7 @@
 //! peers.json               the newest boot counter seen from each peer
 //! managers.json            the managers' addresses, for a node without a log
 //! outage.json              what a manager without a leader has told the receivers of alerts
+//! boot-memo                the tasks that a node with `--boot-alone` resumes (`worker::tasks`)
 //! event-history/           a manager's history of events (`base::history`)
 //! pki/root.crt node.crt    the swarm's root and this node's chain (`node.crt.next` while it is replaced)
 //! pki/node.key             this node's private key and data keys (`keys`)

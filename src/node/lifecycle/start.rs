@@ -1,6 +1,7 @@
 //! Starts a node from its data directory.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::locked;
 use super::role_loop::{self, ActiveRole, Shared};
@@ -14,21 +15,23 @@ use crate::common::task_host::TaskHost;
 use crate::common::{Config, Options, StartError};
 use crate::context::NodeContext;
 use crate::datadir::bootstrap;
-use crate::datadir::keys::unseal;
+use crate::datadir::keys::{KeyStore, unseal};
 use crate::datadir::managers;
 use crate::datadir::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segment_bytes};
 use crate::datadir::{DataDir, NodeFile, Phase};
 use crate::join;
 use crate::manager::assemble::Starter;
 use crate::own_address::OwnAddress;
-use skep_base::pki::{self, UnlockKey};
+use skep_base::pki::{self, Keyring, UnlockKey};
 use skep_base::sys::metrics::Metrics;
 use skep_base::sys::thread::Thread;
 use skep_base::sys::time::{distrust_before, set_floor, wall_ms};
+use skep_base::types::object::Profile;
 use skep_base::types::{ClusterId, NodeId, Role, Timestamp};
+use skep_consensus::raft::Timing;
 use skep_worker::agent::SharedIdentity;
 use skep_worker::linux::invocation::{self, Invocation};
-use skep_worker::tasks::StartTasks;
+use skep_worker::tasks::{BootAlone, StartTasks};
 
 /// Fails in a process that was started as a shim or a helper. Its program has ignored that and run its usual `main`. A node
 /// here would execute the program again, and so on without end.
@@ -172,8 +175,9 @@ pub fn start(
     let worker_host = reachable_host(advertised.unwrap_or(&config.listen));
     let address = OwnAddress::new(&config, options.is_advertise_guessed);
     let bound = exposure::with_bound_ports(&config, listen.as_ref(), sockets.http.as_ref());
-    let tasks =
-        TaskHost::start(&bound, options, start_tasks, file.phase == Phase::Worker, &own, &metrics).map_err(internal)?;
+    let boot_alone = options.boots_alone.then(|| boot_alone(&options, &opened.keys.store, file.profile));
+    let tasks = TaskHost::start(&bound, options, start_tasks, boot_alone, file.phase == Phase::Worker, &own, &metrics)
+        .map_err(internal)?;
     let context = NodeContext {
         config,
         tasks,
@@ -208,6 +212,20 @@ pub fn start(
     };
     role_loop::begin(context, file, active_role).map_err(internal)
 }
+
+/// Returns the key and the wait of a node that boots alone.
+fn boot_alone(options: &Options, store: &KeyStore, profile: Profile) -> BootAlone {
+    if store.file().lock.key.is_some() {
+        warn!("this manager is locked, so after a boot --boot-alone resumes its tasks only once it is unlocked");
+    }
+    let keys = options.boot_key.clone().map_or_else(|| store.keyring(), |key| Keyring::new([key]));
+    let timing = Timing::of(profile);
+    let election_timeout = Duration::from_millis(timing.tick_ms * timing.election_ticks as u64);
+    BootAlone { keys, wait: (2 * election_timeout).max(SHORTEST_BOOT_WAIT) }
+}
+
+/// Machines that get their power back together need some seconds to find each other.
+const SHORTEST_BOOT_WAIT: Duration = Duration::from_secs(10);
 
 /// Returns an error if a repair may have cut acknowledged writes off this member's log, so that it must not vote again.
 fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {

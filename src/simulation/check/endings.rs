@@ -23,7 +23,7 @@ impl Endings {
         self.rebooted.extend(tasks);
     }
 
-    /// Their node has no record of what ended these tasks.
+    /// Their node has no record of what ended these tasks, or runs them again.
     pub fn forgotten<'a>(&mut self, tasks: impl Iterator<Item = &'a ObjectId>) {
         for task in tasks {
             self.rebooted.remove(task);

@@ -149,7 +149,9 @@ impl Checker {
         if !task.service_id.is_some_and(|id| self.may_overlap.contains(&id)) {
             volumes::restarted(state, task, nodes);
         }
-        self.outages.restarted(now_ms, task, self.endings.was_rebooted(task));
+        let boots_alone = nodes.iter().any(|node| Some(node.id) == task.node_id && node.boot_memo.is_some());
+        self.outages.restarted(now_ms, task, self.endings.was_rebooted(task), boots_alone);
+        self.endings.forgotten([&task.id].into_iter());
         self.specs.started(task);
         if !nodes.iter().filter_map(|node| node.processes.get(&task.id)).any(|process| process.was_given_up) {
             self.runs_alone(task, state, nodes);

@@ -1,4 +1,5 @@
 //! Promise 27: a node without a leader restarts its crashed tasks, and never one that the swarm may have replaced.
+//! Promise 29: a boot changes nothing about the second half, and only a node that boots alone restarts what a boot has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,10 @@ pub struct Outages {
     ended: BTreeSet<ObjectId>,
     /// The tasks whose node has received their stop.
     stopped: BTreeSet<ObjectId>,
+    /// The tasks whose node has received the withdrawal of their grant, as for a hold on a volume.
+    withdrawn: BTreeSet<ObjectId>,
+    /// Counts the tasks that have resumed after a boot.
+    pub resumptions: u64,
     /// Counts the restarts in place.
     pub restarts: u64,
 }
@@ -42,6 +47,8 @@ impl Outages {
     pub(super) fn received(&mut self, now_ms: u64, node: NodeId, record: &Assignment) {
         match record {
             Assignment::Task(task) if task.desired_state >= TaskState::Shutdown => _ = self.stopped.insert(task.id),
+            Assignment::Restartable { task, grant: None } => _ = self.withdrawn.insert(*task),
+            Assignment::Restartable { task, grant: Some(_) } => _ = self.withdrawn.remove(task),
             Assignment::Synced { .. } | Assignment::Confirmed { .. } => {
                 let view = self.nodes.entry(node).or_default();
                 view.answered_ms = now_ms;
@@ -56,21 +63,33 @@ impl Outages {
         self.ended.extend(ends.map(|(id, _)| *id));
     }
 
+    /// A node may forget what it has received in the step in which it lost its power, unless it has sent something since.
+    pub fn lost_power(&mut self, node: &SimNode) {
+        if let Some(memo) = &node.boot_memo
+            && !node.has_acted
+        {
+            self.stopped.retain(|id| !memo.has_task(*id));
+            self.withdrawn.retain(|id| !memo.has_task(*id));
+        }
+    }
+
     /// The node's daemon has ended, or stops its tasks.
     pub fn excuse(&mut self, node: NodeId) {
         self.nodes.entry(node).or_default().tasks.clear();
     }
 
     /// An executor was told to run a task again.
-    pub(super) fn restarted(&mut self, now_ms: u64, task: &Task, was_rebooted: bool) {
+    pub(super) fn restarted(&mut self, now_ms: u64, task: &Task, was_rebooted: bool, boots_alone: bool) {
         let name = task.full_name();
         let answered_ms = task.node_id.and_then(|node| self.nodes.get(&node)).map_or(0, |view| view.answered_ms);
         assert!(task.job_iteration.is_none(), "promise 7: job {name} is restarted in place");
         assert!(!self.ended.contains(&task.id), "promise 27: {name} is restarted after its end was sent");
         assert!(!self.stopped.contains(&task.id), "promise 27: {name} is restarted after its stop");
-        assert!(!was_rebooted, "promise 27: {name} is restarted after a boot");
+        assert!(!self.withdrawn.contains(&task.id), "promise 27: {name} is restarted without its grant");
+        assert!(!was_rebooted || boots_alone, "promise 27: {name} is restarted after a boot");
         assert!(now_ms - answered_ms >= PATIENCE_MS, "promise 27: {name} is restarted although a leader answers");
         self.restarts += 1;
+        self.resumptions += u64::from(was_rebooted);
     }
 
     /// A node has taken a step. `is_led`: it and a leader hear each other.

@@ -10,6 +10,7 @@ use skep_base::types::workload::wire::WorkloadWrite;
 mod abandoned_deploys;
 mod addresses;
 mod alerts;
+mod boot_alone;
 mod boot_order;
 mod clocks;
 mod compose;

@@ -1,7 +1,7 @@
 //! The nodes' sessions with the managers, and what can happen to a node.
 
 use super::{DOWN_AFTER_MS, SILENT_AFTER_MS, World};
-use crate::node::EXECUTORS;
+use crate::node::{EXECUTORS, Power};
 use skep_base::sys::time::Instant;
 use skep_base::types::NodeId;
 use skep_base::types::object::{NodeState, TaskState, UpdateOrder};
@@ -57,7 +57,8 @@ impl World {
 
     pub fn restart_daemon(&mut self, number: usize) {
         self.close_stream(number - 1);
-        self.node(number).restart_daemon();
+        let now_ms = self.now_ms;
+        self.node(number).restart_daemon(now_ms);
         self.checker.outages.excuse(NodeId(number as u128));
     }
 
@@ -69,9 +70,17 @@ impl World {
         self.restart_daemon(number);
     }
 
-    /// The node announces a shutdown and stops its tasks. Its daemon stays connected.
+    /// Starts the node's daemon again with `--boot-alone`.
+    pub fn let_boot_alone(&mut self, number: usize) {
+        self.node(number).boot_memo = Some(Default::default());
+        self.restart_daemon(number);
+    }
+
+    /// The node stops its tasks, and announces that unless it boots alone. Its daemon stays connected.
     pub fn shut_down(&mut self, number: usize) {
-        self.describe_executors(number, true);
+        if self.node(number).boot_memo.is_none() {
+            self.describe_executors(number, true);
+        }
         self.checker.outages.excuse(NodeId(number as u128));
         let now = Instant::from_nanos(self.now_ms * 1_000_000);
         self.node(number).machine.shut_down(now, true, Default::default());
@@ -186,19 +195,38 @@ impl World {
             is_busy = true;
         }
         let is_led = has_leader && self.nodes[index].is_connected();
+        if self.nodes[index].power == Power::Off {
+            return self.boot_after_power_cut(index);
+        }
         self.checker.ran(self.now_ms, &self.state(), &self.nodes[index], is_led);
         let is_heard = has_leader && self.nodes[index].cut_since_ms.is_none();
         is_busy |= is_heard && self.serve_lease(index, now);
         while self.nodes[index].stream.is_some()
             && let Some(report) = self.nodes[index].take_report(now)
+            && self.nodes[index].power.spend()
         {
+            self.nodes[index].has_acted = true;
             self.checker.outages.reported(&report);
             if is_heard && self.random.below(100) >= self.trouble {
                 self.statuses.accept(&self.state(), NodeId(1), id, report).unwrap();
                 is_busy = true;
             }
         }
+        if self.nodes[index].saves_late {
+            self.nodes[index].save_boot_memo();
+        }
+        if self.nodes[index].power == Power::Off {
+            return self.boot_after_power_cut(index);
+        }
         is_busy
+    }
+
+    /// The router has lost its power too, so the node is cut off after its boot. Returns that something is under way.
+    fn boot_after_power_cut(&mut self, index: usize) -> bool {
+        self.checker.outages.lost_power(&self.nodes[index]);
+        self.cut(index + 1);
+        self.reboot(index + 1);
+        true
     }
 
     /// Returns whether the node asked for anything.

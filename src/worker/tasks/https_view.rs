@@ -7,6 +7,7 @@ use skep_base::types::object::{Protocol, Sensitive};
 use skep_base::types::workload::https::entry::EntryConfig;
 use skep_base::types::workload::https::route::ServiceRoutes;
 use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::workload::wire::Assignment;
 use skep_base::types::workload::{Backend, IngressPort};
 use skep_base::types::{NodeId, ObjectId, Revision};
 
@@ -98,6 +99,27 @@ impl HttpsView {
         };
         self.has_changed = false;
         Some(entry)
+    }
+
+    /// Returns the assignments for the routes with only some of their backends. It leaves out what needs a leader: deploys,
+    /// rounds of visits, orders of certificates, and the revision.
+    pub fn records_of(&self, is_kept: impl Fn(ObjectId) -> bool) -> Vec<Assignment> {
+        let mut records = Vec::new();
+        for (service, routes) in &self.services {
+            let mut routes = ServiceRoutes { outlook: Default::default(), visit_round: None, ..(**routes).clone() };
+            for backends in routes.backends.values_mut() {
+                backends.retain(|backend| is_kept(backend.task));
+            }
+            let json = serde_json::to_vec(&routes).expect("routes have only keys that JSON can hold");
+            records.push(Assignment::HttpRoutes { service: *service, json: Some(Sensitive(json)) });
+        }
+        if let Some(config) = &self.config {
+            let config = EntryConfig { ordered_hosts: Some(Default::default()), ..config.clone() };
+            let json = serde_json::to_string(&config).expect("the configuration has only keys that JSON can hold");
+            records.push(Assignment::Entry(Some(json)));
+            records.push(Assignment::HttpRoutesAsOf(Revision(0)));
+        }
+        records
     }
 
     /// Forgets the former backends that have ended. Returns whether there were any.

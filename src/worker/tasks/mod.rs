@@ -13,16 +13,18 @@
 //! - A job's task with the restart condition `none` starts only once the store shows it as ready. Its executor's record may not
 //!   outlive a loss of power, so after a boot such a task counts as started; see `announced`.
 //! - Without a leader, a task that crashes is restarted in place, unless its end has been sent; see `machine::restarts`.
+//! - A node that boots alone resumes such tasks after a boot too; see `machine::boot`.
 //! - A status is repeated until the assignments show it.
 //! - An ended task that the swarm has removed keeps its log until its followers have read it; see `followers`.
 //! - Secrets are in memory only, and only while their tasks may be started or restarted. The `records` for this node are in
-//!   memory only too.
+//!   memory only too. The exception is the encrypted file of a node that boots alone.
 //!
 //! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
 
 mod admission;
 mod announced;
 mod attempts;
+mod boot_file;
 mod devices;
 mod doctor;
 mod entry;
@@ -45,11 +47,12 @@ mod trends;
 mod tunnel;
 mod volumes;
 
+pub use boot_file::{BOOT_FILE, BootAlone};
 pub use doctor::Doctor;
 pub use https_view::EntryView;
 pub use lease::LeaseRequest;
 pub use machine::PullKey;
-pub use machine::{Effect, Machine};
+pub use machine::{BootMemo, Effect, Machine};
 pub use meters::METRIC_PREFIXES;
-pub use run::{Connector, StartTasks, TaskManager};
+pub use run::{Connector, StartTasks, TaskManager, TaskOptions};
 pub use streams::StreamOptions;

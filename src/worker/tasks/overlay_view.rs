@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::network::tunnel_view::TunnelView;
-use skep_base::types::ObjectId;
 use skep_base::types::workload::difference::{EndpointChange, OtherBase};
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::workload::wire::Assignment;
+use skep_base::types::{NodeId, ObjectId};
 
 #[derive(Debug, Default)]
 pub struct OverlayView {
@@ -46,6 +47,27 @@ impl OverlayView {
         Arc::make_mut(&mut self.overlays).remove(place);
         self.encrypted.remove(&id);
         true
+    }
+
+    /// Returns the assignments for the overlays of some tasks of `node`, without any other task or node.
+    pub fn records_of(&self, node: NodeId, is_kept: impl Fn(ObjectId) -> bool) -> Vec<Assignment> {
+        let mut records = Vec::new();
+        for overlay in self.overlays.iter() {
+            let mut overlay = Box::new(overlay.clone());
+            overlay.endpoints.retain(|endpoint| is_kept(endpoint.task));
+            if overlay.endpoints.is_empty() {
+                continue;
+            }
+            overlay.nodes.retain(|other| other.id == node);
+            for service in &mut overlay.services {
+                service.process_hosts.retain(|host| overlay.nodes.iter().any(|own| own.host == *host));
+            }
+            records.push(match self.encrypted.contains(&overlay.id) {
+                true => Assignment::EncryptedOverlay(overlay),
+                false => Assignment::Overlay(overlay),
+            });
+        }
+        records
     }
 
     /// Gives each overlay the encryption and the MTU that follow from the swarm's tunnels.

@@ -43,6 +43,8 @@ pub struct NodeFacts {
     /// The node was a manager until its disk went back in time. The leader sets this, and keeps it until somebody sets the
     /// node's role.
     pub was_rolled_back: bool,
+    /// The node resumes its tasks if it boots without a leader.
+    pub boots_alone: bool,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.

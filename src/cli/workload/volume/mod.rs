@@ -20,7 +20,7 @@ use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, Filter, QueryKind};
-use skep_base::types::object::NodeState;
+use skep_base::types::object::{Node, NodeState};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::stream::VolumeAction;
 use skep_base::types::workload::survey::Query;
@@ -252,9 +252,13 @@ fn release(
 ) -> Result<(), Failure> {
     let former = find_pinned(context, name)?.filter(|volume| !volume.is_node_removed).map(|volume| volume.claim);
     if let Some(claim) = &former
-        && is_down(context, claim.node)?
+        && let Some(absent) = node_if_down(context, claim.node)?
     {
-        let text = format!("Node {} is down, and may still run a task that writes to {name}.", clean(&claim.hostname));
+        let hostname = clean(&claim.hostname);
+        let mut text = format!("Node {hostname} is down, and may still run a task that writes to {name}.");
+        if absent.description.facts().boots_alone {
+            text.push_str(" It has --boot-alone, so it may also resume that task after a boot.");
+        }
         question::ask_admin(context, &text, is_confirmed)?;
     }
     context.write_workload(args, WorkloadWrite::ReleaseVolume { name: name.to_owned(), node })?;
@@ -277,10 +281,14 @@ fn find_pinned(context: &mut CommandContext, name: &str) -> Result<Option<Volume
     Ok(all.into_iter().find(|volume| volume.claim.name == name))
 }
 
-fn is_down(context: &mut CommandContext, node: NodeId) -> Result<bool, Failure> {
+/// Returns the node if it is down.
+fn node_if_down(context: &mut CommandContext, node: NodeId) -> Result<Option<Box<Node>>, Failure> {
     let filter = Filter { id_prefixes: vec![node.to_string()], ..Filter::default() };
     let found = context.client.list(Kind::Node, &filter, false, context.timeout)?;
-    Ok(found.iter().any(|object| matches!(object, Object::Node(node) if node.status.state == NodeState::Down)))
+    Ok(found.into_iter().find_map(|object| match object {
+        Object::Node(node) if node.status.state == NodeState::Down => Some(node),
+        _ => None,
+    }))
 }
 
 /// Prints the result of a command: `document` with `--json`, and otherwise the volume's name.

@@ -18,10 +18,12 @@ impl Machine {
     }
 
     pub fn assignment(&mut self, record: Assignment) -> Result<(), OutdatedSet> {
+        self.note_boot_memo_may_change();
         if let Assignment::Task(task) = &record
             && task.desired_state >= TaskState::Shutdown
         {
             self.withdraw_grant(task.id);
+            self.forget_for_boot(task.id);
         }
         match (record, &mut self.incoming) {
             (Assignment::Synced { lineage, revision }, _) => return self.replace_set(lineage, revision),

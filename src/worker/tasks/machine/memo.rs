@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::{Effect, Machine};
 use skep_base::codec::envelope;
 use skep_base::sys::time::Instant;
-use skep_base::types::object::{Sensitive, TaskState};
+use skep_base::types::object::{Sensitive, Task, TaskState};
 use skep_base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
 
 #[derive(Debug, Default)]
@@ -21,6 +21,13 @@ pub(super) struct Memo {
     is_recalled: bool,
     /// The shim should get a new one.
     pub is_outdated: bool,
+}
+
+impl Memo {
+    /// The node has the assignments of its boot memo, and follows them as it would follow those of the shim.
+    pub const fn begin_following(&mut self) {
+        self.is_recalled = true;
+    }
 }
 
 impl Machine {
@@ -58,6 +65,7 @@ impl Machine {
         self.mark_due_restarts(now);
         while let Some(id) = self.dirty.pop_first() {
             if self.tasks.get(&id).is_some_and(|entry| entry.assigned.is_some()) && self.memo.is_recalled {
+                effects.extend(self.resume_after_boot(id, now_ms));
                 effects.extend(self.follow_restart(id, now, now_ms));
                 effects.extend(self.reconcile(id, now, now_ms, false));
             }
@@ -66,19 +74,30 @@ impl Machine {
 
     fn memo_records(&self) -> Vec<Assignment> {
         let mut records = Vec::new();
-        let mut files = BTreeSet::new();
         for (id, entry) in &self.tasks {
             let Some((assigned, grant)) = entry.assigned.as_ref().zip(entry.grant_for_memo()) else { continue };
-            if let Some(container) = grant.task.as_ref().and_then(|task| task.spec.container()) {
-                files.extend(container.secrets.iter().map(|secret| secret.secret_id));
-                files.extend(container.configs.iter().map(|config| config.config_id));
-            }
             // The task has started, whatever the store knows.
             let state = assigned.state.max(TaskState::Starting);
             records.push(Assignment::Task(AssignedTask { state, task: None, ..assigned.clone() }));
             records.push(Assignment::Restartable { task: *id, grant: Some(grant) });
         }
-        for id in files {
+        let files = self.file_records(records.iter().filter_map(|record| match record {
+            Assignment::Restartable { grant, .. } => grant.as_ref()?.task.as_deref(),
+            _ => None,
+        }));
+        records.extend(files);
+        records
+    }
+
+    /// Returns the secrets and configs of these tasks.
+    pub(super) fn file_records<'a>(&self, tasks: impl Iterator<Item = &'a Task>) -> Vec<Assignment> {
+        let mut ids = BTreeSet::new();
+        for container in tasks.filter_map(|task| task.spec.container()) {
+            ids.extend(container.secrets.iter().map(|secret| secret.secret_id));
+            ids.extend(container.configs.iter().map(|config| config.config_id));
+        }
+        let mut records = Vec::new();
+        for id in ids {
             let Some(file) = self.files.get(&id) else { continue };
             let data = Sensitive::clone(&file.data);
             records.push(Assignment::File(AssignedFile { id, data, is_template: file.is_template }));

@@ -29,11 +29,14 @@ use skep_base::types::workload::wire::{AssignedTask, Assignment, ShutdownState};
 use skep_base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 
 mod assignments;
+mod boot;
 mod memo;
 mod reconcile;
 mod restarts;
 mod statuses;
 
+use boot::Boot;
+pub use boot::BootMemo;
 use memo::Memo;
 use restarts::{Outage, Restarts};
 
@@ -61,6 +64,8 @@ pub struct Machine {
     lease: Lease,
     outage: Outage,
     memo: Memo,
+    /// `None` unless the node boots alone.
+    boot: Option<Boot>,
     announced_changed: bool,
     /// The records of a new stream, until it says that they are complete.
     incoming: Option<Vec<Assignment>>,
@@ -229,6 +234,7 @@ impl Machine {
             lease: Lease::default(),
             outage: Outage::default(),
             memo: Memo::default(),
+            boot: None,
             announced_changed: false,
             incoming: None,
             synced: None,
@@ -267,7 +273,7 @@ impl Machine {
         self.spared = spared;
         self.shutdown.begin(now);
         self.release_ends();
-        if is_announced {
+        if is_announced || !self.announces_shutdown() {
             self.shutdown.announced();
         }
     }
@@ -280,43 +286,15 @@ impl Machine {
     pub fn decide(&mut self, now: Instant, now_ms: u64) -> Vec<Effect> {
         let mut effects = self.advance_shutdown(now);
         self.dirty.extend(self.followers.take_due(now));
+        self.advance_boot(now);
         if self.synced.is_none() {
+            if self.is_alone() {
+                self.follow_networks(&mut effects);
+            }
             self.follow_memo(now, now_ms, &mut effects);
             return effects;
         }
-        let encryption = self.tunnel.encryption();
-        let is_alive = |id| self.tasks.get(&id).is_some_and(|it| !it.has_ended());
-        self.ingress_ports_changed |= self.https.forget_ended(is_alive) && encryption > Encryption::Off;
-        if self.overlays_changed {
-            self.overlays.follow_tunnel(&self.tunnel);
-        }
-        let may_have_other_peers =
-            self.tunnel.settings.is_some() && (self.ingress_ports_changed || self.overlays_changed);
-        if std::mem::take(&mut self.tunnel_changed) || may_have_other_peers {
-            let published = self.ingress_ports.values().flatten().flat_map(|port| &port.backends);
-            let backends = published.chain(self.https.backends().map(|(_, backend)| backend));
-            let mut state = self.tunnel.state(self.node.id, self.overlays.all().iter(), backends);
-            if let Some(state) = &mut state {
-                self.tunnel.keep_former_peers(state);
-            }
-            effects.push(Effect::Tunnel(state.map(Box::new)));
-        }
-        if std::mem::take(&mut self.ingress_ports_changed) {
-            let mut ports = self.tunnel.ingress_ports(self.ingress_ports.values().flatten());
-            ports.extend(self.https.inlets(self.node.id, encryption));
-            effects.push(Effect::Publish(ports));
-        }
-        effects.extend(self.https.take_entry(encryption).map(|entry| Effect::Entry(entry.map(Box::new))));
-        if std::mem::take(&mut self.peers_changed) {
-            let hosts =
-                || self.peers.values().flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>();
-            effects.push(Effect::Peers(self.peers.contains_key(&self.node.id).then(hosts)));
-            effects.push(Effect::RoutePorts(RoutePorts::new(self.node.id, &self.route_ports, &self.peers)));
-        }
-        if std::mem::take(&mut self.overlays_changed) {
-            effects.push(Effect::Networks(self.overlays.all().clone()));
-            self.dirty.append(&mut self.awaiting_overlays);
-        }
+        self.follow_networks(&mut effects);
         if std::mem::take(&mut self.pulls_changed) {
             self.follow_pulls(now_ms, &mut effects);
         }
@@ -327,6 +305,7 @@ impl Machine {
         self.mark_due_restarts(now);
         while let Some(id) = self.dirty.pop_first() {
             self.awaiting_lease.remove(&id);
+            self.note_boot_memo_may_change();
             effects.extend(self.follow_restart(id, now, now_ms));
             effects.extend(self.reconcile(id, now, now_ms, may_start));
             self.update_report(id);
@@ -392,8 +371,46 @@ impl Machine {
                 }
             }
         }
-        self.shutdown.advance(now, has_live_tasks, !self.unconfirmed.is_empty());
+        let has_reports = !self.unconfirmed.is_empty() && !self.is_silent();
+        self.shutdown.advance(now, has_live_tasks, has_reports);
         stops
+    }
+
+    /// Passes on the changes of tunnels, ports, routes, peers and overlays.
+    fn follow_networks(&mut self, effects: &mut Vec<Effect>) {
+        let encryption = self.tunnel.encryption();
+        let is_alive = |id| self.tasks.get(&id).is_some_and(|it| !it.has_ended());
+        self.ingress_ports_changed |= self.https.forget_ended(is_alive) && encryption > Encryption::Off;
+        if self.overlays_changed {
+            self.overlays.follow_tunnel(&self.tunnel);
+        }
+        let may_have_other_peers =
+            self.tunnel.settings.is_some() && (self.ingress_ports_changed || self.overlays_changed);
+        if std::mem::take(&mut self.tunnel_changed) || may_have_other_peers {
+            let published = self.ingress_ports.values().flatten().flat_map(|port| &port.backends);
+            let backends = published.chain(self.https.backends().map(|(_, backend)| backend));
+            let mut state = self.tunnel.state(self.node.id, self.overlays.all().iter(), backends);
+            if let Some(state) = &mut state {
+                self.tunnel.keep_former_peers(state);
+            }
+            effects.push(Effect::Tunnel(state.map(Box::new)));
+        }
+        if std::mem::take(&mut self.ingress_ports_changed) {
+            let mut ports = self.tunnel.ingress_ports(self.ingress_ports.values().flatten());
+            ports.extend(self.https.inlets(self.node.id, encryption));
+            effects.push(Effect::Publish(ports));
+        }
+        effects.extend(self.https.take_entry(encryption).map(|entry| Effect::Entry(entry.map(Box::new))));
+        if std::mem::take(&mut self.peers_changed) {
+            let hosts =
+                || self.peers.values().flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>();
+            effects.push(Effect::Peers(self.peers.contains_key(&self.node.id).then(hosts)));
+            effects.push(Effect::RoutePorts(RoutePorts::new(self.node.id, &self.route_ports, &self.peers)));
+        }
+        if std::mem::take(&mut self.overlays_changed) {
+            effects.push(Effect::Networks(self.overlays.all().clone()));
+            self.dirty.append(&mut self.awaiting_overlays);
+        }
     }
 
     /// Begins and cancels pulls, and notes their states in the tasks that wait for them.

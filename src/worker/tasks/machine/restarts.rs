@@ -8,7 +8,7 @@
 //! also keeps it from starting beside a restarted one, and a restart needs no lease.
 //!
 //! A task is restarted only if this daemon has seen it alive. That rules out a task that a boot has ended, and one whose end an
-//! earlier daemon may have sent.
+//! earlier daemon may have sent. Only the boot memo can vouch for such a task (`boot`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -95,6 +95,13 @@ impl Entry {
         may_run.then(|| Grant { task: Some(task.clone()), terms: Terms { restarts: self.restart_count(), ..*terms } })
     }
 
+    /// Returns the grant to keep on the disk. It counts new restarts only if they are limited, because each count costs a write.
+    pub(super) fn grant_for_boot(&self) -> Option<Grant> {
+        let (task, terms) = self.restarts.as_ref()?.grant.as_ref()?;
+        let restarts = if terms.policy.max_attempts > 0 { self.restart_count() } else { terms.restarts };
+        Some(Grant { task: Some(task.clone()), terms: Terms { restarts, ..*terms } })
+    }
+
     pub(super) fn withholds_end(&self) -> bool {
         self.restarts.as_ref().is_some_and(|restarts| restarts.crash.is_some())
     }
@@ -147,9 +154,9 @@ impl Machine {
         self.outage.paused = self.outage.withheld.keys().copied().filter(|id| is_paused(*id)).collect();
     }
 
-    /// When [`Self::decide`] may have a task to restart.
+    /// When [`Self::decide`] may have a task to restart or to resume.
     pub fn next_restart(&self) -> Option<Instant> {
-        self.outage.withheld.values().flatten().min().copied()
+        self.outage.withheld.values().flatten().copied().chain(self.next_boot_step()).min()
     }
 
     /// Returns the status of a task that was restarted in place, as the leader would get it.
@@ -271,9 +278,9 @@ impl Machine {
         let entry = self.tasks.get_mut(&id)?;
         let restarts = entry.restarts.as_mut()?;
         let crash = restarts.crash.take()?;
-        let mut launch = launch?;
+        let launch = launch?;
         restarts.attempts.note(&restarts.grant.as_ref()?.1, crash.at?);
-        let end = entry.status.take()?;
+        let end = entry.status.as_ref()?;
         let why = if end.error.is_empty() { "exited with code 0" } else { &end.error };
         let run = Run {
             restart: Restart { ended_at: end.timestamp, ports: crash.ports },
@@ -281,6 +288,35 @@ impl Machine {
             error: format!("restarting in place: {why}"),
             must_repeat: false,
         };
+        self.run_again(holder, launch, run, now_ms)
+    }
+
+    /// Runs a task again that a boot has ended in `state`. That uses no attempt. The executor may have lost its record of the task.
+    pub(super) fn resume(
+        &mut self,
+        id: ObjectId,
+        executor: usize,
+        state: TaskState,
+        ports: Vec<PortConfig>,
+        now_ms: u64,
+    ) -> Option<Effect> {
+        if self.shutdown != Shutdown::NotBegun || !self.executors[executor].can_restart {
+            return None;
+        }
+        let launch = self.prepare_again(id)?;
+        let entry = self.tasks.get_mut(&id)?;
+        entry.holder = Some(executor);
+        let ended_at = entry.status.as_ref().map(|end| end.timestamp).unwrap_or_default();
+        let error = "restarting in place: the node has booted without a leader".to_owned();
+        let run = Run { restart: Restart { ended_at, ports }, state, error, must_repeat: false };
+        self.run_again(executor, launch, run, now_ms)
+    }
+
+    fn run_again(&mut self, holder: usize, mut launch: Launch, run: Run, now_ms: u64) -> Option<Effect> {
+        let id = launch.task.id;
+        let entry = self.tasks.get_mut(&id)?;
+        let restarts = entry.restarts.as_mut()?;
+        entry.status = None;
         launch.restart = Some(run.restart.clone());
         let status = TaskStatus {
             timestamp: Timestamp(now_ms),

@@ -56,7 +56,7 @@ impl Machine {
     pub fn take_report(&mut self, now: Instant) -> Option<StatusBatch> {
         let mut statuses = Vec::new();
         let mut bytes = 0;
-        while let Some(&(_, id)) = self.unconfirmed.first().filter(|(at, _)| *at <= now && self.incoming.is_none()) {
+        while let Some(&(_, id)) = self.unconfirmed.first().filter(|(at, _)| *at <= now && self.may_report()) {
             if let Some(status) = self.tasks.get(&id).and_then(Entry::report) {
                 let StatusBatch(entries) = StatusBatch::of(id, status);
                 bytes += envelope::encoded_len(&entries);
@@ -72,10 +72,14 @@ impl Machine {
 
     /// When [`Self::take_report`] has something.
     pub fn next_report(&self) -> Option<Instant> {
-        if self.incoming.is_some() {
+        if !self.may_report() {
             return None;
         }
         self.unconfirmed.first().map(|(at, _)| *at)
+    }
+
+    fn may_report(&self) -> bool {
+        self.incoming.is_none() && !self.is_silent()
     }
 
     pub(super) fn observe(&mut self, id: ObjectId, reported: DetailedStatus) {

@@ -35,7 +35,9 @@ impl Runner {
                 Assignment::Devices(wanted) => self.shared.lock().devices.watch(wanted, self.helpers()),
                 Assignment::NodeList(json) => self.admission.follow(&json, self.helpers()),
                 Assignment::OpenStream { ticket } => {
-                    self.streams.open(ticket, self.helpers(), self.recorder.trends.clone())
+                    // The stream may move or restore a volume whose hold has just come.
+                    self.save_boot_memo();
+                    self.streams.open(ticket, self.helpers(), self.recorder.trends.clone());
                 }
                 Assignment::ReadUsage { request } => {
                     self.streams.read_usage(self.links, request, self.machine.running().collect(), self.helpers());

@@ -13,6 +13,7 @@ use rustix::event::PollFlags;
 
 use super::admission::Admission;
 use super::announced::Announced;
+use super::boot_file::{self, BootAlone, BootFile};
 use super::devices::Devices;
 use super::entry::EntryThread;
 use super::machine::{Effect, Machine, PullKey};
@@ -26,6 +27,7 @@ use crate::executor::access::Helpers;
 use crate::executor::permits::uptime;
 use crate::executor::{Detach, Executor, NodeInfo, Reporter};
 use crate::linux::freezer::Freezer;
+use crate::linux::procfs::boot_id;
 use crate::oci::runtime;
 use crate::shim::ManagerAccess;
 use crate::shim::layout::Layout;
@@ -70,10 +72,18 @@ pub type StartTasks = fn(
     NodeFields,
     Vec<Arc<dyn Executor>>,
     Box<dyn Connector>,
-    StreamOptions,
-    Option<u16>,
+    TaskOptions,
     &Metrics,
 ) -> io::Result<TaskManager>;
+
+/// The settings of a task manager.
+#[derive(Debug)]
+pub struct TaskOptions {
+    pub streams: StreamOptions,
+    pub tunnel_port: Option<u16>,
+    /// `None` if the node starts no task after a boot until it has a leader.
+    pub boot_alone: Option<BootAlone>,
+}
 
 /// A running task manager. Dropping it leaves the tasks running.
 #[derive(Debug)]
@@ -109,6 +119,10 @@ struct SharedState {
     shutdown: ShutdownState,
     /// The leader has stored a description that says so.
     is_shutdown_announced: bool,
+    /// The node boots alone, and keeps its shutdown from the managers.
+    hides_shutdown: bool,
+    /// The node has left its swarm, so none of its tasks may resume.
+    has_left: bool,
 }
 
 impl TaskManager {
@@ -118,13 +132,14 @@ impl TaskManager {
         fields: NodeFields,
         executors: Vec<Arc<dyn Executor>>,
         connector: Box<dyn Connector>,
-        streams: StreamOptions,
-        tunnel_port: Option<u16>,
+        options: TaskOptions,
         metrics: &Metrics,
     ) -> io::Result<Self> {
+        let TaskOptions { streams, tunnel_port, boot_alone } = options;
         let names: Vec<String> = executors.iter().map(|executor| executor.name().to_owned()).collect();
         let state = SharedState {
             readiness: names.iter().map(|name| (name.clone(), None)).collect(),
+            hides_shutdown: boot_alone.is_some(),
             ..SharedState::default()
         };
         let state = Mutex::new(state);
@@ -143,7 +158,19 @@ impl TaskManager {
         let announced = Announced::of(&node.data_dir);
         // Only skep's own executors have helpers.
         let can_restart = executors.iter().map(|executor| executor.helpers().is_some());
-        let machine = Machine::new(fields, names).with_announced(announced.load()).with_restarts(can_restart);
+        let mut machine = Machine::new(fields, names).with_announced(announced.load()).with_restarts(can_restart);
+        let boot_file = match boot_alone {
+            Some(BootAlone { keys, wait }) => {
+                let file = BootFile::open(&node.data_dir, node.id, keys);
+                machine = machine.with_boot_memo(file.memo().clone(), boot_id(), uptime() + wait);
+                Some(file)
+            }
+            None => {
+                // This daemon would not take ended tasks out of it.
+                boot_file::delete(&node.data_dir);
+                None
+            }
+        };
         let runner = Runner {
             streams,
             refuses_exec,
@@ -155,6 +182,7 @@ impl TaskManager {
             machine,
             freezer: Layout::of(&node.data_dir).freezer(),
             announced,
+            boot_file,
             executors: executors.into_iter().map(attach).collect(),
             connector,
             shared: shared.clone(),
@@ -181,7 +209,7 @@ impl TaskManager {
         for (name, readiness) in state.readiness.clone() {
             facts.executors.insert(name, readiness.unwrap_or_else(|| Err("it is starting".to_owned())));
         }
-        facts.is_shutting_down = state.shutdown != ShutdownState::NotBegun;
+        facts.is_shutting_down = state.shutdown != ShutdownState::NotBegun && !state.hides_shutdown;
         facts.container_engine_version.clone_from(&state.engine_version);
         if state.needs_init_program && !state.init_program.as_ref().is_some_and(|path| path.is_file()) {
             state.init_program = runtime::init_program().ok();
@@ -221,7 +249,10 @@ impl TaskManager {
     pub fn shutdown(&self, begins: bool) -> ShutdownState {
         let mut state = self.shared.lock();
         if begins && state.shutdown == ShutdownState::NotBegun {
-            info!("shutting down: telling the managers, and then stopping all tasks");
+            match state.hides_shutdown && !state.has_left {
+                true => info!("shutting down: stopping all tasks, and keeping them for the next boot"),
+                false => info!("shutting down: telling the managers, and then stopping all tasks"),
+            }
             state.shutdown = ShutdownState::UnderWay;
             lock(&self.shared.entry).begin_shutdown();
             self.shared.wake.wake();
@@ -234,6 +265,7 @@ impl TaskManager {
     pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) -> bool {
         // No manager listens to this node any more, so neither the announcement nor the last reports are waited for.
         self.shared.lock().is_shutdown_announced = true;
+        self.shared.lock().has_left = true;
         while !self.live_tasks().is_empty() && self.shutdown(true) != ShutdownState::Done {
             // Sleep first, so that the tasks get their stop signal even if the wait is cancelled at once.
             std::thread::sleep(SHUTDOWN_TICK);
@@ -273,6 +305,7 @@ struct Runner {
     machine: Machine,
     freezer: Freezer,
     announced: Announced,
+    boot_file: Option<BootFile>,
     streams: Streams,
     refuses_exec: bool,
     pulls: Pulls,
@@ -315,6 +348,9 @@ impl Runner {
         let mut is_readable = false;
         loop {
             let stop = self.shared.lock().stop;
+            if (self.shared.lock().has_left || stop == Some(Detach::RemoveTasks)) && self.boot_file.take().is_some() {
+                boot_file::delete(&self.data_dir);
+            }
             if let Some(detach) = stop {
                 lock(&self.shared.tunnel).stop();
                 lock(&self.shared.entry).stop();
@@ -329,12 +365,14 @@ impl Runner {
             }
             self.follow_shutdown();
             let received = if is_readable { self.receive() } else { Ok(()) };
+            self.machine.note_paused(|task| self.freezer.is_paused(task));
+            let effects = self.machine.decide(uptime(), wall_ms());
+            self.save_boot_memo();
             // Before the HTTP routes, so that a restarted daemon withdraws no certificate from its proxy.
             if let Some(certificates) = self.machine.records.take_changed() {
                 lock(&self.shared.entry).set_certificates(certificates);
             }
-            self.machine.note_paused(|task| self.freezer.is_paused(task));
-            for effect in self.machine.decide(uptime(), wall_ms()) {
+            for effect in effects {
                 self.carry_out(effect);
             }
             self.keep_spares();
@@ -361,6 +399,14 @@ impl Runner {
             let timeout = self.machine.next_restart().map_or(timeout, |at| timeout.min(at.since(uptime())));
             is_readable =
                 self.shared.wake.wait(self.link.as_ref().map(|link| (link.stream.socket(), PollFlags::IN)), timeout);
+        }
+    }
+
+    /// Must precede whatever tells a manager that a task has ended, or lets it reach a volume.
+    fn save_boot_memo(&mut self) {
+        if let Some(file) = &mut self.boot_file {
+            file.update(self.machine.take_boot_memo());
+            self.shared.lock().hides_shutdown = !self.machine.announces_shutdown();
         }
     }
 

@@ -12,6 +12,7 @@ use super::loading::Loading;
 use super::{dump, job};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::short_duration;
+use skep_base::types::object::NodeState;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::Method;
 use skep_base::types::workload::backup::order::Job;
@@ -38,6 +39,8 @@ pub struct Group {
     is_reversible: bool,
     /// The nodes that are down only because their daemon does not run.
     unattended: Vec<NodeId>,
+    /// The nodes that are down, and resume their tasks if they boot without a leader.
+    may_resume: Vec<NodeId>,
     _loading: Option<Loading>,
 }
 
@@ -90,6 +93,7 @@ impl Group {
             // Data that waits for a person's decision must not return as if it had been accepted.
             is_reversible &= claim.node == target.id && !was_emptied && claim.undecided_loss().is_none();
         }
+        let all_nodes = nodes(session.context)?;
         let mut group = Self {
             intent,
             plan,
@@ -98,7 +102,12 @@ impl Group {
             mode,
             members: Vec::new(),
             is_reversible,
-            unattended: nodes(session.context)?.iter().filter(|it| it.is_unattended()).map(|it| it.id).collect(),
+            unattended: all_nodes.iter().filter(|it| it.is_unattended()).map(|it| it.id).collect(),
+            may_resume: all_nodes
+                .iter()
+                .filter(|it| it.status.state == NodeState::Down && it.description.facts().boots_alone)
+                .map(|it| it.id)
+                .collect(),
             _loading: None,
         };
         let mut members = Vec::new();
@@ -285,6 +294,12 @@ impl Group {
             if self.unattended.contains(&claim.node) {
                 warnings.push(format!(
                     "{name} is not lost: only the daemon of {} is down; start that daemon to keep the writes since the backup",
+                    claim.hostname
+                ));
+            }
+            if self.may_resume.contains(&claim.node) {
+                warnings.push(format!(
+                    "{} has --boot-alone: if it boots and reaches no manager, it resumes its tasks on the old {name}",
                     claim.hostname
                 ));
             }

@@ -1,0 +1,201 @@
+//! Keeps the [`BootMemo`] in the data directory, encrypted because it has secrets and private keys.
+//!
+//! The file is [`MAGIC`], the id of the key as 8 bytes in little-endian order, a salt, and the sealed memo. The node's id is the
+//! associated data. An outdated file could resume a task that has a successor, so a file that cannot be replaced is deleted.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use zeroize::Zeroizing;
+
+use super::machine::BootMemo;
+use skep_base::codec::envelope;
+use skep_base::pki::Keyring;
+use skep_base::pki::seal::{SALT_BYTES, SegmentKey};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::describe;
+use skep_base::sys::files::{self, Disk as _, RealDisk};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::NodeId;
+
+/// The name of the file in the data directory.
+pub const BOOT_FILE: &str = "boot-memo";
+
+/// How a node boots alone.
+#[derive(Clone, Debug)]
+pub struct BootAlone {
+    /// The newest key encrypts the file.
+    pub keys: Keyring,
+    /// How long the node waits for a leader after a boot.
+    pub wait: Duration,
+}
+
+pub struct BootFile {
+    data_dir: PathBuf,
+    node: NodeId,
+    keys: Keyring,
+    /// What the file should have.
+    memo: BootMemo,
+    /// The id of the key that the file was last written with.
+    key_id: u64,
+    /// When to write again, after a failure.
+    retry_at: Option<Instant>,
+}
+
+impl BootFile {
+    /// Reads the file. One that cannot be read is deleted, because this daemon could not take tasks out of it.
+    pub fn open(data_dir: &Path, node: NodeId, keys: Keyring) -> Self {
+        let path = data_dir.join(BOOT_FILE);
+        let read = files::read(&RealDisk, &path).and_then(|bytes| unseal(&bytes, node, &keys));
+        let (key_id, memo) = read.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                warn!("cannot read {}, so no task resumes without a leader: {}", path.display(), describe(&error));
+                delete(data_dir);
+            }
+            (keys.newest().id(), BootMemo::default())
+        });
+        Self { data_dir: data_dir.to_owned(), node, keys, memo, key_id, retry_at: None }
+    }
+
+    pub const fn memo(&self) -> &BootMemo {
+        &self.memo
+    }
+
+    /// Stores a `changed` memo durably. Without one, it writes only after a failure or a change of the key.
+    pub fn update(&mut self, changed: Option<&BootMemo>) {
+        if let Some(memo) = changed {
+            self.memo.clone_from(memo);
+        } else if self.retry_at.map_or(self.key_id == self.keys.newest().id(), |at| monotonic() < at) {
+            return;
+        }
+        self.key_id = self.keys.newest().id();
+        let has_failed_before = self.retry_at.take().is_some();
+        if self.memo.is_empty() {
+            return delete(&self.data_dir);
+        }
+        let path = self.data_dir.join(BOOT_FILE);
+        if let Err(error) = files::replace(&RealDisk, &path, &seal(&self.memo, self.node, &self.keys)) {
+            if !has_failed_before {
+                warn!("cannot write {}, so no task would resume after a boot: {}", path.display(), describe(&error));
+            }
+            delete(&self.data_dir);
+            self.retry_at = Some(monotonic() + RETRY_PAUSE);
+        }
+    }
+}
+
+/// Deletes the file durably, if there is one.
+pub fn delete(data_dir: &Path) {
+    let path = data_dir.join(BOOT_FILE);
+    // On a read-only disk, even the removal of a missing file fails.
+    if !path.exists() {
+        return;
+    }
+    if let Err(error) = RealDisk.remove(&path).and_then(|()| RealDisk.sync_dir(data_dir)) {
+        let path = path.display();
+        error!("cannot delete {path}: {}; delete it before the next boot, or ended tasks may resume", describe(&error));
+    }
+}
+
+fn seal(memo: &BootMemo, node: NodeId, keys: &Keyring) -> Vec<u8> {
+    let key = keys.newest();
+    let mut salt = [0; SALT_BYTES];
+    OsEntropy.fill(&mut salt);
+    let mut sealed = envelope::encode_v2(memo);
+    let tag = SegmentKey::derive(&key, &salt).seal_slice(0, &node.0.to_le_bytes(), &mut sealed);
+    [&MAGIC[..], &key.id().to_le_bytes(), &salt, &sealed, &tag].concat()
+}
+
+/// Returns the id of the key, and the memo.
+fn unseal(bytes: &[u8], node: NodeId, keys: &Keyring) -> io::Result<(u64, BootMemo)> {
+    let damaged = || io::Error::other("it is damaged, or of another version");
+    let rest = bytes.strip_prefix(MAGIC).ok_or_else(damaged)?;
+    let (key_id, rest) = rest.split_first_chunk().ok_or_else(damaged)?;
+    let (salt, sealed) = rest.split_first_chunk().ok_or_else(damaged)?;
+    let key = keys.of(u64::from_le_bytes(*key_id)).ok_or_else(|| io::Error::other("it has another key"))?;
+    let mut plain = Zeroizing::new(sealed.to_vec());
+    SegmentKey::derive(&key, salt).open_in_place(0, &node.0.to_le_bytes(), &mut plain).map_err(|_| damaged())?;
+    Ok((key.id(), envelope::decode_v2(&plain).map_err(|_| damaged())?))
+}
+
+/// The last byte is the version of the format.
+const MAGIC: &[u8; 9] = b"skepboot\x01";
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+    use skep_base::pki::seal::DataKey;
+
+    const NODE: NodeId = NodeId(1);
+
+    fn keys(byte: u8) -> Keyring {
+        Keyring::new([DataKey::from_bytes([byte; 32])])
+    }
+
+    /// Returns a data directory whose file has the sample, under the key 1.
+    fn written() -> (tempfile::TempDir, BootFile) {
+        let dir = tempfile::tempdir().unwrap();
+        let mut file = BootFile::open(dir.path(), NODE, keys(1));
+        file.update(Some(&BootMemo::sample(b"hunter2")));
+        (dir, file)
+    }
+
+    #[test]
+    fn the_file_is_private_hides_its_secrets_and_is_written_only_after_a_change() {
+        let (dir, mut file) = written();
+        let path = dir.path().join(BOOT_FILE);
+        let bytes = fs::read(&path).unwrap();
+        assert!(!bytes.windows(7).any(|window| window == b"hunter2"));
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o077, 0);
+        file.update(None);
+        assert_eq!(fs::read(&path).unwrap(), bytes);
+        assert_eq!(*BootFile::open(dir.path(), NODE, keys(1)).memo(), BootMemo::sample(b"hunter2"));
+        file.update(Some(&BootMemo::default()));
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_file_of_another_key_or_node_or_with_damage_is_deleted() {
+        let check = |node, key, damage: fn(&mut Vec<u8>)| {
+            let (dir, _) = written();
+            let path = dir.path().join(BOOT_FILE);
+            let mut bytes = fs::read(&path).unwrap();
+            damage(&mut bytes);
+            fs::write(&path, bytes).unwrap();
+            assert!(BootFile::open(dir.path(), node, keys(key)).memo().is_empty());
+            assert!(!path.exists());
+        };
+        check(NODE, 2, |_| {});
+        check(NodeId(2), 1, |_| {});
+        check(NODE, 1, |bytes| bytes[60] ^= 1);
+        check(NODE, 1, |bytes| bytes.truncate(20));
+        check(NODE, 1, Vec::clear);
+    }
+
+    #[test]
+    fn the_file_follows_a_new_key() {
+        let (dir, mut file) = written();
+        file.keys.add(DataKey::from_bytes([2; 32]));
+        file.update(None);
+        assert!(!BootFile::open(dir.path(), NODE, keys(2)).memo().is_empty());
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_replaced_is_deleted_and_written_later() {
+        let (dir, mut file) = written();
+        let obstacle = dir.path().join(format!(".{BOOT_FILE}.new"));
+        fs::create_dir(&obstacle).unwrap();
+        file.update(Some(&BootMemo::sample(b"newer")));
+        assert!(!dir.path().join(BOOT_FILE).exists());
+
+        fs::remove_dir(obstacle).unwrap();
+        file.retry_at = Some(monotonic());
+        file.update(None);
+        assert_eq!(*BootFile::open(dir.path(), NODE, keys(1)).memo(), BootMemo::sample(b"newer"));
+    }
+}
