@@ -1,4 +1,4 @@
-//! Guarantee 27: a running node keeps its tasks alive without the managers.
+//! Guarantee 27: a running node keeps its tasks alive without the managers. Guarantee 29: so does one that boots alone.
 
 use crate::frame::{Containers, Host, IMAGE, Runtime, Swarm};
 use crate::needs;
@@ -6,6 +6,8 @@ use crate::needs;
 /// `h1` is a manager and the entry node, `h2` the other manager, and `h3` a worker with an engine.
 struct Site {
     swarm: Swarm,
+    /// More flags for each `skep run`.
+    flags: &'static str,
 }
 
 #[test]
@@ -14,7 +16,7 @@ fn crashed_tasks_of_every_executor_serve_again_without_a_majority() {
     if !needs::tool("haproxy") {
         return;
     }
-    let Some(mut site) = Site::start() else { return };
+    let Some(mut site) = Site::start("") else { return };
     let tasks = site.running_tasks();
     site.lose_the_majority();
     site.crash_all();
@@ -28,16 +30,43 @@ fn crashed_tasks_of_every_executor_serve_again_without_a_majority() {
     site.doctor_names_the_sites_after_a_boot();
 }
 
+#[test]
+#[ignore = "slow: waits for a leader after two boots"]
+fn tasks_of_every_executor_resume_after_a_boot_without_a_majority() {
+    if !needs::tool("haproxy") {
+        return;
+    }
+    let Some(mut site) = Site::start("--boot-alone") else { return };
+    let tasks = site.running_tasks();
+    // The manager is shut down in order, and the worker loses its power.
+    site.manager().skep("shutdown").ok();
+    site.lose_the_majority();
+    site.boot_alone(0);
+    site.boot_alone(2);
+    site.each_node_serves_its_own_tasks();
+    let pids = site.pids();
+
+    let h2 = &site.swarm.hosts[1];
+    h2.start_node(&site.node_flags(h2));
+    site.serves();
+    assert_eq!(site.running_tasks(), tasks);
+    assert_eq!(site.pids(), pids);
+    for host in [0, 2] {
+        site.swarm.hosts[host].sh("test -s /var/lib/skep/boot-memo && ! grep hush /var/lib/skep/boot-memo").ok();
+    }
+}
+
 impl Site {
-    fn start() -> Option<Self> {
+    fn start(flags: &'static str) -> Option<Self> {
         let builtin = Containers::Builtin(Runtime::Crun);
         let swarm = Swarm::prepare([builtin, builtin, Containers::Engine])?;
         swarm.start_engines();
-        let [h1, h2, h3] = &swarm.hosts;
-        h1.start_node(h1.container_flags());
+        let site = Self { swarm, flags };
+        let [h1, h2, h3] = &site.swarm.hosts;
+        h1.start_node(&site.node_flags(h1));
         assert!(h1.skep("token show --role manager").stderr.contains("less available than one"));
-        h2.join(h1, "worker", h2.container_flags());
-        h3.join(h1, "worker", h3.container_flags());
+        h2.join(h1, "worker", &site.node_flags(h2));
+        h3.join(h1, "worker", &site.node_flags(h3));
         assert!(h1.skep("node promote --wait h2").stderr.contains("less available than one"));
         h1.skep("https enable --constraint node.hostname==h1; skep network create back").ok();
         h1.sh("printf hush | skep secret create word -").ok();
@@ -59,13 +88,50 @@ impl Site {
             h1.skep(&format!("service create -q --name {name} --route {name}.lan:80 -p {port}:80 {flags} {program}"))
                 .ok();
         }
-        let site = Self { swarm };
         site.serves();
         Some(site)
     }
 
     fn manager(&self) -> &Host {
         &self.swarm.hosts[0]
+    }
+
+    fn node_flags(&self, host: &Host) -> String {
+        format!("{} {}", host.container_flags(), self.flags)
+    }
+
+    fn boot_alone(&mut self, index: usize) {
+        let flags = self.node_flags(&self.swarm.hosts[index]);
+        let Swarm { hosts, lan, .. } = &mut self.swarm;
+        let host = &mut hosts[index];
+        let has_engine = host.has_engine();
+        lan.reboot(host);
+        if has_engine {
+            host.start_engine();
+        }
+        host.spawn("node", &format!("skep run {flags}"));
+    }
+
+    /// Each service answers with its secret at the port of its own node, and by its name on the overlay.
+    fn each_node_serves_its_own_tasks(&self) {
+        let outside = &self.swarm.lan.outside;
+        for (name, index) in SERVICES {
+            let host = &self.swarm.hosts[index];
+            let address = host.address;
+            outside.until(&format!("curl -fs -m 2 {address}:{} | grep hush", published_port(name)));
+            if index == 0 {
+                outside
+                    .until(&format!("curl -fsk -m 2 --resolve {name}.lan:443:{address} https://{name}.lan | grep hush"));
+            }
+            if name != "process" {
+                let enter = format!("nsenter --net --mount --target {}", pid_of(name));
+                host.until(&format!("{enter} /bin/timeout 2 /bin/wget -qO- {name} | grep hush"));
+            }
+        }
+    }
+
+    fn pids(&self) -> [String; 3] {
+        SERVICES.map(|(name, host)| self.swarm.hosts[host].sh(&format!("echo {}", pid_of(name))).ok())
     }
 
     fn running_tasks(&self) -> Vec<String> {
