@@ -1,4 +1,4 @@
-//! The order in which a project starts after a boot.
+//! The order in which a project starts after a boot, and a boot without a network.
 
 use crate::frame::{Host, IMAGE, Lan};
 
@@ -27,6 +27,20 @@ fn a_project_starts_in_order_after_a_power_cut_and_a_clean_reboot() {
     let before = tasks(&host);
     host.sh("cd shop; skep up shop").ok();
     assert_eq!(tasks(&host), before);
+}
+
+#[test]
+fn a_published_port_answers_on_its_own_machine_whatever_becomes_of_its_address() {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.host("m");
+    host.start_node("--containers builtin");
+    host.skep(&format!("service create -q --name till --stop-signal KILL -p 8080:80 {IMAGE} httpd -f -h /bin")).ok();
+    let answers = "curl -fs -m 1 -o /dev/null http://127.0.0.1:8080/busybox";
+    host.until(answers);
+    host.sh("ip address flush dev eth0").ok();
+    host.until(answers);
+    host.sh("ip address add 10.91.0.7/24 dev eth0").ok();
+    host.until(answers);
 }
 
 fn tasks(host: &Host) -> String {

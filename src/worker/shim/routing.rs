@@ -16,6 +16,7 @@ use rustix::event::PollFlags;
 
 use super::manager_access::ManagerAccess;
 use super::protocol::ShimSettings;
+use crate::network::proxy;
 use crate::network::resolver::Resolver;
 use crate::network::routing::Routing;
 use skep_base::sys::backoff::{self, Backoff};
@@ -168,9 +169,13 @@ impl Runner {
         if !self.resolver.has_looked_up(routing.route_backends()) {
             return None;
         }
+        let settings = &self.shared.settings;
         let mut addresses = BTreeMap::new();
         for backend in routing.route_backends() {
-            if let Some(address) = self.resolver.address_of(backend, &self.shared.settings.exposure) {
+            if backend.node == settings.node {
+                let own_ip = || proxy::own_ip(self.resolver.get(&backend.host), settings.listen_ip);
+                addresses.entry(backend.node).or_insert_with(own_ip);
+            } else if let Some(address) = self.resolver.address_of(backend, &settings.exposure) {
                 addresses.insert(backend.node, address.ip());
             }
         }

@@ -3,7 +3,7 @@
 //! The thread starts when the node first becomes an entry node. It never writes private keys to the disk.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use crate::executor::access::Helpers;
 use crate::https::client::ShimClient;
 use crate::https::protocol::{Plan, Request, Response, Server, Site, Status};
 use crate::network::overlay::names::tunnel_path;
+use crate::network::proxy;
 use crate::network::resolver::Resolver;
 use crate::shim::layout::Layout;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
@@ -145,6 +146,8 @@ struct PlanSender {
     wake: Wake,
     client: ShimClient,
     resolver: Resolver,
+    /// The address at which the plan reaches this node's own tasks.
+    own_ip: Option<IpAddr>,
     /// The plan's random id, the plan, and the view that it was made from.
     plan: Option<(u64, Plan, Arc<EntryView>)>,
     /// The certificates, after their random id.
@@ -162,6 +165,7 @@ impl PlanSender {
         Self {
             client: ShimClient::new(layout.https_socket()),
             resolver: Resolver::new(Arc::new(move || resolved.wake())),
+            own_ip: None,
             plan: None,
             certificates: (OsEntropy.next_u64(), Arc::default()),
             status: Status::default(),
@@ -262,7 +266,11 @@ impl PlanSender {
         // The tunnel's addresses follow from node ids, so with encryption no name is looked up.
         let services: &[Arc<ServiceRoutes>] = if view.is_encrypted { &[] } else { &view.services };
         let dialled = || services.iter().flat_map(|service| service.backends.values().flatten());
-        let has_new_addresses = self.resolver.refresh(dialled());
+        let mut has_new_addresses = self.resolver.refresh(dialled());
+        let node = &self.shared.node;
+        let own = dialled().find(|backend| backend.node == node.id);
+        let own_ip = own.map(|own| proxy::own_ip(self.resolver.get(&own.host), node.listen_ip));
+        has_new_addresses |= own_ip != self.own_ip;
 
         let is_leaving = view.config.is_leaving || is_shutting_down;
         let is_current = self
@@ -273,10 +281,12 @@ impl PlanSender {
             return;
         }
 
-        let node = &self.shared.node;
+        self.own_ip = own_ip;
         let address = |backend: &Backend| {
             if view.is_encrypted {
                 Some(SocketAddr::from((tunnel::address(backend.node), backend.port)))
+            } else if backend.node == node.id {
+                own_ip.map(|ip| SocketAddr::new(ip, backend.port))
             } else {
                 self.resolver.address_of(backend, &node.exposure)
             }

@@ -61,7 +61,7 @@ use dialer::Dialer;
 use inlet::{Backends, Inlet};
 use overload::Overloads;
 pub use pktinfo::turn_on;
-pub use probes::{is_local, withhold_handshake};
+pub use probes::{is_local, own_ip, withhold_handshake};
 use run::{Handle, Meters, Target};
 
 /// A published port.
@@ -84,6 +84,8 @@ pub struct Proxy {
     errors: BTreeMap<String, String>,
     excluded: BTreeSet<ObjectId>,
     resolver: Resolver,
+    /// The address at which the table reaches this node's own tasks.
+    own_ip: IpAddr,
     meters: Meters,
     /// Started with the first port.
     thread: Option<Handle>,
@@ -146,6 +148,7 @@ impl Proxy {
             claims: Vec::new(),
             patience: SHARE_PATIENCE,
             overloads: Overloads::default(),
+            own_ip: Ipv4Addr::LOCALHOST.into(),
             sockets: BTreeMap::new(),
             errors: BTreeMap::new(),
             excluded: BTreeSet::new(),
@@ -257,6 +260,8 @@ impl Proxy {
         let is_paused = self.thread.is_none() && self.state.published().next().is_some();
         if self.resolver.refresh(self.state.backends()) || has_errors || is_paused || is_inlet_outdated {
             self.apply();
+        } else if self.present_own_ip().is_some_and(|ip| ip != self.own_ip) {
+            self.send_table();
         }
         if !self.is_saved {
             self.save();
@@ -376,16 +381,19 @@ impl Proxy {
         later.take_while(|((other, _), _)| *other == port).map(|(_, socket)| socket.clone()).collect()
     }
 
-    /// For encrypted traffic. A node's own address may be that of a NAT, which is reached only in the clear.
+    /// Returns the address at which the node reaches its own tasks now, or `None` if it has none behind a port.
+    fn present_own_ip(&self) -> Option<IpAddr> {
+        let own = self.state.backends().find(|backend| backend.node == self.state.node)?;
+        Some(own_ip(self.resolver.get(&own.host), self.state.listen_ip))
+    }
+
+    /// Returns the backends as encrypted traffic reaches them.
     fn split_backends(&self, ingress: &IngressPort) -> Backends {
         let backends = ingress.backends.iter().filter(|backend| !self.excluded.contains(&backend.task));
         let (local, remote): (Vec<_>, Vec<_>) = backends.partition(|backend| backend.node == self.state.node);
-        let stated = local.first().and_then(|backend| self.resolver.get(&backend.host));
-        let own = stated.into_iter().chain([self.state.listen_ip]).find(|ip| probes::is_local(*ip));
-        let own = own.unwrap_or(Ipv4Addr::LOCALHOST.into());
         Backends {
             service: ingress.service,
-            local: local.iter().map(|backend| SocketAddr::new(own, backend.port)).collect(),
+            local: local.iter().map(|backend| SocketAddr::new(self.own_ip, backend.port)).collect(),
             // An inlet is listed once for each of its tasks, so that all tasks get equal shares.
             remote: remote
                 .iter()
@@ -400,7 +408,11 @@ impl Proxy {
             return [local, remote].concat();
         }
         let backends = ingress.backends.iter().filter(|backend| !self.excluded.contains(&backend.task));
-        backends.filter_map(|backend| self.resolver.address_of(backend, &self.state.exposure)).collect()
+        let address = |backend: &Backend| match backend.node == self.state.node {
+            true => Some(SocketAddr::new(self.own_ip, backend.port)),
+            false => self.resolver.address_of(backend, &self.state.exposure),
+        };
+        backends.filter_map(address).collect()
     }
 
     fn start_thread(&mut self) -> io::Result<()> {
@@ -428,6 +440,7 @@ impl Proxy {
     }
 
     fn send_table(&mut self) {
+        self.own_ip = self.present_own_ip().unwrap_or(self.own_ip);
         self.serve_inlet();
         let Some(thread) = &self.thread else { return };
         let target = |ingress: &IngressPort| {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
@@ -168,13 +168,22 @@ fn is_refusal(error: &io::Error) -> bool {
 
 /// The kernel reaches one of its own addresses from that address. Nothing is sent.
 pub fn is_local(ip: IpAddr) -> bool {
-    let source = || {
-        let address = SocketAddr::new(ip, 9);
-        let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
-        socket.connect(&address.into())?;
-        UdpSocket::from(socket).local_addr()
-    };
-    ip.is_loopback() || source().is_ok_and(|source| source.ip() == ip)
+    ip.is_loopback() || source_towards(ip) == Some(ip)
+}
+
+/// Returns the address at which a node reaches its own tasks. `stated` is its address in the swarm, which may be that of a NAT,
+/// or of a link that is down. The loopback comes last, because a program may trust the clients that come from there.
+pub fn own_ip(stated: Option<IpAddr>, listen_ip: IpAddr) -> IpAddr {
+    let known = stated.into_iter().chain([listen_ip]).find(|ip| is_local(*ip));
+    known.or_else(|| source_towards(stated?)).unwrap_or(Ipv4Addr::LOCALHOST.into())
+}
+
+/// Returns the address that this machine would send from, or `None` without a route. Nothing is sent.
+fn source_towards(ip: IpAddr) -> Option<IpAddr> {
+    let address = SocketAddr::new(ip, 9);
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None).ok()?;
+    socket.connect(&address.into()).ok()?;
+    Some(UdpSocket::from(socket).local_addr().ok()?.ip())
 }
 
 /// How long after its last client the nodes of a published port are probed.

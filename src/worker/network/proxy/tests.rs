@@ -391,3 +391,15 @@ fn the_name_of_another_node_does_not_lead_to_the_loopback() {
         assert_eq!(!fixture.proxy.backends(&ingress).is_empty(), is_used);
     }
 }
+
+#[test]
+fn a_node_reaches_its_own_tasks_at_an_address_that_it_has() {
+    let any = IpAddr::from(Ipv4Addr::UNSPECIFIED);
+    let own = IpAddr::from([127, 0, 0, 9]);
+    // This address is reserved for documentation (RFC 5737), and no packet is sent to it.
+    let lost = IpAddr::from([192, 0, 2, 1]);
+    assert_eq!(own_ip(Some(own), any), own);
+    assert_eq!(own_ip(Some(lost), own), own);
+    assert_eq!(own_ip(None, any), Ipv4Addr::LOCALHOST);
+    assert!(is_local(own_ip(Some(lost), any)));
+}
