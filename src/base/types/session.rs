@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Status;
+use super::object::Profile;
 use super::workload::legacy::refusals::RefusalCause;
 
 /// The default heartbeat period, as in SwarmKit.
@@ -15,6 +16,22 @@ pub const MISSED: u32 = 6;
 /// A node that was granted a lease is not marked down for so long, also by the next leader. It does not depend on the heartbeat
 /// period, which can be shortened while a lease lasts.
 pub const LEASE: Duration = Duration::from_secs(3);
+
+/// From this feature level on, a node understands `Assignment::LeaseLength`, and a manager lets a session be silent for as long
+/// as the heartbeat period implies.
+pub const SLOW_LINKS_LEVEL: u32 = 8;
+
+/// Returns the length of a lease in a swarm with this profile and feature level. Neither ever goes back, so every leader honours
+/// the length that any manager has stated.
+///
+/// A start takes two calls within one lease. Each crosses up to three links: to the node's manager, to the leader, and to a
+/// majority. At 2 s for each round trip, that makes 12 s.
+pub const fn lease_length(profile: Profile, feature_level: u32) -> Duration {
+    match profile {
+        Profile::Wan | Profile::Sdcard if feature_level >= SLOW_LINKS_LEVEL => Duration::from_secs(15),
+        _ => LEASE,
+    }
+}
 
 /// The message of the status that [`is_forgotten`] recognises.
 pub const FORGOTTEN: &str = "the request is too old to tell whether it was carried out";

@@ -121,7 +121,7 @@ impl SessionTable {
         self.lists().shims.insert(node_id, failed_tasks);
     }
 
-    /// On the leader, after a linearizable read: promises not to declare the node down for [`skep_base::types::session::LEASE`].
+    /// On the leader, after a linearizable read: promises not to declare the node down for the length of a lease.
     #[doc(hidden)]
     pub fn grant_lease(&self, store: &Store, node_id: NodeId) -> Result<(), Status> {
         let is_open = {

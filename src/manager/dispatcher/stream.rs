@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
@@ -9,6 +10,7 @@ use super::grants;
 use super::node_list::{NodeListFeed, SharedList};
 use super::overlays::Overlays;
 use super::peers::PeerFeed;
+use super::presence;
 use super::route_ports::{RoutePortFeed, RoutePortIndex};
 use super::routing::{self, RoutingFeed};
 use super::silence;
@@ -23,6 +25,7 @@ use crate::traffic::is_awaited;
 use crate::{records, volumes};
 use skep_base::codec::envelope;
 use skep_base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
+use skep_base::types::session::{LEASE, SLOW_LINKS_LEVEL};
 use skep_base::types::workload::difference::{self, BackendChange};
 use skep_base::types::workload::network::{Overlay, overlays_of};
 use skep_base::types::workload::restart::{self, Grant};
@@ -59,6 +62,8 @@ pub struct Stream {
     /// It is set if the receiver is the node's shim.
     routing: Option<RoutingFeed>,
     heartbeat_ms: Option<u64>,
+    /// The length of a lease, as the node knows it.
+    lease: Duration,
     /// The node understands a [`Grant`].
     takes_grants: bool,
     /// The node understands changes of endpoints and backends.
@@ -105,6 +110,7 @@ impl Stream {
             sites: SiteFeed::default(),
             routing: None,
             heartbeat_ms: None,
+            lease: LEASE,
             takes_grants: state.node(node).is_some_and(takes_grants),
             takes_differences: state.node(node).is_some_and(takes_differences),
             is_synced: false,
@@ -161,6 +167,12 @@ impl Stream {
         let period_ms = silence::heartbeat_of(state, self.node).as_millis() as u64;
         if self.heartbeat_ms.replace(period_ms) != Some(period_ms) {
             self.push(&Assignment::HeartbeatPeriod { period_ms });
+        }
+        let lease = presence::lease(state);
+        let takes_length = |node: &Node| node.description.feature_level() >= Some(SLOW_LINKS_LEVEL);
+        if lease != self.lease && state.node(self.node).is_some_and(takes_length) {
+            self.lease = lease;
+            self.push(&Assignment::LeaseLength { length_ms: lease.as_millis() as u64 });
         }
         // It precedes the lists, which no longer name the tasks of a node that has gone down.
         if let Some(record) = self.routing.as_mut().and_then(|feed| feed.next(state, self.node)) {

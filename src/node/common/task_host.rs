@@ -33,7 +33,8 @@ use skep_worker::linux::procfs::boot_id;
 use skep_worker::shim::ManagerAccess;
 use skep_worker::tasks::{BootAlone, Connector, Doctor, StartTasks, TaskManager, TaskOptions};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// It covers the first round trip, which may take 2 s. The client adds time for the others.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// The part of a node that runs tasks. Clones share it.
 #[derive(Clone, Debug)]

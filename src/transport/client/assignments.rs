@@ -13,6 +13,7 @@ use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::Call;
 use skep_base::types::record::{Record, ReportedRecord};
+use skep_base::types::session::LEASE;
 use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
 use skep_base::types::{ChangeId, Code, ObjectId, Status};
@@ -39,6 +40,8 @@ pub struct AssignmentStream {
     record_report: Option<u32>,
     /// When a record that was refused may be reported again.
     record_retry_at: Option<Instant>,
+    /// How long the manager may take for a call.
+    call_deadline_ms: u32,
 }
 
 impl AssignmentStream {
@@ -75,6 +78,7 @@ impl AssignmentStream {
             lease_answer: None,
             record_report: None,
             record_retry_at: None,
+            call_deadline_ms: call_deadline_ms(LEASE.as_millis() as u64),
         })
     }
 
@@ -196,7 +200,7 @@ impl AssignmentStream {
     }
 
     fn send(&mut self, call: Call, body: &[u8]) -> Result<u32, ClientError> {
-        self.connection.open(&request::encode(call, CALL_DEADLINE_MS, None, body), monotonic() + SEND_TIMEOUT)
+        self.connection.open(&request::encode(call, self.call_deadline_ms, None, body), monotonic() + SEND_TIMEOUT)
     }
 
     fn take_part(&mut self, part: &[u8]) -> Result<(), ClientError> {
@@ -218,7 +222,11 @@ impl AssignmentStream {
                 return Err(ClientError::garbled("an assignment that is too long"));
             }
             let Some((record, after)) = after.split_at_checked(length) else { break };
-            records.push(envelope::decode_v2(record).map_err(ClientError::undecodable)?);
+            let record = envelope::decode_v2(record).map_err(ClientError::undecodable)?;
+            if let Assignment::LeaseLength { length_ms } = record {
+                self.call_deadline_ms = call_deadline_ms(length_ms);
+            }
+            records.push(record);
             rest = after;
         }
         if !records.is_empty() {
@@ -228,9 +236,13 @@ impl AssignmentStream {
     }
 }
 
+/// An answer that takes longer leaves too little of a lease for the call that must follow.
+fn call_deadline_ms(lease_ms: u64) -> u32 {
+    u32::try_from(lease_ms / 3 * 2).unwrap_or(u32::MAX)
+}
+
 /// The connection is given up if a send blocks for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
-const CALL_DEADLINE_MS: u32 = 2000;
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CONFIRM_LEVEL: u32 = 4;
 const INSTANCE_LEVEL: u32 = 5;

@@ -38,7 +38,8 @@ impl Client {
         let remaining = deadline.since(monotonic());
         // Zero would select the manager's default timeout.
         let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX).max(1);
-        let result = exchange(&mut connection, &request::encode(call, deadline_ms, None, body), deadline + GRACE)
+        let answer_deadline = deadline + GRACE + connection.answer_allowance();
+        let result = exchange(&mut connection, &request::encode(call, deadline_ms, None, body), answer_deadline)
             .and_then(|answer| decode(&answer).map_err(ClientError::undecodable));
         self.connection = Some(connection);
         let result = result.map_err(|error| match turn_ends {

@@ -37,6 +37,8 @@ pub struct Connection {
     /// The place of the other side among the managers of a context.
     pub(super) manager: usize,
     liveness: Option<Liveness>,
+    /// How long TCP took to connect. Waits for the other side are longer by some of these, so timeouts follow the link.
+    round_trip: Duration,
 }
 
 /// Finds out that a manager's machine is off, which TCP does not report: a ping after a pause, and a time for its answer.
@@ -186,8 +188,8 @@ impl Connection {
     pub(super) fn tls_stream(target: &TlsTarget, deadline: Instant) -> Result<Stream, ClientError> {
         let mut config = (*target.config).clone();
         config.alpn_protocols = vec![pki::tls::STREAM_PROTOCOL.to_vec()];
-        let (session, Timed { socket, .. }) =
-            secure(&TlsTarget { config: config.into(), ..target.clone() }, deadline, false)?.into_parts();
+        let (stream, _) = secure(&TlsTarget { config: config.into(), ..target.clone() }, deadline, false)?;
+        let (session, Timed { socket, .. }) = stream.into_parts();
         let is_expected = matches!(
             pki::classify(session.peer_certificates(), wall_ms()),
             pki::Class::Valid(identity) if target.expected.is_none_or(|node| node == identity.node_id)
@@ -206,14 +208,33 @@ impl Connection {
     }
 
     fn handshake(target: &TlsTarget, deadline: Instant, compares_clocks: bool) -> Result<Self, ClientError> {
-        let stream = secure(target, deadline, compares_clocks)?;
+        let (stream, round_trip) = secure(target, deadline, compares_clocks)?;
         pki::check_protocol(stream.conn.alpn_protocol())
             .map_err(|error| ClientError::Unreachable(prefixed(&target.addr, error.into())))?;
-        Ok(Self::over(Box::new(stream), target.addr.clone(), compares_clocks))
+        Ok(Self { round_trip, ..Self::over(Box::new(stream), target.addr.clone(), compares_clocks) })
+    }
+
+    /// Returns how much longer than its timeout the caller should wait for an answer.
+    pub(super) fn answer_allowance(&self) -> Duration {
+        self.round_trip
+    }
+
+    /// The same for the handshake and the hello together.
+    pub(super) fn greeting_allowance(&self) -> Duration {
+        GREETING_ROUND_TRIPS * self.round_trip
     }
 
     fn over(transport: Box<dyn Transport>, peer: String, compares_clocks: bool) -> Self {
-        Self { transport, peer, received: Vec::new(), next_stream: 1, compares_clocks, manager: 0, liveness: None }
+        Self {
+            transport,
+            peer,
+            received: Vec::new(),
+            next_stream: 1,
+            compares_clocks,
+            manager: 0,
+            liveness: None,
+            round_trip: Duration::ZERO,
+        }
     }
 
     /// From now on, waiting for a frame fails if the other side does not answer a ping within `patience`.
@@ -381,13 +402,17 @@ impl Connection {
 }
 
 /// Dials, and completes the TLS handshake.
+/// It also returns how long TCP took to connect.
 fn secure(
     target: &TlsTarget,
     deadline: Instant,
     compares_clocks: bool,
-) -> Result<rustls::StreamOwned<rustls::ClientConnection, Timed<TcpStream>>, ClientError> {
+) -> Result<(rustls::StreamOwned<rustls::ClientConnection, Timed<TcpStream>>, Duration), ClientError> {
     let handshake_failed = |error| handshake_failed(&target.addr, &error, compares_clocks);
-    let socket = Timed::new(dial(&target.addr, deadline)?, Some(deadline));
+    let began = monotonic();
+    let socket = dial(&target.addr, deadline)?;
+    let round_trip = monotonic().since(began).min(LONGEST_ROUND_TRIP);
+    let socket = Timed::new(socket, Some(deadline + GREETING_ROUND_TRIPS * round_trip));
     socket.socket.set_nodelay(true).map_err(handshake_failed)?;
     let session = rustls::ClientConnection::new(target.config.clone(), target.server_name.clone())
         .map_err(|error| ClientError::Unreachable(Status::new(Code::Internal, error.to_string())))?;
@@ -395,7 +420,7 @@ fn secure(
     while stream.conn.is_handshaking() {
         stream.conn.complete_io(&mut stream.sock).map_err(handshake_failed)?;
     }
-    Ok(stream)
+    Ok((stream, round_trip))
 }
 
 /// Builds the status for a timeout.
@@ -543,6 +568,10 @@ const PONG_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum socket timeout. Zero would disable the timeout.
 pub(super) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
+/// TLS takes one round trip and the hello another. The third is a margin.
+const GREETING_ROUND_TRIPS: u32 = 3;
+/// A connection that took longer has waited for a name server or for a lost packet.
+const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {

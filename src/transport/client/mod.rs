@@ -19,7 +19,7 @@
 //!   It never skips an event.
 //! - The client of a context has several managers. It goes on to the next when one fails, falls silent or cannot
 //!   reach a majority, and never to another swarm.
-//! - Every wait is bounded: a manager that stops answering costs the timeout plus [`GRACE`].
+//! - Every wait is bounded: a manager that stops answering costs the timeout plus [`GRACE`], and over TLS a few round trips.
 //!
 //! Not here: what requests mean, and who may make them.
 //!

@@ -65,6 +65,7 @@ impl Target {
     }
 
     pub(super) fn read_hello(&self, connection: &mut Connection, deadline: Instant) -> Result<Hello, ClientError> {
+        let deadline = deadline + connection.greeting_allowance();
         if let Self::Tls(target) = self
             && let Some(hello) = &target.hello
         {

@@ -3,7 +3,7 @@
 //! Assignments may have waited in a socket while the node was frozen, or come from a store that is behind. The swarm may have
 //! declared the node down meanwhile, and run its tasks elsewhere. Each batch of starts therefore takes two round trips:
 //!
-//! 1. The leader grants a lease: the node is not down, and no leader declares it down for [`LEASE`].
+//! 1. The leader grants a lease: the node is not down, and no leader declares it down for the length of a lease.
 //! 2. The node's manager does a linearizable read, and marks the place in the stream up to which the node has all of it.
 //!
 //! The tasks that are still wanted at that mark start, if the lease has not ended. The node counts the lease from before its
@@ -23,13 +23,21 @@ pub enum LeaseRequest {
     Confirm(u64),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Lease {
     phase: Phase,
     /// Counts attempts, so that the late answer to one is not taken for the answer to the next.
     attempt: u64,
     /// When this attempt began.
     began: Instant,
+    /// What the present stream has stated.
+    pub length: Duration,
+}
+
+impl Default for Lease {
+    fn default() -> Self {
+        Self { phase: Phase::default(), attempt: 0, began: Instant::default(), length: LEASE }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,11 +59,11 @@ impl Lease {
         if now < self.next_request() {
             return None;
         }
-        if self.phase == Phase::Granted && now < self.began + LEASE {
+        if self.phase == Phase::Granted && now < self.began + self.length {
             self.phase = Phase::Confirming;
             return Some(LeaseRequest::Confirm(self.attempt));
         }
-        *self = Self { phase: Phase::Requested, attempt: self.attempt + 1, began: now };
+        *self = Self { phase: Phase::Requested, attempt: self.attempt + 1, began: now, length: self.length };
         Some(LeaseRequest::Grant(self.attempt))
     }
 
@@ -64,7 +72,7 @@ impl Lease {
         match self.phase {
             Phase::Idle | Phase::Granted => Instant::default(),
             Phase::Refused => self.began + RETRY,
-            Phase::Requested | Phase::Confirming | Phase::Reopened | Phase::Confirmed => self.began + LEASE,
+            Phase::Requested | Phase::Confirming | Phase::Reopened | Phase::Confirmed => self.began + self.length,
         }
     }
 
@@ -82,6 +90,7 @@ impl Lease {
 
     /// A new stream begins. A manager opens it after a linearizable read.
     pub fn connected(&mut self) {
+        self.length = LEASE;
         self.phase = match self.phase {
             Phase::Idle | Phase::Requested | Phase::Refused => Phase::Idle,
             Phase::Granted | Phase::Confirming | Phase::Reopened | Phase::Confirmed => Phase::Reopened,
@@ -97,7 +106,7 @@ impl Lease {
 
     /// When the lease of this attempt ends.
     pub fn end(&self) -> Instant {
-        self.began + LEASE
+        self.began + self.length
     }
 
     /// Whether tasks may start now. A confirmation is used once: it says nothing of the tasks that arrive later.
@@ -106,7 +115,7 @@ impl Lease {
             return false;
         }
         self.phase = Phase::Idle;
-        now < self.began + LEASE
+        now < self.began + self.length
     }
 }
 

@@ -495,6 +495,11 @@ pub enum Assignment {
     Backends(BackendChange),
     /// The tasks that were last known to run on the receiver or on a node that is down. Sent only after [`NodeCall::Routing`].
     UnattendedTasks(BTreeSet<ObjectId>),
+    /// How long a lease to start tasks lasts. A stream without this record has leases of 3 s. Sent only to nodes of feature
+    /// level 8.
+    LeaseLength {
+        length_ms: u64,
+    },
 }
 
 /// What the store says of a task.

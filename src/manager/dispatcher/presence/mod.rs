@@ -25,7 +25,7 @@ use crate::controller::absences::AbsenceWatch;
 use crate::term::{Effect, Event, LeaderLoop, MAX_UNDER_WAY};
 use skep_base::codec::digest128;
 use skep_base::types::object::{Node, NodeState};
-use skep_base::types::session::LEASE;
+use skep_base::types::session::{LEASE, lease_length};
 pub use skep_base::types::session::{MISSED, VOUCH};
 use skep_base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
 use skep_consensus::store::State;
@@ -128,7 +128,7 @@ impl Presence {
 
     fn look(&mut self, now_ms: u64, state: &State, reachable: &[NodeId]) -> Vec<Effect> {
         self.began_ms.get_or_insert(now_ms);
-        self.note_spared(now_ms);
+        self.note_spared(now_ms, state);
         self.note_copies(now_ms);
         if self.silent_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
             self.due.extend(self.silent.drain(..).map(|id| (id, DOWN)));
@@ -168,10 +168,10 @@ impl Presence {
     }
 
     /// Notes leases and connections later than they happened, which only spares a node for longer.
-    fn note_spared(&mut self, now_ms: u64) {
+    fn note_spared(&mut self, now_ms: u64, state: &State) {
         self.spared_until_ms.retain(|_, until_ms| *until_ms > now_ms);
         let mut lists = self.attendance.lists();
-        let leased = std::mem::take(&mut lists.leased).into_iter().map(|id| (id, LEASE));
+        let leased = std::mem::take(&mut lists.leased).into_iter().map(|id| (id, lease(state)));
         let returning = std::mem::take(&mut lists.returning).into_iter().map(|id| (id, RECOVERY_GRACE));
         for (id, span) in leased.chain(returning) {
             self.spared_until_ms.insert(id, now_ms.saturating_add(span.as_millis() as u64));
@@ -185,9 +185,9 @@ impl Presence {
         self.copied.extend(copied.into_iter().map(|(id, notice)| (id, (notice, until_ms))));
     }
 
-    fn is_spared(&self, now_ms: u64, node: &Node) -> bool {
+    fn is_spared(&self, now_ms: u64, state: &State, node: &Node) -> bool {
         // The former leader may have granted a lease just before this term.
-        let after_start = if node.is_awaited() { RECOVERY_GRACE } else { LEASE };
+        let after_start = if node.is_awaited() { RECOVERY_GRACE } else { lease(state) };
         self.spared_until_ms.contains_key(&node.id)
             || self.began_ms.is_some_and(|began_ms| now_ms.saturating_sub(began_ms) < after_start.as_millis() as u64)
     }
@@ -226,7 +226,7 @@ impl Presence {
                 missed.insert(node.id, rounds);
             }
             let is_shared = self.shared.get(&node.id).is_some_and(|rounds| *rounds >= shared_rounds);
-            if is_ready && rounds >= allowed && !self.is_spared(now_ms, node) {
+            if is_ready && rounds >= allowed && !self.is_spared(now_ms, state, node) {
                 self.silent.push(node.id);
             }
             match is_ready {
@@ -234,7 +234,7 @@ impl Presence {
                 true if node.is_silent() => self.due.remove(&node.id),
                 true if is_there && node.is_awaited() => {
                     self.spared_until_ms.entry(node.id).and_modify(|until_ms| {
-                        *until_ms = now_ms.saturating_add(LEASE.as_millis() as u64);
+                        *until_ms = now_ms.saturating_add(lease(state).as_millis() as u64);
                     });
                     self.due.insert(node.id, READY)
                 }
@@ -326,6 +326,11 @@ impl LeaderLoop for Presence {
 /// The swarm's heartbeat period.
 pub fn heartbeat(state: &State) -> Duration {
     state.cluster().map_or(VOUCH, |cluster| Duration::from_millis(cluster.spec.heartbeat_period_ms.max(1)))
+}
+
+/// How long a lease to start tasks lasts in this swarm.
+pub fn lease(state: &State) -> Duration {
+    state.cluster().map_or(LEASE, |cluster| lease_length(cluster.spec.raft.profile, cluster.feature_level))
 }
 
 /// A node that has not reported yet has no state to lose.

@@ -293,10 +293,16 @@ fn a_node_gets_a_lease_or_is_marked_down_and_never_both() {
 
 #[test]
 fn a_lease_outlasts_a_short_heartbeat_period_and_a_change_of_leader() {
-    for is_new_leader in [false, true] {
+    use skep_base::types::object::Profile;
+
+    let long = Duration::from_secs(15);
+    let swarms = [(Profile::Lan, 8, LEASE), (Profile::Wan, 7, LEASE), (Profile::Wan, 8, long), (Profile::Sdcard, 8, long)];
+    for ((profile, level, length), is_new_leader) in swarms.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let mut bench = Bench::new(1);
         let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
         cluster.spec.heartbeat_period_ms = 100;
+        cluster.spec.raft.profile = profile;
+        cluster.feature_level = level;
         bench.apply(vec![Operation::Create(Object::Cluster(cluster))], 2);
         bench.look();
         bench.round(&[10]);
@@ -309,9 +315,9 @@ fn a_lease_outlasts_a_short_heartbeat_period_and_a_change_of_leader() {
         while bench.look().is_empty() {
             bench.attendance.vouch(NodeId(1), Vec::new());
             bench.now_ms += 50;
-            assert!(bench.now_ms < granted_ms + 4000);
+            assert!(bench.now_ms < granted_ms + length.as_millis() as u64 + 1000);
         }
-        assert!(Duration::from_millis(bench.now_ms - granted_ms) >= LEASE);
+        assert!(Duration::from_millis(bench.now_ms - granted_ms) >= length);
     }
 }
 

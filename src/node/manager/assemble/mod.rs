@@ -6,6 +6,7 @@ mod threads;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use super::event_sink::{Completion, EventSink};
 use super::greeting::Greetings;
@@ -31,6 +32,7 @@ use skep_base::sys::queue::bounded;
 use skep_base::sys::thread::Thread;
 use skep_base::sys::time::{monotonic, set_floor};
 use skep_base::types::api::{DiskSpace, FEATURE_LEVEL, RaftReport, RaftState};
+use skep_base::types::object::Profile;
 use skep_base::types::{Index, Lineage, RaftId, Term};
 use skep_consensus::apply;
 use skep_consensus::raft::machine::{Machine as RaftMachine, Options};
@@ -135,7 +137,7 @@ impl<'a> Starter<'a> {
             node_id: identity.node_id,
             cluster_id: identity.cluster_id,
             credentials: Some(credentials),
-            limits: net::Limits::default(),
+            limits: net_limits(file.profile),
             seed: entropy.next_u64(),
             metrics: metrics.clone(),
         };
@@ -363,5 +365,13 @@ pub(super) fn empty_report() -> RaftReport {
         alarms: Vec::new(),
         unsynced_ms: 0,
         disk: DiskSpace::default(),
+    }
+}
+
+/// Connecting, TLS and the hellos take three round trips, and on a slow link each may take 2 s.
+fn net_limits(profile: Profile) -> net::Limits {
+    match profile {
+        Profile::Lan => net::Limits::default(),
+        Profile::Wan | Profile::Sdcard => net::Limits { handshake: Duration::from_secs(15), ..net::Limits::default() },
     }
 }

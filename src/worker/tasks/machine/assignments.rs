@@ -1,6 +1,7 @@
 //! Takes in the stream of assignments: a whole set first, and then its changes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Machine, OutdatedSet};
 use crate::tasks::launch::File;
@@ -27,6 +28,7 @@ impl Machine {
         }
         match (record, &mut self.incoming) {
             (Assignment::Synced { lineage, revision }, _) => return self.replace_set(lineage, revision),
+            (Assignment::LeaseLength { length_ms }, _) => self.lease.length = Duration::from_millis(length_ms),
             (Assignment::Endpoints(_) | Assignment::Backends(_), Some(_)) => return Err(OutdatedSet),
             (Assignment::Endpoints(change), None) => {
                 self.overlays.change(&change).map_err(|_| OutdatedSet)?;
@@ -168,6 +170,7 @@ impl Machine {
             | Assignment::Endpoints(_)
             | Assignment::Backends(_)
             | Assignment::HeartbeatPeriod { .. }
+            | Assignment::LeaseLength { .. }
             | Assignment::ReadLogs { .. }
             | Assignment::Devices(_)
             | Assignment::NodeList(_)

@@ -115,6 +115,23 @@ fn a_confirmation_that_waited_through_a_freeze_starts_nothing() {
 }
 
 #[test]
+fn a_lease_lasts_as_long_as_its_stream_has_stated() {
+    for (is_restated, took_ms, expected) in [(true, 14_999, true), (true, 15_000, false), (false, 4000, false)] {
+        let mut machine = ready_machine();
+        let length = Assignment::LeaseLength { length_ms: 15_000 };
+        assert_eq!(machine.assignment(length.clone()), Ok(()));
+        machine.connected();
+        if is_restated {
+            assert_eq!(machine.assignment(length), Ok(()));
+        }
+        assign(&mut machine, TaskState::Running);
+        assert_eq!(machine.assignment(Assignment::Synced { lineage: Lineage::default(), revision: Revision(1) }), Ok(()));
+        let request = lease(&mut machine, 0);
+        assert_eq!(confirm(&mut machine, request, took_ms), expected);
+    }
+}
+
+#[test]
 fn a_grant_that_waited_through_a_freeze_is_asked_for_again() {
     let mut machine = ready_machine();
     let before = ask(&mut machine, 0);

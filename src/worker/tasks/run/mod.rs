@@ -281,7 +281,7 @@ impl TaskManager {
         self.shared.lock().stop.get_or_insert(detach);
         self.shared.wake.wake();
         let thread = self.thread.lock().expect("no code panics while it holds this lock").take();
-        // A connection attempt that is under way takes up to two seconds.
+        // A connection attempt that is under way takes up to 2.5 s, unless the link is slow.
         let patience = Duration::from_secs(if detach == Detach::RemoveTasks { 20 } else { 3 });
         if thread.is_some_and(|thread| !thread.join(patience)) {
             warn!("thread tasks did not stop in time");
