@@ -33,6 +33,12 @@ pub const fn lease_length(profile: Profile, feature_level: u32) -> Duration {
     }
 }
 
+/// Returns the period at which a node speaks to a manager of this feature level. An older manager closes a connection that is
+/// silent for a minute.
+pub fn usable_period(period: Duration, manager_level: u32) -> Duration {
+    if manager_level >= SLOW_LINKS_LEVEL { period } else { period.min(VOUCH) }
+}
+
 /// The message of the status that [`is_forgotten`] recognises.
 pub const FORGOTTEN: &str = "the request is too old to tell whether it was carried out";
 

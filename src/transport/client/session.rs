@@ -11,6 +11,7 @@ use skep_base::codec::{envelope, request};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::{Call, Hello, SessionItem, SessionRequest};
 use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::session::usable_period;
 use skep_base::types::{Code, Status};
 
 /// A stream of [`SessionItem`]s. It ends with its connection, and the caller then chooses the next manager.
@@ -46,12 +47,13 @@ impl Session {
         })
     }
 
-    /// Sets the ping interval to the swarm's heartbeat period, up to the default interval.
+    /// Sets the ping interval to the swarm's heartbeat period, as far as the manager allows.
     #[doc(hidden)]
     pub fn set_heartbeat(&mut self, period: Duration) {
-        if self.period != period.min(PING_INTERVAL) {
+        let period = usable_period(period, self.hello().feature_level);
+        if self.period != period {
             // Restart the idle timer: the last ping may have been sent under a longer interval.
-            self.period = period.min(PING_INTERVAL);
+            self.period = period;
             self.heard = monotonic();
             self.ping_at = monotonic();
         }

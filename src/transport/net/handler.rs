@@ -3,6 +3,8 @@
 //! The loop owns sockets, TLS, frames and flow control; a [`Handler`] owns requests. The loop passes each input to the
 //! handler on the net thread, then executes the [`Command`]s that the handler put in the [`Outbox`]. Neither blocks.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use skep_base::pki::user::{Claim, Successions};
@@ -164,6 +166,11 @@ pub trait Handler: Send {
     }
     /// A worker has completed its handshake.
     fn worker_connected(&mut self, _worker: NodeId) {}
+    /// The swarm's heartbeat period. A worker with a session may be silent for three of these, or for `Limits::session_silence`.
+    #[doc(hidden)]
+    fn heartbeat_period(&self) -> Duration {
+        Duration::ZERO
+    }
     /// A peer refused this node's hello, or ended the connection with a reason.
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, out: &mut Outbox);
     /// Handles an incoming request.

@@ -26,7 +26,7 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The first pause between sessions. Each further pause is twice the previous one plus this (swarmkit's
 /// `agent/session.go`).
 const PAUSE_INCREMENT: Duration = Duration::from_millis(100);
-/// The longest pause, at the default heartbeat period.
+/// The longest pause. A short heartbeat period shortens it.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 /// During a session, the manager list is saved at least this often, to refresh the timestamp saved with it. After a
 /// reboot without a real-time clock, the node uses that timestamp as the current time. Certificates issued more than a
@@ -360,7 +360,7 @@ impl RemoteSwarm {
 
     fn pause_sessions(&mut self, now: Instant) {
         self.pause = (self.pause * 2 + PAUSE_INCREMENT)
-            .min(LONGEST_PAUSE.mul_f64(self.link.heartbeat().div_duration_f64(VOUCH)));
+            .min(LONGEST_PAUSE.mul_f64(self.link.heartbeat().min(VOUCH).div_duration_f64(VOUCH)));
         let millis = u64::try_from(self.pause.as_millis()).unwrap_or(u64::MAX);
         self.retry_at = now + Duration::from_millis(self.jitter.below(millis));
         if now < self.reconnect_deadline {

@@ -35,6 +35,7 @@ mod probes;
 #[cfg(test)]
 mod tests;
 
+use probes::LONGEST_SILENCE;
 pub use probes::{ProbeSchedule, Silence, TICK, Targets};
 
 /// The leader's loop that sets and removes the marks.
@@ -151,6 +152,10 @@ pub fn targets(state: &State, here: NodeId) -> Targets {
     if state.count(Kind::Node) < 2 || !is_on(state) || !state.services().any(|it| early::qualifies(&it.spec)) {
         return targets;
     }
+    // A daemon counts as heard for a whole period, and by then its machine's silence no longer counts.
+    if presence::heartbeat(state) >= LONGEST_SILENCE {
+        return targets;
+    }
     for node in state.nodes().filter(|node| node.id != here && is_watched(node)) {
         // Firewalls admit the other nodes to the task ports, and a task seldom has the last one.
         let ports = node.description.task_ports().unwrap_or(DEFAULT_TASK_PORTS);
@@ -169,7 +174,7 @@ pub(super) fn heartbeat_of(state: &State, node: NodeId) -> Duration {
         && state.node(node).is_some_and(|node| node.role == Role::Worker)
         && state.nodes().filter(|node| node.role == Role::Manager).count() > 1
         && is_on(state);
-    if must_change_managers_early { period.min(VOUCH / 2) } else { period }
+    if must_change_managers_early { (period / 2).max(period.min(VOUCH / 2)) } else { period }
 }
 
 /// Returns whether the change may alter [`heartbeat_of`] for all workers.

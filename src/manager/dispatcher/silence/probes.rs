@@ -97,3 +97,5 @@ const PROBES_TO_SHORT: u32 = 12;
 /// A link that loses 20 % of the packets in each direction loses 36 % of the probes. It loses 24 in a row once in 10^10 tries.
 const PROBES_TO_LONG: u32 = 24;
 const PROBES_TO_GIVE_UP: u32 = 240;
+/// A silence counts for this long.
+pub const LONGEST_SILENCE: Duration = TICK.saturating_mul(PROBES_TO_GIVE_UP);

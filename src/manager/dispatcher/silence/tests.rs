@@ -2,7 +2,7 @@ use super::*;
 use crate::dispatcher::presence::Presence;
 use crate::term::Ended;
 use skep_base::sys::entropy::SeededEntropy;
-use skep_base::types::{Lineage, Outcome, Position, Term};
+use skep_base::types::{Lineage, Object, Outcome, Position, Term};
 
 /// A swarm of the nodes 1, 2, … on a virtual clock. Node 1 is the leader, and node N has the address 10.0.0.N.
 struct Bench {
@@ -230,6 +230,13 @@ fn only_a_worker_with_a_choice_of_managers_is_told_a_shorter_period() {
     let promoted = Node { role: Role::Manager, ..bench.state.node(NodeId(2)).unwrap().clone() };
     bench.apply(vec![Operation::Update(promoted.into())]);
     assert_eq!(periods(&bench), [5000, 2500]);
+    let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
+    cluster.spec.heartbeat_period_ms = 600_000;
+    let mut slow = Bench::new(3);
+    let promoted = Node { role: Role::Manager, ..slow.state.node(NodeId(2)).unwrap().clone() };
+    slow.apply(vec![Operation::Update(promoted.into()), Operation::Create(Object::Cluster(cluster))]);
+    assert_eq!(periods(&slow), [600_000, 300_000]);
+    assert_eq!(targets(&slow.state, NodeId(1)), Targets::new());
     bench.switch(false);
     assert_eq!(periods(&bench), [5000, 5000]);
 }

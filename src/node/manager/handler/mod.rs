@@ -449,6 +449,12 @@ impl Handler for NodeHandler {
         }
     }
 
+    fn heartbeat_period(&self) -> Duration {
+        self.member
+            .as_ref()
+            .map_or(Duration::ZERO, |member| member.store.view(skep_manager::dispatcher::presence::heartbeat))
+    }
+
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, _out: &mut Outbox) {
         self.peer_refused_us(peer, status);
     }

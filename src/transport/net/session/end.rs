@@ -142,6 +142,7 @@ impl<H: Handler> Net<H> {
 
     /// A connection's deadline passed.
     pub(in crate::net) fn connection_expired(&mut self, id: ConnectionId) {
+        let session_silence = self.session_silence();
         let Some(connection) = self.connections.get_mut(id) else { return self.close_http(id) };
         connection.deadline = None;
         let addr = connection.addr.clone();
@@ -157,7 +158,7 @@ impl<H: Handler> Net<H> {
                 self.close(id);
             }
             Stage::Open if connection.authenticated => {
-                let silent = self.now.since(connection.heard) >= self.settings.limits.session_silence;
+                let silent = self.now.since(connection.heard) >= session_silence;
                 if connection.keeps_session() && silent {
                     info!("closing the session with {addr}: the node has stopped responding");
                     return self.close(id);

@@ -174,9 +174,14 @@ impl<H: Handler> Net<H> {
         let left_ms = connection.expires_ms.saturating_sub(wall_ms());
         // Recheck at least daily, because the wall clock may be changed.
         let left = Duration::from_millis(left_ms.saturating_add(1000)).min(Duration::from_secs(86_400));
-        let silent = connection.keeps_session().then(|| connection.heard + self.settings.limits.session_silence);
+        let silent = connection.keeps_session().then(|| connection.heard + self.session_silence());
         let end = self.now + left;
         self.set_deadline(id, Some(silent.map_or(end, |silent| silent.min(end))));
+    }
+
+    /// How long a connection with a session may be silent.
+    pub(super) fn session_silence(&self) -> Duration {
+        self.settings.limits.session_silence.max(3 * self.handler.heartbeat_period())
     }
 
     /// Sends this node's hello. On a connection for a single call, the hello carries the `END` flag.

@@ -10,6 +10,7 @@ use skep_base::sys::backoff::{self, Backoff};
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::session::usable_period;
 use skep_base::types::workload::wire::{Assignment, NodeCall};
 use skep_base::types::{Code, Status};
 use skep_transport::client::{AssignmentStream, Client, ClientError};
@@ -21,10 +22,11 @@ impl Runner {
         if let Some((request, is_granted)) = link.stream.take_lease_answer() {
             self.machine.lease_answered(request, is_granted);
         }
+        let manager_level = link.manager_level;
         for record in records {
             match record {
                 Assignment::HeartbeatPeriod { period_ms } => {
-                    self.period = Duration::from_millis(period_ms).min(DEFAULT_PERIOD);
+                    self.period = usable_period(Duration::from_millis(period_ms), manager_level);
                     self.connector.set_heartbeat(self.period);
                     self.pause = Duration::ZERO;
                     if let Some(link) = &mut self.link {
@@ -52,14 +54,18 @@ impl Runner {
         let Some(link) = &mut self.link else { return Ok(()) };
         let now = monotonic();
         if now >= link.heartbeat_at {
-            if self.connector.target().is_some_and(|target| target != link.target) {
-                return Err(unavailable("the node has another manager or certificate"));
-            }
             if now.since(link.stream.heard()) > (3 * self.period).max(SHORTEST_SILENCE) {
                 return Err(unavailable("the manager has stopped responding"));
             }
             link.heartbeat_at = now + self.period / 2;
             link.stream.call(&NodeCall::Heartbeat).map_err(ClientError::into_status)?;
+            link.look_at = now;
+        }
+        if now >= link.look_at {
+            link.look_at = now + self.period.min(DEFAULT_PERIOD) / 2;
+            if self.connector.target().is_some_and(|target| target != link.target) {
+                return Err(unavailable("the node has another manager or certificate"));
+            }
             // The certificate, the roots or the managers may have changed.
             let access = self.connector.manager_access(link.lineage).encode();
             if self.manager_access.as_deref() != Some(&access) {
@@ -121,18 +127,22 @@ impl Runner {
         let open = |client: Client| {
             self.streams.set_manager(client.dialer());
             let lineage = client.hello().lineage;
+            let manager_level = client.hello().feature_level;
             let stream = AssignmentStream::open(client, Some(self.connector.instance()));
-            stream.map(|stream| (stream, lineage)).map_err(ClientError::into_status)
+            stream.map(|stream| (stream, lineage, manager_level)).map_err(ClientError::into_status)
         };
         match self.connector.connect().and_then(open) {
-            Ok((stream, lineage)) => {
+            Ok((stream, lineage, manager_level)) => {
                 self.machine.connected();
                 self.links += 1;
+                let look_at = monotonic() + self.period.min(DEFAULT_PERIOD) / 2;
                 self.link = Some(Link {
                     stream,
                     target,
                     lineage,
-                    heartbeat_at: monotonic() + self.period / 2,
+                    manager_level,
+                    heartbeat_at: look_at,
+                    look_at,
                     entry_report: None,
                     spare_report: None,
                 });
@@ -146,7 +156,7 @@ impl Runner {
         debug!("no stream of assignments: {why}");
         self.link = None;
         self.machine.disconnected(uptime());
-        self.pause = Backoff::new(FIRST_PAUSE, self.period / 2).after(self.pause);
+        self.pause = Backoff::new(FIRST_PAUSE, self.period.min(DEFAULT_PERIOD) / 2).after(self.pause);
         self.connect_at = monotonic() + backoff::jitter(self.pause, &mut OsEntropy);
     }
 }

@@ -336,7 +336,10 @@ struct Link {
     target: String,
     /// The history that the manager belongs to.
     lineage: Lineage,
+    manager_level: u32,
     heartbeat_at: Instant,
+    /// When to look whether the node's manager or certificate has changed. A long heartbeat period does not delay that.
+    look_at: Instant,
     /// The last one that was sent, unless the leader has refused it.
     entry_report: Option<EntryReport>,
     /// The same for the report about spare images.
@@ -388,7 +391,7 @@ impl Runner {
                     reporter.memo.set(&memo);
                 }
             }
-            // The heartbeat wakes this loop often enough.
+            // This loop wakes often enough for it.
             if self.recorder.is_due() {
                 let is_entry_node = lock(&self.shared.entry).report().is_some();
                 self.recorder.record(self.machine.running_services(), self.helpers(), is_entry_node);
@@ -410,7 +413,7 @@ impl Runner {
         }
     }
 
-    /// Pulls the spare images. It needs no timer, because the loop wakes for each heartbeat.
+    /// Pulls the spare images. It needs no timer, because the loop wakes every few seconds.
     fn keep_spares(&mut self) {
         if let Some(wanted) = self.machine.records.take_changed() {
             self.spares.set_wanted(wanted);
@@ -435,7 +438,7 @@ impl Runner {
     }
 
     fn next_deadline(&self) -> Instant {
-        let deadline = self.link.as_ref().map_or(self.connect_at, |link| link.heartbeat_at);
+        let deadline = self.link.as_ref().map_or(self.connect_at, |link| link.heartbeat_at.min(link.look_at));
         let deadline = self.link.iter().filter_map(|link| link.stream.record_retry_at()).fold(deadline, Instant::min);
         let is_shutting_down = self.shared.lock().shutdown == ShutdownState::UnderWay;
         if is_shutting_down { deadline.min(monotonic() + SHUTDOWN_TICK) } else { deadline }
@@ -591,7 +594,7 @@ impl Runner {
 
 /// What a node with tasks assumes until a manager has told it the period.
 const ASSUMED_PERIOD: Duration = Duration::from_millis(500);
-/// Also the longest: a manager closes a connection that is silent for a minute.
+/// A longer period slows only the heartbeats. The loop wakes twice in this time, and so does a node that connects again.
 const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
 const ATTACH_PATIENCE: Duration = Duration::from_secs(2);
 const SHUTDOWN_TICK: Duration = Duration::from_millis(100);
