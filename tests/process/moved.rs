@@ -70,6 +70,27 @@ fn managers_that_all_moved_at_once_find_each_other_by_one_address() {
 }
 
 #[test]
+fn managers_that_get_each_others_addresses_need_no_help() {
+    let mut swarm = Swarm::of(3);
+    let mut addresses = Vec::new();
+    for manager in &mut swarm.managers {
+        manager.kill();
+        manager.arguments.clear();
+        addresses.push(manager.addr.clone());
+    }
+    addresses.rotate_left(1);
+    for (manager, addr) in swarm.managers.iter_mut().zip(addresses) {
+        manager.addr = addr;
+        manager.start();
+    }
+    for place in 0..3 {
+        swarm.votes(place);
+    }
+    check_addresses(&swarm);
+    swarm.managers[0].create_config("after", b"1");
+}
+
+#[test]
 fn managers_that_move_one_after_the_other_need_no_help() {
     let mut swarm = Swarm::of(3);
     let writers = Writers::start(&swarm, 2);

@@ -165,7 +165,8 @@ pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
     } else {
         format!(
             "start {lost} again, each with its own data directory (a locked manager waits for `skep unlock`), or \
-             check the network between them; until then reads work with `--stale`; only if they are gone for good: \
+             check the network between them; if they have new addresses, name one with `skep install --peer HOST:PORT` \
+             (without systemd: restart skep with that flag); until then reads work with `--stale`; only if they are gone for good: \
              stop this manager and make it a swarm of its own with `skep recover --data-dir {dir}`"
         )
     };

@@ -71,8 +71,8 @@ pub fn alert(hostname: &str, leaderless_ms: u64, now: Timestamp) -> Alert {
         subject: Subject { node: Some(hostname.to_owned()), ..Subject::default() },
         summary: format!("manager {hostname} has no leader: the swarm has lost its majority, or {hostname} is cut off"),
         hint: format!(
-            "`skep status` on {hostname} names the managers that it cannot reach; start or unlock them, or repair the \
-             network; only if most managers are gone for good, stop one that is left and run `skep recover` there"
+            "`skep status` on {hostname} names the managers that it cannot reach; start or unlock them, repair the \
+             network, or give their new addresses with --peer; only if most managers are gone for good, stop one that is left and run `skep recover` there"
         ),
         since,
         ..Alert::default()

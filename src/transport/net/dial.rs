@@ -182,7 +182,11 @@ impl<H: Handler> Net<H> {
             return Err(io::Error::other("this node has no certificate yet"));
         };
         let socket = TcpStream::connect(addr)?;
-        let name = pki::tls::server_name(dial.peer);
+        // `secured` checks the id. A link first learns which manager answers, because addresses may have been swapped.
+        let name = match dial.purpose {
+            Purpose::Peer(_) => pki::tls::manager_name(),
+            Purpose::Call(_) => pki::tls::server_name(dial.peer),
+        };
         let began_at = credentials.changes();
         let tls = ClientConnection::new(credentials.settings().client, name).map_err(io::Error::other)?;
         let link = Link::new(Socket::Tcp(socket), Some(tls.into()));

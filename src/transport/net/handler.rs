@@ -171,6 +171,9 @@ pub trait Handler: Send {
     fn heartbeat_period(&self) -> Duration {
         Duration::ZERO
     }
+    /// A manager of this swarm has proved that it answers at `addr`, where another one was expected.
+    #[doc(hidden)]
+    fn found_elsewhere(&mut self, _manager: NodeId, _addr: &str, _out: &mut Outbox) {}
     /// A peer refused this node's hello, or ended the connection with a reason.
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, out: &mut Outbox);
     /// Handles an incoming request.

@@ -66,7 +66,8 @@ pub(super) fn quorum(facts: &Facts) -> Vec<Found> {
         } else {
             format!(
                 "start {gone} again, each on its own machine (`systemctl start skep`, or `skep run --data-dir DIR`), \
-                 and check the network between them; only if {} of them are gone for good: stop this manager and \
+                 and check the network between them; if they have new addresses, name one with `skep install --peer \
+                 HOST:PORT` (without systemd: restart skep with that flag); only if {} of them are gone for good: stop this manager and \
                  make it a new one-manager swarm with `skep recover --data-dir {}`",
                 voters - majority + 1,
                 facts.dir.path.display()

@@ -106,6 +106,21 @@ impl NodeHandler {
         }
     }
 
+    /// Dials a member that cannot be reached at the address where it has just answered. A router may hand out the managers'
+    /// addresses in another order, and the member list then stays wrong until they have elected a leader.
+    pub(super) fn peer_found_at(&mut self, peer: NodeId, addr: &str, out: &mut Outbox) {
+        let is_member = peer != self.identity.node_id && self.peers.iter().any(|member| member.node_id == peer);
+        let is_alive = self.links.get(&peer).is_some_and(|link| link.alive);
+        if !is_member || is_alive || self.hints.get(&peer).is_some_and(|hint| hint == addr) {
+            return;
+        }
+        if self.met.insert(peer, addr.to_owned()).is_none_or(|before| before != addr) {
+            info!("member {peer} answers at {addr}: dialling it there");
+        }
+        self.hints.insert(peer, addr.to_owned());
+        self.dial_peers(out);
+    }
+
     pub(super) fn peer_connected(&mut self, peer: NodeId, out: &mut Outbox) {
         let addr = self.peers.iter().find(|member| member.node_id == peer).map(|member| member.addr.clone());
         let link = self.links.entry(peer).or_insert_with(|| LinkReport {

@@ -455,6 +455,10 @@ impl Handler for NodeHandler {
             .map_or(Duration::ZERO, |member| member.store.view(skep_manager::dispatcher::presence::heartbeat))
     }
 
+    fn found_elsewhere(&mut self, manager: NodeId, addr: &str, out: &mut Outbox) {
+        self.peer_found_at(manager, addr, out);
+    }
+
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, _out: &mut Outbox) {
         self.peer_refused_us(peer, status);
     }

@@ -54,6 +54,13 @@ impl<H: Handler> Net<H> {
         {
             return self.refuse(id, &status);
         }
+        if let (pki::Class::Valid(identity) | pki::Class::Expired(identity), Some(dial)) = (&class, &connection.dial)
+            && identity.cluster_id == self.settings.cluster_id
+            && identity.role == Role::Manager
+            && identity.node_id != dial.peer
+        {
+            self.handler.found_elsewhere(identity.node_id, &dial.addr, &mut self.out);
+        }
         match (class, dialled) {
             (pki::Class::Valid(identity) | pki::Class::Expired(identity), _)
                 if identity.cluster_id != self.settings.cluster_id =>
