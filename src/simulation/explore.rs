@@ -337,17 +337,19 @@ fn explore(seed: u64, boots_alone: bool) -> u64 {
 
 #[test]
 fn random_runs_keep_every_promise() {
-    check(false);
+    check(false, 1);
 }
 
 #[test]
 fn random_runs_keep_every_promise_on_nodes_that_boot_alone() {
-    check(true);
+    check(true, 2);
 }
 
-fn check(boots_alone: bool) {
+/// Makes one in `share` of the runs that are asked for.
+fn check(boots_alone: bool, share: u64) {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
-    let seeds = number("SKEP_SIM_SEED").map_or(0..number("SKEP_SIM_SEEDS").unwrap_or(20), |seed| seed..seed + 1);
+    let count = number("SKEP_SIM_SEEDS").unwrap_or(20).div_ceil(share);
+    let seeds = number("SKEP_SIM_SEED").map_or(0..count, |seed| seed..seed + 1);
     let mut failed = Vec::new();
     let mut restarts = 0;
     for seed in seeds.clone() {

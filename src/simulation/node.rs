@@ -70,9 +70,10 @@ pub struct SimNode {
     pub boot_memo: Option<BootMemo>,
     /// How often it has written that.
     pub boot_memo_writes: usize,
-    /// A planted fault: it writes that only after it has sent its reports.
+    /// A planted fault: it writes that only after it has sent a report.
     pub saves_late: bool,
     boots: u64,
+    is_synced_since_boot: bool,
     pub power: Power,
     /// In its present step it has made a request to an executor, or sent a report.
     pub has_acted: bool,
@@ -159,6 +160,7 @@ impl SimNode {
             boot_memo_writes: 0,
             saves_late: false,
             boots: 0,
+            is_synced_since_boot: false,
             power: Power::On,
             has_acted: false,
         };
@@ -168,6 +170,11 @@ impl SimNode {
 
     pub const fn is_connected(&self) -> bool {
         self.cut_since_ms.is_none() && !self.is_deaf
+    }
+
+    /// Whether it boots alone, and has had no whole set of assignments since its last boot.
+    pub const fn has_booted_alone(&self) -> bool {
+        self.boot_memo.is_some() && !self.is_synced_since_boot
     }
 
     pub fn survey(&self, sources: &BTreeSet<String>) -> Survey {
@@ -243,7 +250,7 @@ impl SimNode {
     pub fn end_by_reboot(&mut self, now_ms: u64) -> Vec<ObjectId> {
         self.memo = None;
         self.boots += 1;
-        self.ingress_ports.clear();
+        self.is_synced_since_boot = false;
         self.overlays.clear();
         self.entry = None;
         self.power = Power::On;
@@ -290,6 +297,7 @@ impl SimNode {
             records.push(envelope::decode_v2(&buffer[4..end]).unwrap());
             buffer.drain(..end);
         }
+        self.is_synced_since_boot |= records.iter().any(|record| matches!(record, Assignment::Synced { .. }));
         let is_whole = |it: &&Assignment| matches!(it, Assignment::Overlay(_) | Assignment::IngressPorts { .. });
         self.whole_lists += records.iter().filter(is_whole).count();
         records

@@ -52,7 +52,7 @@ fn tasks_of_every_executor_resume_after_a_boot_without_a_majority() {
     assert_eq!(site.running_tasks(), tasks);
     assert_eq!(site.pids(), pids);
     for host in [0, 2] {
-        site.swarm.hosts[host].sh("test -s /var/lib/skep/boot-memo && ! grep hush /var/lib/skep/boot-memo").ok();
+        site.swarm.hosts[host].sh("test -s $SKEP_DATA_DIR/boot-memo && ! grep hush $SKEP_DATA_DIR/boot-memo").ok();
     }
 }
 
@@ -120,8 +120,9 @@ impl Site {
             let address = host.address;
             outside.until(&format!("curl -fs -m 2 {address}:{} | grep hush", published_port(name)));
             if index == 0 {
-                outside
-                    .until(&format!("curl -fsk -m 2 --resolve {name}.lan:443:{address} https://{name}.lan | grep hush"));
+                outside.until(&format!(
+                    "curl -fsk -m 2 --resolve {name}.lan:443:{address} https://{name}.lan | grep hush"
+                ));
             }
             if name != "process" {
                 let enter = format!("nsenter --net --mount --target {}", pid_of(name));

@@ -24,7 +24,7 @@ use super::stops::Stops;
 use super::stream::Stream;
 use super::tunnels::Tunnels;
 use crate::controller::Changed;
-use crate::{records, settings, traffic};
+use crate::{records, traffic};
 use skep_base::sys::time::Instant;
 use skep_base::types::labels::DEVICES;
 use skep_base::types::object::{PublishMode, Service, TaskState};
@@ -337,9 +337,7 @@ impl<K: Copy + Ord> Assignments<K> {
                     }
                 }
             }
-            Changed::Service { old: Some(old), new: Some(new) }
-                if settings::restart_policy(&old.spec) != settings::restart_policy(&new.spec) =>
-            {
+            Changed::Service { old: Some(old), new: Some(new) } if super::grants::differ(&old.spec, &new.spec) => {
                 let state = store.snapshot();
                 for task in state.tasks(Selector::Service(new.id)) {
                     let Some(node) = task.node_id else { continue };

@@ -8,7 +8,7 @@ use crate::traffic::is_awaited;
 use crate::{settings, volumes};
 use skep_base::codec::envelope;
 use skep_base::types::labels::DISCONNECT_WAIT;
-use skep_base::types::object::{RestartCondition, Task};
+use skep_base::types::object::{RestartCondition, ServiceSpec, Task};
 use skep_base::types::workload::restart::Terms;
 use skep_consensus::store::State;
 
@@ -47,6 +47,12 @@ pub fn fingerprint(state: &State, task: &Task, terms: &Terms) -> u64 {
         data.push((claim.name, claim.exists, claim.mount_point));
     }
     xxh3_64(&envelope::encode_v2(&(terms, data, disconnect_wait(state, task))))
+}
+
+/// Returns whether the grants of a service's tasks change with its spec.
+pub fn differ(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    settings::restart_policy(old) != settings::restart_policy(new)
+        || old.annotations.labels.get(DISCONNECT_WAIT.key) != new.annotations.labels.get(DISCONNECT_WAIT.key)
 }
 
 /// Gives a task its service's present `skep.disconnect.wait`, by which a node decides whether the task resumes after a boot.

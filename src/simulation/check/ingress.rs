@@ -34,6 +34,11 @@ impl Traffic {
             self.kept.remove(&node.id);
         } else {
             let kept = self.kept.entry(node.id).or_insert_with(|| node.ingress_ports.clone());
+            // Promise 29: a node that has booted alone leads its ports only to its own tasks.
+            let mut backends = node.ingress_ports.iter().flat_map(|port| &port.backends);
+            if node.has_booted_alone() && backends.all(|backend| backend.node == node.id) {
+                kept.clone_from(&node.ingress_ports);
+            }
             assert!(*kept == node.ingress_ports, "promise 8: node {} is cut off, and has not kept its ports", node.id);
         }
     }

@@ -130,7 +130,8 @@ fn a_task_whose_volume_is_held_does_not_resume() {
 #[test]
 fn a_node_that_is_alone_serves_only_its_own_tasks_and_a_new_daemon_takes_nothing_away() {
     let mut world = empty_swarm();
-    world.commit(records::put(&world.state(), &HttpsSettings::default()).unwrap());
+    let settings = HttpsSettings { entry_constraints: vec!["node.hostname==n1".into()], ..HttpsSettings::default() };
+    world.commit(records::put(&world.state(), &settings).unwrap());
     let network = world.create_network("front", "");
     let spec = Spec::replicated("a", 2).in_container().network(network).publish(PublishMode::Ingress, 8080);
     let task = start(&mut world, &spec.label("skep.route", "shop.test:80"));

@@ -211,9 +211,9 @@ impl World {
                 self.statuses.accept(&self.state(), NodeId(1), id, report).unwrap();
                 is_busy = true;
             }
-        }
-        if self.nodes[index].saves_late {
-            self.nodes[index].save_boot_memo();
+            if self.nodes[index].saves_late {
+                self.nodes[index].save_boot_memo();
+            }
         }
         if self.nodes[index].power == Power::Off {
             return self.boot_after_power_cut(index);

@@ -296,7 +296,8 @@ fn a_lease_outlasts_a_short_heartbeat_period_and_a_change_of_leader() {
     use skep_base::types::object::Profile;
 
     let long = Duration::from_secs(15);
-    let swarms = [(Profile::Lan, 8, LEASE), (Profile::Wan, 7, LEASE), (Profile::Wan, 8, long), (Profile::Sdcard, 8, long)];
+    let swarms =
+        [(Profile::Lan, 8, LEASE), (Profile::Wan, 7, LEASE), (Profile::Wan, 8, long), (Profile::Sdcard, 8, long)];
     for ((profile, level, length), is_new_leader) in swarms.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let mut bench = Bench::new(1);
         let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };

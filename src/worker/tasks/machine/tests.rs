@@ -125,7 +125,10 @@ fn a_lease_lasts_as_long_as_its_stream_has_stated() {
             assert_eq!(machine.assignment(length), Ok(()));
         }
         assign(&mut machine, TaskState::Running);
-        assert_eq!(machine.assignment(Assignment::Synced { lineage: Lineage::default(), revision: Revision(1) }), Ok(()));
+        assert_eq!(
+            machine.assignment(Assignment::Synced { lineage: Lineage::default(), revision: Revision(1) }),
+            Ok(())
+        );
         let request = lease(&mut machine, 0);
         assert_eq!(confirm(&mut machine, request, took_ms), expected);
     }
