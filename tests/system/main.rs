@@ -18,6 +18,7 @@ mod applications;
 mod audit;
 mod backups;
 mod board;
+mod boot_alone;
 mod boots;
 mod certificates;
 mod checkouts;

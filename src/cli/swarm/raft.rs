@@ -15,7 +15,7 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::{Code, MemberRole};
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::nodes::{resolve_self, stop_tasks};
+use skep_deploy::command::nodes::{resolve_self, stop_tasks_for_good};
 use skep_deploy::command::output::{table, tell, warn, word};
 use skep_deploy::command::{live_data, question};
 use skep_transport::client::connect_unix;
@@ -203,7 +203,8 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
         confirm_leaving_data(context, args, &status).map_err(|failure| failure.while_attempting(attempted))?;
     }
     // A manager may be refused, and must then still have its tasks. Its daemon stops them once it has left.
-    let has_stopped_tasks = !is_manager && (args.force || status.manager.is_some()) && stop_tasks(context).is_ok();
+    let has_stopped_tasks =
+        !is_manager && (args.force || status.manager.is_some()) && stop_tasks_for_good(context).is_ok();
     match context.admin(&Admin::Leave { force: args.force }) {
         Ok(Answer::Done) => wait_until_ended(context)?,
         Ok(_) => return Err(unexpected()),

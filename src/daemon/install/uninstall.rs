@@ -89,12 +89,14 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
         }
         progress(json, "stopping the tasks");
         // What this misses is stopped below, without notice to the swarm.
-        let _ = nodes::stop_tasks(daemon);
+        let _ = nodes::stop_tasks_for_good(daemon);
         if args.purge && standing != Standing::Alone {
             has_left = leave(daemon).inspect_err(|failure| warn(json, &failure.message)).is_ok();
         }
     }
     stop(DAEMON)?;
+    // The daemon has not deleted it if it did not run.
+    skep_worker::tasks::delete_boot_file(dir);
     progress(json, "removing containers, networks and rules");
     let stopped = systemd::run(OWN_BINARY, &["shim", "--stop", "--data-dir", SYSTEM_DATA_DIR]);
     stopped.map(drop).or_else(|it| unless_forced(it.with_hint("start the engine and skep, and repeat the command")))?;

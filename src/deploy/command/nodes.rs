@@ -65,4 +65,10 @@ pub fn stop_tasks(context: &mut CommandContext) -> Result<(), Failure> {
     Ok(())
 }
 
+/// As [`stop_tasks`], for a node that does not come back. Even one that boots alone then tells the managers.
+pub fn stop_tasks_for_good(context: &mut CommandContext) -> Result<(), Failure> {
+    context.client.stop_booting_alone(context.timeout)?;
+    stop_tasks(context)
+}
+
 const POLL: Duration = Duration::from_millis(100);

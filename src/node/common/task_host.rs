@@ -212,6 +212,11 @@ impl TaskHost {
         self.manager.as_ref().map_or(without_tasks, |manager| manager.shutdown(begins))
     }
 
+    /// See [`TaskManager::stop_booting_alone`].
+    pub fn stop_booting_alone(&self) -> bool {
+        self.manager.as_ref().is_some_and(|manager| manager.stop_booting_alone())
+    }
+
     /// See [`TaskManager::stop_tasks`].
     pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) -> bool {
         self.manager.as_ref().is_none_or(|manager| manager.stop_tasks(is_cancelled))

@@ -213,7 +213,10 @@ impl Observer for RoleWatcher {
 
     fn tick(&mut self) {
         self.address.look(&self.dir, false);
-        if self.link.duplicate().is_some_and(|it| it == Duplicate::Displaced || self.was_served()) {
+        let Some(duplicate) = self.link.duplicate() else { return };
+        // Another machine runs as this node, so the tasks in this one's boot memo run there.
+        let has_booted_alone = self.tasks.stop_booting_alone();
+        if duplicate == Duplicate::Displaced || has_booted_alone || self.was_served() {
             self.tasks.shutdown(true);
         }
     }
@@ -332,6 +335,11 @@ impl StartupHandler for WorkerHandler {
             && let Ok(NodeCall::Shutdown { begins }) = envelope::decode_v2(&request.body)
         {
             return Ok(envelope::encode_v2(&self.tasks.shutdown(begins)).into());
+        }
+        if request.call == Call::Session && matches!(envelope::decode_v2(&request.body), Ok(NodeCall::StopBootingAlone))
+        {
+            self.tasks.stop_booting_alone();
+            return Ok(envelope::encode_v2(&()).into());
         }
         if request.call == Call::Session && matches!(envelope::decode_v2(&request.body), Ok(NodeCall::LiveVolumes)) {
             return self.live_volumes().map(|volumes| envelope::encode_v2(&volumes).into());

@@ -166,6 +166,13 @@ impl Workloads {
                         }
                         _ => return Err(Status::new(Code::PermissionDenied, "a node can shut down only itself")),
                     },
+                    NodeCall::StopBootingAlone => match &self.tasks {
+                        Some(tasks) if node()? == here && !request.forwarded => {
+                            tasks.stop_booting_alone();
+                            Step::Answer(envelope::encode_v2(&()).into())
+                        }
+                        _ => return Err(Status::new(Code::PermissionDenied, "a node can drop only its own boot memo")),
+                    },
                     NodeCall::Logs { .. } => Step::Elsewhere,
                     NodeCall::LiveVolumes if !confirmed => Step::Barrier,
                     NodeCall::LiveVolumes => {

@@ -178,6 +178,18 @@ fn an_orderly_shutdown_reports_no_end_unless_the_machine_stays_up() {
     }
 }
 
+#[test]
+fn a_task_that_a_silent_shutdown_has_stopped_is_reported_with_that_cause_after_the_boot() {
+    let mut world = empty_swarm();
+    let task = start(&mut world, &database());
+    world.shut_down(1);
+    world.run(5000);
+    world.reboot(1);
+    world.settle();
+    assert!(world.state().task(task).unwrap().was_stopped_for_shutdown());
+    assert_eq!(world.serving("a").len(), 1);
+}
+
 /// Ends a task in each way, and cuts the power after each number of effects. The checkers judge what runs after the boot.
 fn cut_power_everywhere(saves_late: bool) {
     let endings: [fn(&mut World, ObjectId); 2] =

@@ -195,10 +195,10 @@ impl World {
             is_busy = true;
         }
         let is_led = has_leader && self.nodes[index].is_connected();
+        self.checker.ran(self.now_ms, &self.state(), &self.nodes[index], is_led);
         if self.nodes[index].power == Power::Off {
             return self.boot_after_power_cut(index);
         }
-        self.checker.ran(self.now_ms, &self.state(), &self.nodes[index], is_led);
         let is_heard = has_leader && self.nodes[index].cut_since_ms.is_none();
         is_busy |= is_heard && self.serve_lease(index, now);
         while self.nodes[index].stream.is_some()

@@ -47,7 +47,7 @@ mod trends;
 mod tunnel;
 mod volumes;
 
-pub use boot_file::{BOOT_FILE, BootAlone};
+pub use boot_file::{BOOT_FILE, BootAlone, delete as delete_boot_file};
 pub use doctor::Doctor;
 pub use https_view::EntryView;
 pub use lease::LeaseRequest;

@@ -310,6 +310,9 @@ pub enum NodeCall {
     /// Opens a stream that has only the ways to other tasks, for the shim of a node whose daemon is down. It does not show that
     /// the node is alive. Needs a manager of feature level 6.
     Routing(super::instance::Instance),
+    /// Tells the node of a control socket, in either role, that its tasks must not resume after a boot. It then announces its
+    /// shutdown. Needs a node of feature level 8.
+    StopBootingAlone,
 }
 
 /// How far a node is with stopping its tasks for a shutdown.

@@ -463,6 +463,7 @@ fn node_call(call: &NodeCall) -> Rule {
     match call {
         NodeCall::Assignments | NodeCall::AssignmentsOf(_) | NodeCall::Routing(_) => as_node("reads assignments"),
         NodeCall::Shutdown { begins: true } => polled(Node, Action::new("stops", "this node's tasks")),
+        NodeCall::StopBootingAlone => polled(Node, Action::new("drops", "this node's boot memo")),
         NodeCall::Shutdown { begins: false }
         | NodeCall::LiveVolumes
         | NodeCall::Heartbeat

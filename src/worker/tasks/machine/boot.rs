@@ -20,7 +20,9 @@ use skep_base::sys::time::Instant;
 use skep_base::types::labels::DISCONNECT_WAIT;
 use skep_base::types::object::{PortConfig, RestartCondition, Task, TaskState};
 use skep_base::types::record::Record as _;
+use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::https::certificate::Certificate;
+use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::restart::Grant;
 use skep_base::types::workload::wire::{AssignedTask, Assignment};
 use skep_base::types::{ObjectId, Timestamp};
@@ -126,6 +128,16 @@ impl Machine {
         std::mem::take(&mut boot.is_unsaved).then_some(&boot.memo)
     }
 
+    /// Drops the memo for good, so that no task resumes and a shutdown is announced.
+    pub fn stop_booting_alone(&mut self) {
+        self.boot = None;
+    }
+
+    /// Whether the machine has booted with a memo, and has had no assignments since. Any task that runs has then resumed.
+    pub fn has_booted_alone(&self) -> bool {
+        self.boot.as_ref().is_some_and(|boot| !matches!(boot.stage, Stage::Led))
+    }
+
     /// Whether the managers may hear of a shutdown, if there is one.
     pub fn announces_shutdown(&self) -> bool {
         self.boot.as_ref().is_none_or(|boot| boot.silence == Silence::Over)
@@ -206,6 +218,21 @@ impl Machine {
         let state = saved.state;
         let ports = saved.ports.clone();
         self.resume(id, executor, state, ports, now_ms)
+    }
+
+    /// Gives its cause to an end that a silent shutdown has brought about. The daemon that knew the cause has not reported it, and
+    /// the executor knows only that it was told to stop a task that the swarm still wants.
+    pub(super) fn explain_silent_shutdown(&mut self, id: ObjectId) {
+        let Some(entry) = self.tasks.get_mut(&id) else { return };
+        let is_wanted = entry.assigned.as_ref().is_some_and(|assigned| assigned.desired_state == TaskState::Running);
+        if self.boot.is_some()
+            && is_wanted
+            && !entry.is_told_to_stop
+            && let Some(status) = entry.status.as_mut().filter(|status| status.state == TaskState::Shutdown)
+        {
+            status.message = sentences::STOPPED_FOR_SHUTDOWN.to_owned();
+            entry.details.cause = Some(TaskCause::NodeShutdown);
+        }
     }
 
     fn follow_boot_memo(&mut self, memo: BootMemo) {

@@ -308,6 +308,7 @@ impl Machine {
             self.note_boot_memo_may_change();
             effects.extend(self.follow_restart(id, now, now_ms));
             effects.extend(self.reconcile(id, now, now_ms, may_start));
+            self.explain_silent_shutdown(id);
             self.update_report(id);
         }
         effects

@@ -121,8 +121,10 @@ struct SharedState {
     is_shutdown_announced: bool,
     /// The node boots alone, and keeps its shutdown from the managers.
     hides_shutdown: bool,
-    /// The node has left its swarm, so none of its tasks may resume.
-    has_left: bool,
+    /// See [`TaskManager::stop_booting_alone`].
+    must_drop_boot_memo: bool,
+    /// See [`Machine::has_booted_alone`].
+    has_booted_alone: bool,
 }
 
 impl TaskManager {
@@ -249,7 +251,7 @@ impl TaskManager {
     pub fn shutdown(&self, begins: bool) -> ShutdownState {
         let mut state = self.shared.lock();
         if begins && state.shutdown == ShutdownState::NotBegun {
-            match state.hides_shutdown && !state.has_left {
+            match state.hides_shutdown {
                 true => info!("shutting down: stopping all tasks, and keeping them for the next boot"),
                 false => info!("shutting down: telling the managers, and then stopping all tasks"),
             }
@@ -260,12 +262,23 @@ impl TaskManager {
         state.shutdown
     }
 
+    /// Deletes the boot memo, and keeps none until the next start. It is for a node whose tasks must not come back. Returns
+    /// whether the node has booted alone, so that the tasks that it runs are known to no manager.
+    pub fn stop_booting_alone(&self) -> bool {
+        let mut state = self.shared.lock();
+        state.hides_shutdown = false;
+        if !std::mem::replace(&mut state.must_drop_boot_memo, true) {
+            self.shared.wake.wake();
+        }
+        state.has_booted_alone
+    }
+
     /// Stops the tasks of a node that has left its swarm, each within its own grace period. Blocks until they have ended,
     /// or until `is_cancelled` returns true. Returns false if the wait was cancelled before they had ended.
     pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) -> bool {
         // No manager listens to this node any more, so neither the announcement nor the last reports are waited for.
         self.shared.lock().is_shutdown_announced = true;
-        self.shared.lock().has_left = true;
+        self.stop_booting_alone();
         while !self.live_tasks().is_empty() && self.shutdown(true) != ShutdownState::Done {
             // Sleep first, so that the tasks get their stop signal even if the wait is cancelled at once.
             std::thread::sleep(SHUTDOWN_TICK);
@@ -351,8 +364,10 @@ impl Runner {
         let mut is_readable = false;
         loop {
             let stop = self.shared.lock().stop;
-            if (self.shared.lock().has_left || stop == Some(Detach::RemoveTasks)) && self.boot_file.take().is_some() {
+            let must_drop_boot_memo = self.shared.lock().must_drop_boot_memo || stop == Some(Detach::RemoveTasks);
+            if must_drop_boot_memo && self.boot_file.take().is_some() {
                 boot_file::delete(&self.data_dir);
+                self.machine.stop_booting_alone();
             }
             if let Some(detach) = stop {
                 lock(&self.shared.tunnel).stop();
@@ -409,7 +424,9 @@ impl Runner {
     fn save_boot_memo(&mut self) {
         if let Some(file) = &mut self.boot_file {
             file.update(self.machine.take_boot_memo());
-            self.shared.lock().hides_shutdown = !self.machine.announces_shutdown();
+            let mut state = self.shared.lock();
+            state.hides_shutdown &= !self.machine.announces_shutdown();
+            state.has_booted_alone = self.machine.has_booted_alone();
         }
     }
 
