@@ -30,13 +30,15 @@ pub(super) struct Lease {
     attempt: u64,
     /// When this attempt began.
     began: Instant,
-    /// What the present stream has stated.
-    pub length: Duration,
+    /// The length of this attempt's lease. The leader may have granted it before a longer one was stated.
+    length: Duration,
+    /// The length that the present stream has stated.
+    pub stated_length: Duration,
 }
 
 impl Default for Lease {
     fn default() -> Self {
-        Self { phase: Phase::default(), attempt: 0, began: Instant::default(), length: LEASE }
+        Self { phase: Phase::default(), attempt: 0, began: Instant::default(), length: LEASE, stated_length: LEASE }
     }
 }
 
@@ -63,7 +65,10 @@ impl Lease {
             self.phase = Phase::Confirming;
             return Some(LeaseRequest::Confirm(self.attempt));
         }
-        *self = Self { phase: Phase::Requested, attempt: self.attempt + 1, began: now, length: self.length };
+        self.phase = Phase::Requested;
+        self.attempt += 1;
+        self.began = now;
+        self.length = self.stated_length;
         Some(LeaseRequest::Grant(self.attempt))
     }
 
@@ -90,7 +95,7 @@ impl Lease {
 
     /// A new stream begins. A manager opens it after a linearizable read.
     pub fn connected(&mut self) {
-        self.length = LEASE;
+        self.stated_length = LEASE;
         self.phase = match self.phase {
             Phase::Idle | Phase::Requested | Phase::Refused => Phase::Idle,
             Phase::Granted | Phase::Confirming | Phase::Reopened | Phase::Confirmed => Phase::Reopened,

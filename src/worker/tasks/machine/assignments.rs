@@ -28,7 +28,7 @@ impl Machine {
         }
         match (record, &mut self.incoming) {
             (Assignment::Synced { lineage, revision }, _) => return self.replace_set(lineage, revision),
-            (Assignment::LeaseLength { length_ms }, _) => self.lease.length = Duration::from_millis(length_ms),
+            (Assignment::LeaseLength { length_ms }, _) => self.lease.stated_length = Duration::from_millis(length_ms),
             (Assignment::Endpoints(_) | Assignment::Backends(_), Some(_)) => return Err(OutdatedSet),
             (Assignment::Endpoints(change), None) => {
                 self.overlays.change(&change).map_err(|_| OutdatedSet)?;
