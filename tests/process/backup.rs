@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use skep::types::api::Write;
@@ -260,20 +260,19 @@ fn a_directory_that_holds_anything_is_not_restored_to() {
 
 /// Kills a command later and later, until it is too late; `look` judges what each kill has left.
 fn kill_ever_later(arguments: &[&str], mut look: impl FnMut(bool)) {
-    for step in 0.. {
+    let mut delay = Duration::ZERO;
+    loop {
         let mut child =
             binary().args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let until = Instant::now() + Duration::from_millis(3 * step);
-        let status = loop {
-            if let Some(status) = child.try_wait().unwrap() {
-                break Some(status);
-            }
-            if Instant::now() >= until {
-                child.kill().unwrap();
-                child.wait().unwrap();
-                break None;
-            }
-        };
+        // This sleep chooses the moment of the kill.
+        std::thread::sleep(delay);
+        let status = child.try_wait().unwrap();
+        if status.is_none() {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+        // On a busy machine every phase of the command is longer. Equal steps would make the test's time grow with its square.
+        delay += (delay / 32).max(Duration::from_millis(3));
         look(status.is_some());
         if let Some(status) = status {
             assert!(status.success(), "{arguments:?}: {status}");
