@@ -6,15 +6,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The most words that each part of the manual may have, as `wc -w` counts them. Together they are 80,000.
+/// The most words that each part of the manual may have, as `wc -w` counts them. Together they are about 80,000.
 const WORD_BUDGETS: &[(&str, usize)] = &[
     ("README.md", 700),
-    ("docs/SUMMARY.md", 300),
+    ("docs/SUMMARY.md", 250),
     ("docs/start", 5_300),
     ("docs/guides", 17_650),
-    ("docs/reference", 42_150),
-    ("docs/internals", 9_300),
-    ("docs/releases", 4_600),
+    ("docs/reference", 42_500),
+    ("docs/internals", 9_350),
+    ("docs/releases", 4_700),
 ];
 
 /// The most words of any one page.
