@@ -21,6 +21,7 @@ pub mod install_args;
 pub mod options;
 pub mod paths;
 pub mod registries;
+#[allow(rustdoc::invalid_html_tags, reason = "its comments are help texts")]
 pub mod run_args;
 pub mod shim_args;
 
