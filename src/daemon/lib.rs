@@ -33,6 +33,7 @@
 //! | `doctor` | the checks of one machine, which a person asks for and which a node runs daily |
 //! | `helpers` | the entry of the shim, its helpers and the daily checks, also in a program that embeds a node |
 
+#[cfg(node)]
 #[macro_use]
 extern crate skep_base;
 
