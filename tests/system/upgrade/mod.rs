@@ -29,7 +29,8 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
     deploy(m);
     let tasks = running_tasks(m, "web client");
     assert_eq!(tasks.len(), 6, "{tasks:?}");
-    let processes = || hosts.iter().map(|host| host.sh("pgrep -f '^httpd -f'").ok()).collect::<Vec<_>>();
+    // Each host has one server. Its younger processes are the children that answer requests.
+    let processes = || hosts.iter().map(|host| host.sh("pgrep -of '^httpd -f'").ok()).collect::<Vec<_>>();
     let pids = processes();
 
     let load = Load::start(&lan, &hosts);
