@@ -29,8 +29,10 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
     deploy(m);
     let tasks = running_tasks(m, "web client");
     assert_eq!(tasks.len(), 6, "{tasks:?}");
-    // Each host has one server. Its younger processes are the children that answer requests.
-    let processes = || hosts.iter().map(|host| host.sh("pgrep -of '^httpd -f'").ok()).collect::<Vec<_>>();
+    // This lists every server, but not the children that it forks to answer requests.
+    let servers = r#"ps -eo pid,ppid,args | awk '$3 == "httpd" { parent[$1] = $2 }
+        END { for (pid in parent) if (!(parent[pid] in parent)) print pid }' | sort | grep ."#;
+    let processes = || hosts.iter().map(|host| host.sh(servers).ok()).collect::<Vec<_>>();
     let pids = processes();
 
     let load = Load::start(&lan, &hosts);
