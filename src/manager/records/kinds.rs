@@ -4,6 +4,7 @@ use super::rules::{Entry, Limit, Rules, Series};
 use skep_base::types::access::Permission;
 use skep_base::types::alert::{Alert, AlertSettings};
 use skep_base::types::flaps::Flaps;
+use skep_base::types::founding::Founding;
 use skep_base::types::preview::Preview;
 use skep_base::types::receiver::{Delivery, Receiver, Silence};
 use skep_base::types::user::{Successions, User};
@@ -58,6 +59,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<EntryReport>(),
     Entry::of::<FailoverSettings>(),
     Entry::of::<Flaps>(),
+    Entry::of::<Founding>(),
     Entry::of::<ImageReport>(),
     Entry::of::<Pause>(),
     Entry::of::<PoolStart>(),
@@ -176,6 +178,19 @@ impl Rules for PoolStart {
 
     fn redacted(self) -> Self {
         let Self { address: _ } = &self;
+        self
+    }
+}
+
+impl Rules for Founding {
+    const NOUN: &'static str = "founding";
+    const LEVEL: u32 = 8;
+    const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { founders: _ } = &self;
         self
     }
 }

@@ -33,6 +33,7 @@ use skep_base::types::object::{IssuanceState, MembershipState, Node};
 use skep_base::types::{Change, ChangeId, Kind, Member, MemberRole, NodeId, Object, Operation, Role, Term, Timestamp};
 use skep_consensus::store::State;
 
+pub mod founding;
 pub mod level;
 mod phase;
 #[cfg(test)]
