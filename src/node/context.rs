@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use crate::common::Config;
+use crate::common::founders::Founders;
 use crate::common::sockets::Sockets;
 use crate::common::startup_server::Progress;
 use crate::common::task_host::TaskHost;
@@ -21,6 +22,7 @@ pub struct NodeContext {
     pub dir: Arc<DataDir>,
     pub sockets: Sockets,
     pub site: Site,
+    pub founders: Option<Founders>,
     pub witness: WitnessSlot,
     pub metrics: Metrics,
     pub own: SharedIdentity,

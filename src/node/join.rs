@@ -34,8 +34,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const FAST_POLL_PERIOD: Duration = Duration::from_secs(600);
 /// The longest pause while waiting for an operator, after [`FAST_POLL_PERIOD`].
 const SLOW_POLL_PAUSE: Duration = Duration::from_secs(5);
-/// How often a pause checks whether the node is stopping.
-const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 fn what(addr: &str) -> String {
     format!("cannot join {addr}")
@@ -148,12 +146,8 @@ fn with_retries<T>(
             logged = Some(status.message.clone());
             progress.set_status_text(format!("{asking}, without success so far: {}", status.message));
         }
-        let until = monotonic() + pause;
-        while monotonic() < until {
-            if progress.is_cancelled() {
-                return Err(failed(addr, status));
-            }
-            std::thread::sleep(CANCEL_POLL_INTERVAL.min(until.since(monotonic())));
+        if !progress.sleep(pause) {
+            return Err(failed(addr, status));
         }
     }
 }

@@ -21,6 +21,7 @@
 //! | `recovery` | offline operations: recover a lost majority, restore a backup, repair a log |
 //! | `own_address` | notices that the node's address has gone, and follows it |
 //! | `context` | the state that outlives a change of role |
+//! | `founders` | how empty boxes find each other, and decide who creates the swarm |
 //! | `join` | getting a certificate and a place in the Raft group |
 //! | `manager` | a running manager: its threads and their wiring |
 //! | `lifecycle` | start, the worker, change of role |
@@ -41,6 +42,7 @@ extern crate skep_base;
 mod common;
 mod context;
 mod datadir;
+mod founders;
 #[doc(hidden)]
 pub mod fuzz;
 mod join;
@@ -56,6 +58,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::common::startup_server::Progress;
 use self::lifecycle::{ActiveRole, Shared};
 
 use skep_base::sys::metrics::Metrics;
@@ -66,6 +69,7 @@ use skep_transport::client::{Client, ClientError};
 use skep_worker::tasks::TaskManager;
 
 pub use common::exposure::PortNotes;
+pub use common::founders::Founders;
 pub use common::links::{LinkAddress, addresses, link_addresses};
 pub use common::sockets::{SocketName, bind_private_socket};
 pub use common::stop::Stopped;
@@ -101,18 +105,18 @@ impl Node {
     /// A directory whose keys are locked is refused, unless [`Config::unlock_key`] opens it. A join that needs approval
     /// fails after 30 seconds without it; the next start resumes the same request.
     pub fn start(config: Config) -> Result<Self, StartError> {
-        lifecycle::start(config, Options::default(), None, None).map(Self::running)
+        lifecycle::start(config, Options::default(), None, &Progress::default(), None).map(Self::running)
     }
 
     /// As [`Self::start`], for a node that runs tasks.
     pub fn start_with(config: Config, options: Options) -> Result<Self, StartError> {
-        lifecycle::start(config, options, Some(TaskManager::start), None).map(Self::running)
+        lifecycle::start(config, options, Some(TaskManager::start), &Progress::default(), None).map(Self::running)
     }
 
     /// As [`Self::start`], but waits for the unlock key on the control socket, and waits indefinitely for approval.
     /// `while_waiting` is called with a status message when either wait begins, and then every few seconds.
     pub fn start_unlocked_by_others(config: Config, while_waiting: &mut dyn FnMut(&str)) -> Result<Self, StartError> {
-        lifecycle::start(config, Options::default(), None, Some(while_waiting)).map(Self::running)
+        lifecycle::start(config, Options::default(), None, &Progress::default(), Some(while_waiting)).map(Self::running)
     }
 
     /// [`Self::start_unlocked_by_others`] for a node that runs tasks.
@@ -122,7 +126,8 @@ impl Node {
         options: Options,
         while_waiting: &mut dyn FnMut(&str),
     ) -> Result<Self, StartError> {
-        lifecycle::start(config, options, Some(TaskManager::start), Some(while_waiting)).map(Self::running)
+        lifecycle::start(config, options, Some(TaskManager::start), &Progress::default(), Some(while_waiting))
+            .map(Self::running)
     }
 
     fn running((shared, role_loop): (Arc<Shared>, Thread)) -> Self {

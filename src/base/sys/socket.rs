@@ -1,11 +1,35 @@
-//! The ways to end a connection, which differ between Linux and macOS.
+//! The ways to end a connection, which differ between Linux and macOS, and a way to write to one that has ended.
 //!
 //! The functions that the comments name are in `bsd/kern` and `bsd/netinet` of XNU, the kernel of macOS.
 
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 use rustix::event::PollFlags;
 use socket2::Socket;
+
+/// A socket whose writes never raise SIGPIPE, which would end a program that has not ignored it.
+///
+/// The standard library's `write` is send(2) with `MSG_NOSIGNAL`, but its `write_vectored` is writev(2), and rustls uses that.
+/// This type keeps the trait's own `write_vectored`, which calls `write`.
+#[derive(Debug)]
+pub struct WithoutSigpipe<S>(pub S);
+
+impl<S: Read> Read for WithoutSigpipe<S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
+impl<S: Write> Write for WithoutSigpipe<S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
 
 /// Ends both directions, and wakes the threads that wait for either. It is no error if the peer is gone.
 pub fn shut_down(socket: &Socket) {

@@ -6,6 +6,7 @@ pub mod description;
 mod disks;
 pub mod error;
 pub mod exposure;
+pub mod founders;
 pub mod links;
 pub mod operations;
 mod options;

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::founders::Founders;
 use skep_base::pki::seal::DataKey;
 use skep_base::types::object::GenericResource;
 use skep_base::types::workload::addresses::TaskPortClients;
@@ -52,6 +53,9 @@ pub struct Options {
     /// The key of the file that such a node keeps. The default is the node's own data key.
     #[doc(hidden)]
     pub boot_key: Option<DataKey>,
+    /// With these, an empty node forms or joins their swarm, and a manager admits the others.
+    #[doc(hidden)]
+    pub founders: Option<Founders>,
 }
 
 impl Options {

@@ -32,6 +32,13 @@ pub struct Sockets {
     pub advertise: String,
 }
 
+impl Sockets {
+    /// Whether the advertised address names no host, as `0.0.0.0:4242`.
+    pub fn is_advertise_unspecified(&self) -> bool {
+        self.advertise.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
+    }
+}
+
 /// An `O_PATH` descriptor that keeps the control socket reachable after its file is removed.
 #[derive(Debug)]
 pub struct SocketAnchor(Option<OwnedFd>);

@@ -15,8 +15,9 @@ use bytes::Bytes;
 use skep_base::codec::envelope;
 use skep_base::codec::request::Ping;
 use skep_base::sys::metrics::Metrics;
+use skep_base::sys::mutex::lock;
 use skep_base::sys::thread::Thread;
-use skep_base::sys::time::Instant;
+use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::{Answer, Call, FEATURE_LEVEL, Hello, PROTOCOL, Query, QueryKind};
 use skep_base::types::{Caller, ClusterId, Code, Lineage, NodeId, Position, Revision, Standing, Status};
 use skep_manager::control;
@@ -27,6 +28,8 @@ use skep_transport::net::{self, NetHandle, routes};
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     status_text: Arc<Mutex<String>>,
+    /// What needs a person, such as a founder that has another secret.
+    warnings: Arc<Mutex<Vec<String>>>,
     cancelled: Arc<AtomicBool>,
 }
 
@@ -39,6 +42,23 @@ impl Progress {
         self.status_text.lock().expect("no code panics while it holds this lock").clone()
     }
 
+    pub fn set_warnings(&self, warnings: Vec<String>) {
+        *lock(&self.warnings) = warnings;
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        lock(&self.warnings).clone()
+    }
+
+    /// Sleeps for `pause`. Returns false as soon as the join is cancelled.
+    pub fn sleep(&self, pause: Duration) -> bool {
+        let until = monotonic() + pause;
+        while monotonic() < until && !self.is_cancelled() {
+            std::thread::sleep(CANCEL_POLL_INTERVAL.min(until.since(monotonic())));
+        }
+        !self.is_cancelled()
+    }
+
     /// Cancels the join because the node is stopping.
     pub fn cancel(&self) {
         self.cancelled.store(true, SeqCst);
@@ -48,6 +68,9 @@ impl Progress {
         self.cancelled.load(SeqCst)
     }
 }
+
+/// How often a pause checks whether the node is stopping.
+pub const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Answers status requests and HTTP probes on a node that is not a running manager.
 pub trait StartupHandler: Send + 'static {
@@ -90,7 +113,8 @@ impl StartupHandler for Joiner {
         match envelope::decode::<Query>(&request.body, request.body.len()) {
             Ok(Query { what: QueryKind::Status, .. }) => {
                 let status_text = self.progress.status_text();
-                let status = control::joining_status(self.node_id, self.cluster_id, &self.hostname, &status_text);
+                let mut status = control::joining_status(self.node_id, self.cluster_id, &self.hostname, &status_text);
+                status.warnings.extend(self.progress.warnings());
                 Ok(control::encode(&Answer::Status(Box::new(status))))
             }
             Ok(_) => Err(self.refusal()),

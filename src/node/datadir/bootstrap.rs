@@ -11,6 +11,7 @@ use skep_base::pki::seal::DataKey;
 use skep_base::sys::entropy::{Entropy, OsEntropy};
 use skep_base::sys::files::RealDisk;
 use skep_base::sys::time::wall_ms;
+use skep_base::types::founding::Founding;
 use skep_base::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::network::PoolStart;
@@ -41,12 +42,15 @@ pub fn time(what: impl std::fmt::Display) -> Result<u64, StartError> {
 }
 
 /// Creates a swarm in an empty directory. Sets `file` to phase `member`; the caller must write it.
+///
+/// `founders` is the number of boxes that form the swarm, this one included.
 pub fn create_swarm(
     dir: &DataDir,
     file: &mut NodeFile,
     description: NodeDescription,
     advertise: &str,
     segment_bytes: u64,
+    founders: usize,
 ) -> Result<(Keys, Wal, Recovery), StartError> {
     let what = "cannot make a new swarm";
     let internal = |error: &dyn std::fmt::Display| StartError::new(StartFailure::Internal, what, error, "");
@@ -73,6 +77,9 @@ pub fn create_swarm(
     ];
     operations.extend(records::put_admitted(&state, &FailoverSettings { early_successors: true }));
     operations.extend(records::put_admitted(&state, &PoolStart::OF_NEW_SWARM));
+    if founders > 1 {
+        operations.extend(records::put_admitted(&state, &Founding { founders }));
+    }
     let id = ChangeId(entropy.next_u128());
     let change = Change { id, after: Revision(0), time: Timestamp(now_ms), term: None, operations };
     let (outcome, _) = state.apply_change(change, Term(1));

@@ -225,13 +225,23 @@ impl DataDir {
 
     /// Removes the log and keys of an unfinished first start.
     pub fn wipe_unfinished(&self) -> Result<(), StartError> {
-        for name in ["raft", "pki"] {
+        for name in ["raft", "pki", "peers.json"] {
             skep_base::sys::tree::remove(&self.path.join(name)).map_err(|error| {
                 let what = format!("cannot remove {}/{name} of a start that did not finish", self.path.display());
                 StartError::new(StartFailure::Internal, what, error, IO_HINT)
             })?;
         }
         Ok(())
+    }
+
+    /// Makes the directory new again after an unfinished first start.
+    pub fn forget_first_start(&self) -> Result<(), StartError> {
+        self.wipe_unfinished()?;
+        let path = self.path.join(NODE_FILE);
+        // A log without `node.json` would be taken for damage, so the log must be gone durably first.
+        self.disk.sync_dir(&self.path).and_then(|()| std::fs::remove_file(&path)).map_err(|error| {
+            StartError::new(StartFailure::Internal, format!("cannot remove {}", path.display()), error, IO_HINT)
+        })
     }
 
     /// Reads a text file in the directory; `None` if it does not exist.

@@ -4,8 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::keys::Keys;
-use super::{DataDir, NODE_FILE, NodeFile, Phase};
-use crate::common::error::internal;
+use super::{DataDir, NodeFile, Phase};
 use crate::common::{StartError, StartFailure};
 use skep_base::pki::{self, NodeIdentity, UnlockKey};
 use skep_base::sys::files::RealDisk;
@@ -131,9 +130,7 @@ pub(crate) fn has_log(dir: &DataDir) -> bool {
 /// different options.
 pub fn forget_failed_start(path: &Path) -> Result<(), StartError> {
     if matches!(super::phase(path), Some(Phase::Founding | Phase::Joining)) && !super::is_member(path) {
-        let dir = DataDir::open(path)?;
-        dir.wipe_unfinished()?;
-        std::fs::remove_file(path.join(NODE_FILE)).map_err(internal)?;
+        DataDir::open(path)?.forget_first_start()?;
     }
     Ok(())
 }

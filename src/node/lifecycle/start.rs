@@ -9,16 +9,18 @@ use super::worker::{Worker, reachable_host};
 use crate::common::description::describe;
 use crate::common::error::internal;
 use crate::common::exposure;
+use crate::common::founders::Founders;
 use crate::common::sockets::{self, Sockets};
 use crate::common::startup_server::{Joiner, Progress, StartupServer};
 use crate::common::task_host::TaskHost;
-use crate::common::{Config, Options, StartError};
+use crate::common::{Config, Options, StartError, StartFailure};
 use crate::context::NodeContext;
 use crate::datadir::bootstrap;
 use crate::datadir::keys::{KeyStore, unseal};
 use crate::datadir::managers;
 use crate::datadir::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segment_bytes};
 use crate::datadir::{DataDir, NodeFile, Phase};
+use crate::founders::{self, Outcome};
 use crate::join;
 use crate::manager::assemble::Starter;
 use crate::own_address::OwnAddress;
@@ -48,11 +50,44 @@ pub fn refuse_in_helper() -> Result<(), StartError> {
 
 /// Starts a node. While the node waits for its unlock key or for approval, `while_waiting` is called with a status
 /// message, at once and then every few seconds. Without `while_waiting`, a locked directory is refused.
+///
+/// An empty founder waits for the others, until `progress` is cancelled.
 pub fn start(
+    config: Config,
+    options: Options,
+    start_tasks: Option<StartTasks>,
+    progress: &Progress,
+    mut while_waiting: Option<&mut dyn FnMut(&str)>,
+) -> Result<(Arc<Shared>, Thread), StartError> {
+    if options.founders.is_none() {
+        return attempt(config, options, start_tasks, progress, while_waiting, &mut false);
+    }
+    let mut was_admitted = false;
+    loop {
+        let while_waiting = while_waiting.as_mut().map(|tell| &mut **tell as _);
+        match attempt(config.clone(), options.clone(), start_tasks, progress, while_waiting, &mut was_admitted) {
+            // The manager may have lost its power during the join. Nobody is there to start this box again.
+            Err(error)
+                if was_admitted && error.failure == StartFailure::Unavailable && progress.sleep(FOUNDER_PAUSE) =>
+            {
+                warn!("{error}; asking the founders again");
+            }
+            started => return started,
+        }
+    }
+}
+
+/// The pause after a founder's failed join, in which the threads of that attempt release the directory and the port.
+const FOUNDER_PAUSE: Duration = Duration::from_secs(3);
+
+/// Sets `was_admitted` once an empty founder has got a token.
+fn attempt(
     mut config: Config,
     options: Options,
     start_tasks: Option<StartTasks>,
+    progress: &Progress,
     mut while_waiting: Option<&mut dyn FnMut(&str)>,
+    was_admitted: &mut bool,
 ) -> Result<(Arc<Shared>, Thread), StartError> {
     refuse_in_helper()?;
     // Make the paths absolute, because a program that embeds the node may change its working directory.
@@ -85,6 +120,12 @@ pub fn start(
             hint,
         ));
     }
+    if options.founders.is_some()
+        && known.take_if(|file| matches!(file.phase, Phase::Founding | Phase::Joining)).is_some()
+    {
+        // The box has never been a member, so it has acknowledged nothing. The swarm that it was joining may be gone.
+        dir.forget_first_start()?;
+    }
     if known.is_none() {
         check_new(&config, &dir)?;
     }
@@ -101,10 +142,19 @@ pub fn start(
         Some(file) => locked::unlock(&config, &dir, file, sockets, waits.then_some(&mut waiting))?,
         None => (sockets, None),
     };
+    if let (None, Some(founders)) = (&known, &options.founders) {
+        meet_founders(founders, &mut config, &mut sockets, progress, &mut waiting)?;
+        *was_admitted = config.join.is_some();
+    }
     let mut file = match known {
         Some(file) => file,
         None => begin(&config, &dir)?,
     };
+    if options.founders.is_some() && config.advertise.is_none() && sockets.is_advertise_unspecified() {
+        // A founder that listens on every address keeps its entry in the list.
+        config.advertise.clone_from(&file.advertise);
+        sockets.advertise = file.advertise.clone().unwrap_or(sockets.advertise);
+    }
     if matches!(file.phase, Phase::Member | Phase::Worker) && config.join.is_some() {
         info!("{} already belongs to a member of a swarm: --join and --token are ignored", dir.path().display());
     }
@@ -117,13 +167,13 @@ pub fn start(
     if file.advertise.is_none() {
         file.advertise.clone_from(&config.advertise);
     }
-    let progress = Progress::default();
     let opened = match file.phase {
         Phase::Founding => {
             let description = describe(config.name.as_deref());
             let bytes = segment_bytes(file.profile);
+            let founders = options.founders.as_ref().map_or(1, |founders| founders.addresses().len());
             let (keys, wal, recovery) =
-                bootstrap::create_swarm(&dir, &mut file, description, &sockets.advertise, bytes)?;
+                bootstrap::create_swarm(&dir, &mut file, description, &sockets.advertise, bytes, founders)?;
             dir.write(&file)?;
             info!("made a new swarm");
             Opened { keys, log: Some((wal, recovery)) }
@@ -138,7 +188,7 @@ pub fn start(
         }
         Phase::Joining => {
             let waiting = waits.then_some(&mut waiting as _);
-            join_begin(&config, &dir, &mut file, &sockets, &progress, unlock.as_ref(), waiting)?
+            join_begin(&config, &dir, &mut file, &sockets, progress, unlock.as_ref(), waiting)?
         }
         Phase::Member if file.fenced.is_some() => Opened { keys: node_keys(&dir, &file, unlock.as_ref())?, log: None },
         Phase::Member => {
@@ -170,6 +220,7 @@ pub fn start(
     let listen = sockets.listen.take();
     let metrics = Metrics::default();
     let site = options.site.clone();
+    let founders = options.founders.clone();
     let witness = options.witness.clone().unwrap_or_default();
     let advertised = if options.is_advertise_guessed { None } else { config.advertise.as_deref() };
     let worker_host = reachable_host(advertised.unwrap_or(&config.listen));
@@ -184,11 +235,12 @@ pub fn start(
         dir: Arc::new(dir),
         sockets,
         site,
+        founders,
         witness,
         metrics,
         own,
         keys: opened.keys.clone(),
-        progress,
+        progress: progress.clone(),
         clock_unset,
         worker_host,
         address,
@@ -211,6 +263,38 @@ pub fn start(
         }
     };
     role_loop::begin(context, file, active_role).map_err(internal)
+}
+
+/// Waits until this empty box may create or join the founders' swarm, and completes `config` for that.
+fn meet_founders(
+    founders: &Founders,
+    config: &mut Config,
+    sockets: &mut Sockets,
+    progress: &Progress,
+    while_waiting: &mut dyn FnMut(&str),
+) -> Result<(), StartError> {
+    let listen = sockets.listen.as_ref().ok_or_else(|| internal("an empty founder has no listener"))?;
+    let startup_server = open_startup_server(config, sockets, progress)?;
+    progress.set_status_text("asking the founders".to_owned());
+    let Outcome { own_address, join } = founders::wait(founders, listen, progress, while_waiting)?;
+    drop(startup_server);
+    (config.join, config.token) = join.unzip();
+    if config.advertise.is_none() {
+        sockets.advertise.clone_from(&own_address);
+        config.advertise = Some(own_address);
+    }
+    Ok(())
+}
+
+/// Serves the control socket of a node that has no certificate yet.
+fn open_startup_server(config: &Config, sockets: &Sockets, progress: &Progress) -> Result<StartupServer, StartError> {
+    let joiner = Joiner {
+        node_id: NodeId(0),
+        cluster_id: ClusterId(0),
+        hostname: describe(config.name.as_deref()).hostname,
+        progress: progress.clone(),
+    };
+    StartupServer::open(&sockets.unix, sockets.of_group, sockets.http.as_ref(), joiner).map_err(internal)
 }
 
 /// Returns the key and the wait of a node that boots alone.
@@ -331,14 +415,7 @@ fn join_begin(
             let addr = file.join.clone().unwrap_or_default();
             let description = describe(config.name.as_deref());
             progress.set_status_text(format!("starting to join {addr}"));
-            let joiner = Joiner {
-                node_id: NodeId(0),
-                cluster_id: ClusterId(0),
-                hostname: description.hostname.clone(),
-                progress: progress.clone(),
-            };
-            let Sockets { unix, of_group, http, .. } = sockets;
-            let _startup_server = StartupServer::open(unix, *of_group, http.as_ref(), joiner).map_err(internal)?;
+            let _startup_server = open_startup_server(config, sockets, progress)?;
             join::certificate(dir, file, &addr, config.token.as_ref(), description, progress, while_waiting)?
         }
     };

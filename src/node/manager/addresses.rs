@@ -18,6 +18,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 struct Lost {
+    since: Instant,
     at: Instant,
     pause: Duration,
     /// The number of lookups so far, used to ask a different manager each time.
@@ -33,12 +34,17 @@ pub struct Addresses {
 impl Addresses {
     /// Records that there is no connection to `node`.
     pub fn lost(&mut self, now: Instant, node: NodeId) {
-        self.lost.entry(node).or_insert(Lost { at: now + FIRST_PAUSE, pause: FIRST_PAUSE, turn: 0 });
+        self.lost.entry(node).or_insert(Lost { since: now, at: now + FIRST_PAUSE, pause: FIRST_PAUSE, turn: 0 });
     }
 
     /// Stops tracking `node`, because it is connected or no longer a member.
     pub fn found(&mut self, node: NodeId) {
         self.lost.remove(&node);
+    }
+
+    /// How long there has been no connection to `node`. `None` if there is one.
+    pub fn silence(&self, now: Instant, node: NodeId) -> Option<Duration> {
+        self.lost.get(&node).map(|lost| now.since(lost.since))
     }
 
     /// When to call [`Self::due`] next.

@@ -52,6 +52,8 @@ pub enum Completion {
     Peers(Vec<Member>),
     /// These nodes were removed or demoted. `None` means that all nodes must be rechecked.
     Departed(Option<Vec<NodeId>>),
+    /// Asks how long this manager has had no connection to a member.
+    AskSilence { member: NodeId, reply: Sender<Option<std::time::Duration>> },
     /// A snapshot is to be fetched.
     Fetch(FetchSnapshot),
     /// A part of a snapshot for a peer.

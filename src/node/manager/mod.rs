@@ -22,6 +22,7 @@
 //! | `space` | monitors free disk space and the log's files |
 
 mod addresses;
+mod admission;
 pub mod assemble;
 mod controllers;
 mod elections;

@@ -291,6 +291,9 @@ pub struct NetInbox<C> {
     /// The queue of the thread that serves streams, if the node has one.
     #[doc(hidden)]
     pub streams: Option<super::Handovers>,
+    /// The queue of the thread that answers founders, if the node is one.
+    #[doc(hidden)]
+    pub founders: Option<super::Handovers>,
     completions: Receiver<C>,
     urgent: Receiver<(NodeId, Bytes)>,
     appends: Receiver<(NodeId, Bytes)>,
@@ -315,6 +318,7 @@ pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C
         witness: Default::default(),
         scrapes: None,
         streams: None,
+        founders: None,
         completions: completions_in,
         urgent: urgent_in,
         appends: appends_in,

@@ -25,6 +25,8 @@ use crate::types::{ClusterId, NodeId, Role};
 pub const PROTOCOL: &[u8] = b"skep/1";
 /// The protocol name of a stream.
 pub const STREAM_PROTOCOL: &[u8] = b"skep-stream/1";
+/// The protocol name with which a founder asks another. The two authenticate with their secret, and not with certificates.
+pub const FOUNDERS_PROTOCOL: &[u8] = b"skep-founders/1";
 
 /// Which servers a client trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,7 +147,7 @@ fn server_settings_with(identity: &NodeIdentity, verifier: Arc<ClientVerifier>) 
         .map_err(PkiError::Tls)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(certified_key(identity)?));
-    config.alpn_protocols = vec![PROTOCOL.to_vec(), STREAM_PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![PROTOCOL.to_vec(), STREAM_PROTOCOL.to_vec(), FOUNDERS_PROTOCOL.to_vec()];
     // A resumed session skips the certificate check: expired and removed nodes would get in.
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -12,7 +12,7 @@ use super::event_sink::{Completion, EventSink};
 use super::greeting::Greetings;
 use super::handler::{Active, Identity, NodeHandler, Parts};
 use super::local_swarm::newest_ms;
-use super::{Manager, Running, streams};
+use super::{Manager, Running, admission, streams};
 use crate::common::description::describe;
 use crate::common::error::internal;
 use crate::common::operations;
@@ -115,6 +115,10 @@ impl<'a> Starter<'a> {
         net_inbox.operations = operations::of_call;
         net_inbox.streams = Some(streams);
         net_inbox.scrapes = scrapes.0;
+        if let Some(founders) = context.founders.clone() {
+            let queue = admission::spawn(founders, context.sockets.path.clone(), net.clone()).map_err(internal)?;
+            net_inbox.founders = Some(queue);
+        }
         let stream_inputs = Some(streams::Inputs { credentials: credentials.clone(), handovers, scrapes: scrapes.1 });
         let (recorder, recorded) = Recorder::new(metrics.queue("history"));
         let parts = Parts {

@@ -42,6 +42,7 @@ use skep_manager::dispatcher::silence::SilenceWatch;
 use skep_manager::dispatcher::status::StatusInbox;
 use skep_manager::notify::Peers;
 use skep_manager::roles::Roles;
+use skep_manager::roles::founding::FoundingEnder;
 use skep_manager::roles::level::{LevelRaiser, PeerLevels};
 use skep_manager::term::LeaderLoop;
 use skep_manager::volumes::Surveys;
@@ -137,6 +138,7 @@ impl Starter<'_> {
         let services: leader::LoopFactory = Box::new(move |term| {
             vec![
                 Box::new(MonotonicPresence::new(Presence::new(attended.clone()), monotonic)) as Box<dyn LeaderLoop>,
+                Box::new(FoundingEnder::default()),
                 Box::new(SilenceWatch::new(attended.clone())) as Box<dyn LeaderLoop>,
                 Box::new(GarbageCollector::new(Box::new(OsEntropy), signing.clone())) as Box<dyn LeaderLoop>,
                 Box::new(Rotation::default()) as Box<dyn LeaderLoop>,

@@ -58,6 +58,8 @@ impl NodeHandler {
                 self.serving.remove(&stream);
                 out.refuse(stream, status);
             }
+            // The caller may have timed out.
+            Completion::AskSilence { member, reply } => drop(reply.try_send(self.addresses.silence(now, member))),
             Completion::AskNodes(ask) => self.ask_nodes(ask),
             Completion::Answered { stream, result: Ok(body) } => out.answer(stream, body),
             Completion::Answered { stream, result: Err(status) } => out.refuse(stream, status),

@@ -18,6 +18,7 @@ use skep_manager::control::{self, Control};
 use skep_manager::dispatcher;
 use skep_manager::dispatcher::presence::SessionTable;
 use skep_manager::dispatcher::takeover::{Claim, Takeovers};
+use skep_manager::roles::founding;
 use skep_transport::net::handler::{Incoming, StreamId};
 use skep_transport::net::requests::{Pull, Responder, Step};
 
@@ -168,6 +169,11 @@ impl Responder for Router {
     }
 
     fn decide_for(&mut self, request: &Incoming, by: Principal, attempt: u32, confirmed: bool) -> Step<Feed> {
+        if request.call == Call::Write
+            && let Err(status) = self.store().view(founding::check)
+        {
+            return Step::Refuse(status);
+        }
         match request.call {
             _ if envelope::is_v2(&request.body) => {
                 let decided = self.workloads.decide(&self.control, &self.attendance, request, by, attempt, confirmed);

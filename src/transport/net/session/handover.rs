@@ -8,7 +8,7 @@ use skep_base::types::access::Principal;
 /// The queue of the thread that serves streams.
 pub(crate) type Handovers = Sender<Handover>;
 
-/// A connection whose caller is local, a user, or a node of this swarm with a valid certificate.
+/// A connection whose caller is local, a user, or a node of this swarm with a valid certificate. That of a founder is anonymous.
 #[derive(Debug)]
 pub struct Handover {
     /// In non-blocking mode.
@@ -22,12 +22,16 @@ pub struct Handover {
 impl<H: Handler> Net<H> {
     pub(super) fn is_tls_stream(&self, id: ConnectionId) -> bool {
         let accepted = self.connections.get(id).filter(|connection| connection.dial.is_none());
-        accepted.and_then(|it| it.link.tls()?.alpn_protocol()) == Some(pki::tls::STREAM_PROTOCOL)
+        let protocol = accepted.and_then(|it| it.link.tls()?.alpn_protocol());
+        matches!(protocol, Some(pki::tls::STREAM_PROTOCOL | pki::tls::FOUNDERS_PROTOCOL))
     }
 
     /// Hands over a connection that has completed its handshake, or closes it.
     pub(super) fn hand_over_tls(&mut self, id: ConnectionId, early: &[u8]) {
         let Some(connection) = self.connections.get(id) else { return };
+        if connection.link.tls().and_then(|tls| tls.alpn_protocol()) == Some(pki::tls::FOUNDERS_PROTOCOL) {
+            return self.hand_over_to(self.inbox.founders.clone(), id, Principal::Anonymous, early);
+        }
         if let Some(Ok(user)) = self.user_of(connection) {
             self.meters.handshakes.add(1);
             return self.hand_over_stream(id, Principal::User(user), early);
@@ -58,8 +62,12 @@ impl<H: Handler> Net<H> {
             && self.connections.get(id).is_some_and(is_unused)
     }
 
-    /// Without a thread for streams, or with its queue full, the connection is closed.
     pub(super) fn hand_over_stream(&mut self, id: ConnectionId, caller: Principal, early: &[u8]) {
+        self.hand_over_to(self.inbox.streams.clone(), id, caller, early);
+    }
+
+    /// Without a queue, or with a full one, the connection is closed.
+    fn hand_over_to(&mut self, queue: Option<Handovers>, id: ConnectionId, caller: Principal, early: &[u8]) {
         self.set_deadline(id, None);
         self.unauthenticated.remove(&id);
         let Some(Entry::Frames(mut connection)) = self.connections.remove(id) else { return };
@@ -72,7 +80,7 @@ impl<H: Handler> Net<H> {
             Socket::Unix(socket) => std::os::unix::net::UnixStream::from(socket).into(),
         };
         let handover = Handover { socket, tls, early: early.to_vec(), principal };
-        if self.inbox.streams.as_ref().is_none_or(|streams| streams.try_send(handover).is_err()) {
+        if queue.is_none_or(|queue| queue.try_send(handover).is_err()) {
             self.meters.evicted.add(1);
         }
     }

@@ -1,0 +1,168 @@
+//! Decides what an empty box does, from the answers of all the founders' addresses.
+//!
+//! The answers of a round are from different moments, so one round of "empty" proves nothing: the swarm may have passed to a box
+//! that had answered, from one that lost its disk before it answered. The first box therefore asks twice. Boxes that give the
+//! same id both times were all empty at one moment between the rounds, so no swarm existed then.
+//!
+//! During its second round the box answers [`Answer::Founding`]. If addresses are swapped meanwhile, and two boxes each take
+//! themselves for the first, at least one of them sees that.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// A random number that names a box for as long as it stays empty and its process runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BoxId(pub u64);
+
+/// What one address has answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Empty(BoxId),
+    /// An empty box that is about to found the swarm.
+    Founding(BoxId),
+    /// A manager.
+    Swarm {
+        leads: bool,
+    },
+    /// The box has another secret or another list. The text says which.
+    Mismatch(String),
+    /// No founder has answered. The text says why.
+    Silent(String),
+}
+
+/// What the box does after a round. A place is an index into the list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Create the swarm. This box has the first place.
+    Found,
+    /// Ask the manager for a token.
+    Join {
+        own: usize,
+        manager: usize,
+    },
+    /// Answer [`Answer::Founding`], and ask all again.
+    Confirm,
+    Wait(Awaited),
+    GiveUp(Mistake),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// These places have not answered as founders.
+    Answers(Vec<usize>),
+    /// One box answers at two places.
+    DifferentBoxes,
+    /// Another box has the first place.
+    First,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// Other boxes answer at all the addresses.
+    NotListed,
+    /// Every other box has another secret or list.
+    Mismatch,
+}
+
+#[derive(Debug)]
+pub struct Machine {
+    own: BoxId,
+    /// The boxes of the last round, if it was followed by [`Decision::Confirm`].
+    to_confirm: Option<Vec<BoxId>>,
+}
+
+impl Machine {
+    pub const fn new(own: BoxId) -> Self {
+        Self { own, to_confirm: None }
+    }
+
+    /// `answers` are in the order of the list. All were asked for after the previous decision was carried out.
+    pub fn step(&mut self, answers: &[Answer]) -> Decision {
+        let to_confirm = self.to_confirm.take();
+        let places = |is_wanted: &dyn Fn(&Answer) -> bool| -> Vec<usize> {
+            (0..answers.len()).filter(|place| is_wanted(&answers[*place])).collect()
+        };
+        let own = places(&|answer| matches!(answer, Answer::Empty(id) | Answer::Founding(id) if *id == self.own));
+        let leaders = places(&|answer| *answer == Answer::Swarm { leads: true });
+        let managers = places(&|answer| matches!(answer, Answer::Swarm { .. }));
+        if let (Some(&own), Some(&manager)) = (own.first(), leaders.first().or(managers.first())) {
+            return Decision::Join { own, manager };
+        }
+        let mismatches = places(&|answer| matches!(answer, Answer::Mismatch(_)));
+        if !mismatches.is_empty() && mismatches.len() + own.len() == answers.len() {
+            return Decision::GiveUp(Mistake::Mismatch);
+        }
+        let missing = places(&|answer| matches!(answer, Answer::Silent(_) | Answer::Mismatch(_)));
+        if !missing.is_empty() {
+            return Decision::Wait(Awaited::Answers(missing));
+        }
+        let Some(&own_place) = own.first() else { return Decision::GiveUp(Mistake::NotListed) };
+        let empty_box = |answer: &Answer| match answer {
+            Answer::Empty(id) => Some(*id),
+            Answer::Founding(id) if *id == self.own => Some(*id),
+            _ => None,
+        };
+        let Some(boxes) = answers.iter().map(empty_box).collect::<Option<Vec<BoxId>>>() else {
+            return Decision::Wait(Awaited::First);
+        };
+        if boxes.iter().collect::<BTreeSet<_>>().len() < boxes.len() {
+            return Decision::Wait(Awaited::DifferentBoxes);
+        }
+        if own_place != 0 {
+            return Decision::Wait(Awaited::First);
+        }
+        if to_confirm.as_ref() == Some(&boxes) {
+            return Decision::Found;
+        }
+        self.to_confirm = Some(boxes);
+        Decision::Confirm
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: BoxId = BoxId(1);
+
+    #[test]
+    fn of_all_rounds_only_two_of_the_same_different_empty_boxes_found_a_swarm() {
+        let mut kinds =
+            vec![Answer::Silent(String::new()), Answer::Mismatch(String::new()), Answer::Swarm { leads: false }];
+        kinds.extend((1..=4).map(|id| Answer::Empty(BoxId(id))));
+        kinds.extend((1..=2).map(|id| Answer::Founding(BoxId(id))));
+        let mut rounds = Vec::new();
+        for first in &kinds {
+            for second in &kinds {
+                rounds.extend(kinds.iter().map(|third| [first.clone(), second.clone(), third.clone()]));
+            }
+        }
+        for earlier in &rounds {
+            for later in &rounds {
+                let mut machine = Machine::new(OWN);
+                assert_ne!(machine.step(earlier), Decision::Found);
+                let is_first = |round: &[Answer; 3]| matches!(round[0], Answer::Empty(OWN) | Answer::Founding(OWN));
+                let are_others_empty =
+                    matches!(later, [_, Answer::Empty(b), Answer::Empty(c)] if b != c && *b != OWN && *c != OWN);
+                let expected = is_first(earlier) && is_first(later) && are_others_empty && earlier[1..] == later[1..];
+                assert_eq!(machine.step(later) == Decision::Found, expected, "{earlier:?}, then {later:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_box_asks_the_leader_and_gives_up_only_if_it_is_the_odd_one() {
+        let check = |answers: &[Answer]| Machine::new(OWN).step(answers);
+        let own = || Answer::Empty(OWN);
+        let other = || Answer::Empty(BoxId(2));
+        let mismatch = || Answer::Mismatch(String::new());
+        let manager = |leads| Answer::Swarm { leads };
+        assert_eq!(check(&[manager(false), own(), manager(true)]), Decision::Join { own: 1, manager: 2 });
+        assert_eq!(check(&[mismatch(), own(), manager(false)]), Decision::Join { own: 1, manager: 2 });
+        assert_eq!(check(&[own(), other(), mismatch()]), Decision::Wait(Awaited::Answers(vec![2])));
+        assert_eq!(check(&[mismatch(), mismatch(), own()]), Decision::GiveUp(Mistake::Mismatch));
+        assert_eq!(check(&[manager(true), manager(false), other()]), Decision::GiveUp(Mistake::NotListed));
+        assert_eq!(check(&[own(), other(), other()]), Decision::Wait(Awaited::DifferentBoxes));
+    }
+}

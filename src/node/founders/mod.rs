@@ -1,0 +1,27 @@
+//! Founders: identical boxes form one swarm without a person.
+//!
+//! Every box has the same list of addresses and the same secret. An *empty* box has never been a member. It asks all the
+//! addresses, its own too, which is how it learns its place in the list. If one has a swarm, the box gets a token there and joins
+//! as a manager. If each answers as a different empty box, the first founds the swarm. Otherwise the box waits. It never founds
+//! after a timeout, because the silent box may have the data.
+//!
+//! | file | job |
+//! |---|---|
+//! | `machine` | decides from a round of answers |
+//! | `run` | asks, answers the other boxes, and says what the box waits for |
+//! | `protocol` | the messages, and the proof of the secret |
+//!
+//! Not here: a manager's answers (`manager::admission`), and the new swarm's wait for a majority (`skep_manager::roles`).
+//!
+//! Invariants: a box that answers as empty has no certificate and has asked for none; it gets a new id whenever it becomes empty
+//! again; it writes nothing to its disk.
+
+mod machine;
+pub mod protocol;
+mod run;
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;
+
+pub use run::{Outcome, wait};

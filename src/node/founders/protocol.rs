@@ -1,0 +1,235 @@
+//! One question of a founder and its reply, on a TLS connection of their own.
+//!
+//! Certificates authenticate nobody here. Each message has an HMAC under the secret, over its direction, its text and key material
+//! that is exported from the connection (RFC 8446, 7.5). The text holds the ordered list. A machine in the middle has two
+//! connections with different key material, so it can pass nothing on.
+
+use std::io;
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ring::hmac;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use socket2::Socket;
+
+use super::machine::{Answer, BoxId};
+use crate::common::founders::Founders;
+use skep_base::pki::tls::FOUNDERS_PROTOCOL;
+use skep_base::pki::{self, Trust};
+use skep_base::sys::error::describe;
+use skep_base::sys::lookup;
+use skep_base::sys::socket::WithoutSigpipe;
+use skep_base::sys::time::monotonic;
+use skep_base::types::Status;
+use skep_base::types::object::Sensitive;
+use skep_base::types::workload::stream::Message;
+use skep_transport::stream::Stream;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Question {
+    State,
+    /// Asks a manager to admit the empty box `id`, which answers at this place of the list.
+    Admission {
+        id: BoxId,
+        place: usize,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Reply {
+    Empty(BoxId),
+    Founding(BoxId),
+    Swarm {
+        leads: bool,
+    },
+    /// A token with which the box joins as a manager.
+    Admitted(Sensitive),
+    /// Why the manager does not admit the box now. It may need a person, or only time.
+    NotYet {
+        why: String,
+        needs_person: bool,
+    },
+}
+
+/// Why there is no reply.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Failure {
+    #[error("has another secret")]
+    OtherSecret,
+    #[error("has the founders {}", .0.join(","))]
+    OtherList(Vec<String>),
+    #[error("{0}")]
+    Silent(String),
+}
+
+/// Asks for the state of the box at `address`.
+pub fn ask_state(founders: &Founders, address: &str) -> Answer {
+    match ask(founders, address, Question::State) {
+        Ok(Reply::Empty(id)) => Answer::Empty(id),
+        Ok(Reply::Founding(id)) => Answer::Founding(id),
+        Ok(Reply::Swarm { leads }) => Answer::Swarm { leads },
+        Ok(Reply::Admitted(_) | Reply::NotYet { .. }) => Answer::Silent("it has sent an unexpected reply".to_owned()),
+        Err(Failure::Silent(why)) => Answer::Silent(why),
+        Err(mismatch) => Answer::Mismatch(mismatch.to_string()),
+    }
+}
+
+pub fn ask(founders: &Founders, address: &str, question: Question) -> Result<Reply, Failure> {
+    let timeout = match question {
+        Question::State => STEP_TIMEOUT,
+        Question::Admission { .. } => ADMISSION_TIMEOUT,
+    };
+    let (socket, tls) = dial(address).map_err(|error| Failure::Silent(explain(&error)))?;
+    let exchange = Exchange::begin(founders, socket, tls, Vec::new(), timeout)?;
+    let reply = exchange.send(Direction::Question, Some(question)).and_then(|()| exchange.receive(Direction::Reply));
+    exchange.stream.close();
+    reply
+}
+
+/// Answers one question on a connection whose handshake is complete. `early` is the plaintext that was already read.
+pub fn serve(
+    founders: &Founders,
+    socket: Socket,
+    tls: rustls::Connection,
+    early: Vec<u8>,
+    reply_to: impl FnOnce(Question) -> Reply,
+) {
+    let Ok(exchange) = Exchange::begin(founders, socket, tls, early, ADMISSION_TIMEOUT) else { return };
+    exchange.stream.set_silence(Some(STEP_TIMEOUT));
+    let sent = match exchange.receive(Direction::Question) {
+        Ok(question) => exchange.send(Direction::Reply, Some(reply_to(question))),
+        // A stranger gets no HMAC, with which it could test guesses of the secret.
+        Err(Failure::OtherSecret) => exchange.send_signed(&Signed::default()),
+        Err(Failure::OtherList(_)) => exchange.send::<Reply>(Direction::Reply, None),
+        Err(silence) => Err(silence),
+    };
+    if let Err(failure) = sent {
+        debug!("a founder's question was not answered: {failure}");
+    }
+    exchange.stream.finish(Ok(()));
+}
+
+/// Completes the handshake on a blocking socket.
+pub fn shake_hands(socket: &TcpStream, tls: &mut rustls::Connection) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(STEP_TIMEOUT))?;
+    socket.set_write_timeout(Some(STEP_TIMEOUT))?;
+    while tls.is_handshaking() || tls.wants_write() {
+        tls.complete_io(&mut WithoutSigpipe(socket))?;
+    }
+    match tls.alpn_protocol() {
+        Some(FOUNDERS_PROTOCOL) => Ok(()),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+fn dial(address: &str) -> io::Result<(Socket, rustls::Connection)> {
+    let mut socket = Err(io::Error::other("the name has no address"));
+    for resolved in lookup::socket_addresses(address)? {
+        socket = socket.or_else(|_| TcpStream::connect_timeout(&resolved, STEP_TIMEOUT));
+    }
+    let socket = socket?;
+    let mut config = Arc::unwrap_or_clone(pki::client_config(None, Trust::Anything).map_err(io::Error::other)?);
+    config.alpn_protocols = vec![FOUNDERS_PROTOCOL.to_vec()];
+    let mut tls = rustls::ClientConnection::new(config.into(), pki::manager_name()).map_err(io::Error::other)?.into();
+    shake_hands(&socket, &mut tls)?;
+    Ok((socket.into(), tls))
+}
+
+fn explain(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => "no answer".to_owned(),
+        io::ErrorKind::InvalidData => NO_FOUNDER.to_owned(),
+        _ => describe(error).to_lowercase(),
+    }
+}
+
+struct Exchange<'a> {
+    founders: &'a Founders,
+    stream: Stream,
+    /// Key material that only the two ends of this connection know.
+    binding: [u8; 32],
+}
+
+#[derive(Clone, Copy)]
+enum Direction {
+    Question = 1,
+    Reply = 2,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Signed {
+    /// The JSON of a [`Text`].
+    text: String,
+    proof: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Text<T> {
+    founders: Vec<String>,
+    /// `None` in the reply to a box that has another list.
+    body: Option<T>,
+}
+
+impl<'a> Exchange<'a> {
+    fn begin(
+        founders: &'a Founders,
+        socket: Socket,
+        tls: rustls::Connection,
+        early: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let binding = tls.export_keying_material([0; 32], EXPORTER_LABEL, None);
+        let binding = binding.map_err(|error| Failure::Silent(error.to_string()))?;
+        let stream = Stream::new(socket, Some(tls), early);
+        stream.set_silence(Some(timeout));
+        let deadline = monotonic() + timeout;
+        stream.guard(move || if monotonic() < deadline { Ok(()) } else { Err("no answer".to_owned()) });
+        Ok(Self { founders, stream, binding })
+    }
+
+    fn send<T: Serialize>(&self, direction: Direction, body: Option<T>) -> Result<(), Failure> {
+        let text = Text { founders: self.founders.addresses().to_vec(), body };
+        let text = serde_json::to_string(&text).expect("plain data");
+        let proof = hmac::sign(self.founders.key(), &self.covered(direction, &text)).as_ref().to_vec();
+        self.send_signed(&Signed { text, proof })
+    }
+
+    fn send_signed(&self, signed: &Signed) -> Result<(), Failure> {
+        self.stream.send(&Message::Json(serde_json::to_string(signed).expect("plain data"))).map_err(broken)
+    }
+
+    fn receive<T: DeserializeOwned>(&self, direction: Direction) -> Result<T, Failure> {
+        let unreadable = || Failure::Silent(NO_FOUNDER.to_owned());
+        let Message::Json(json) = self.stream.receive().map_err(broken)? else { return Err(unreadable()) };
+        let signed: Signed = serde_json::from_str(&json).map_err(|_| unreadable())?;
+        hmac::verify(self.founders.key(), &self.covered(direction, &signed.text), &signed.proof)
+            .map_err(|_| Failure::OtherSecret)?;
+        let text: Text<T> = serde_json::from_str(&signed.text).map_err(|_| unreadable())?;
+        if text.founders != self.founders.addresses() {
+            return Err(Failure::OtherList(text.founders));
+        }
+        text.body.ok_or_else(unreadable)
+    }
+
+    fn covered(&self, direction: Direction, text: &str) -> Vec<u8> {
+        [&[direction as u8], &self.binding[..], text.as_bytes()].concat()
+    }
+}
+
+/// A manager without founders closes the connection after the handshake.
+fn broken(status: Status) -> Failure {
+    debug!("a connection between founders has ended: {status}");
+    Failure::Silent("it ends the connection, so it may have been started without founders".to_owned())
+}
+
+const EXPORTER_LABEL: &[u8] = b"EXPORTER-skep-founders";
+const NO_FOUNDER: &str = "something other than a founder answers";
+/// For connecting, or for one round trip. It allows for a link with a round trip of 2 s.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// A manager dials the box and writes to the store before it replies.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(40);
+/// The most questions that a box answers at once.
+pub const MOST_CONNECTIONS: usize = 16;

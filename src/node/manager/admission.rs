@@ -1,0 +1,145 @@
+//! A manager's answers to founders (`crate::founders`): it says that there is a swarm, and admits an empty box.
+//!
+//! The box gets the swarm's token for managers, once it has answered at its listed address. A member at that address is removed
+//! first, if it has been silent for long enough. Its claims stay, so the services that need its volumes wait for a person.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::event_sink::Completion;
+use crate::common::founders::Founders;
+use crate::founders::protocol::{self, MOST_CONNECTIONS, Question, Reply};
+use skep_base::sys::metrics::Gauge;
+use skep_base::sys::queue::{Received, Sender, bounded};
+use skep_base::sys::thread;
+use skep_base::sys::time::monotonic;
+use skep_base::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
+use skep_base::types::duration::short_duration;
+use skep_base::types::object::Sensitive;
+use skep_base::types::{NodeId, Role};
+use skep_transport::client::{Client, ClientError};
+use skep_transport::net::{Handover, NetHandle};
+use skep_worker::linux::budget::Pool;
+
+/// Starts the thread `founders`, which ends when the returned queue is dropped. `socket` is the manager's control socket.
+pub fn spawn(founders: Founders, socket: PathBuf, net: NetHandle<Completion>) -> io::Result<Sender<Handover>> {
+    let (queue, handovers) = bounded::<Handover>(MOST_CONNECTIONS, Gauge::default());
+    let admission = Arc::new(Admission { founders, socket, net });
+    thread::spawn("founders", move || {
+        let connections = Pool::new(MOST_CONNECTIONS);
+        while let Some(Handover { socket, tls, early, .. }) = handovers.recv() {
+            let (Some(tls), Some(claim), Ok(())) = (tls, connections.claim(1), socket.set_nonblocking(false)) else {
+                continue;
+            };
+            let admission = admission.clone();
+            // Without a thread the connection is closed, and the box asks again.
+            let _ = thread::spawn("founder", move || {
+                let _claim = claim;
+                protocol::serve(&admission.founders, socket, tls, early, |question| admission.reply(question));
+            });
+        }
+    })?;
+    Ok(queue)
+}
+
+struct Admission {
+    founders: Founders,
+    socket: PathBuf,
+    net: NetHandle<Completion>,
+}
+
+/// Why a box is not admitted now.
+enum Refusal {
+    NeedsTime(String),
+    NeedsPerson(String),
+}
+
+impl From<ClientError> for Refusal {
+    fn from(error: ClientError) -> Self {
+        Self::NeedsTime(error.into_status().message)
+    }
+}
+
+impl Admission {
+    fn reply(&self, question: Question) -> Reply {
+        let Question::Admission { id, place } = question else { return Reply::Swarm { leads: self.leads() } };
+        let answers_there = |address: &&String| matches!(protocol::ask(&self.founders, address, Question::State), Ok(Reply::Empty(found)) if found == id);
+        let admitted = match self.founders.addresses().get(place).filter(answers_there) {
+            Some(address) => self.admit(address),
+            None => Err(Refusal::NeedsTime("the manager cannot reach this box at its address".to_owned())),
+        };
+        match admitted {
+            Ok(token) => Reply::Admitted(token),
+            Err(Refusal::NeedsTime(why)) => Reply::NotYet { why, needs_person: false },
+            Err(Refusal::NeedsPerson(why)) => Reply::NotYet { why, needs_person: true },
+        }
+    }
+
+    fn leads(&self) -> bool {
+        let status = Client::local(&self.socket, TIMEOUT).and_then(|mut it| it.query(QueryKind::Status, true, TIMEOUT));
+        matches!(status, Ok(Answer::Status(status)) if status.role == RaftState::Leader)
+    }
+
+    fn admit(&self, address: &str) -> Result<Sensitive, Refusal> {
+        let mut client = Client::local(&self.socket, TIMEOUT)?;
+        let Answer::Members(members) = client.query(QueryKind::Members, true, TIMEOUT)? else {
+            return Err(unexpected());
+        };
+        if !members.is_empty() && members.iter().all(|member| !member.leader) {
+            return Err(without_leader(&members));
+        }
+        if let Some(member) = members.iter().find(|member| member.addr == address) {
+            self.replace(&mut client, member)?;
+        }
+        match client.query(QueryKind::Token(Role::Manager), false, TIMEOUT)? {
+            Answer::Token(token) => {
+                info!("admitting the empty founder at {address}");
+                Ok(token)
+            }
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Always fails, because the member is gone only a moment after its removal. The box then asks again.
+    fn replace(&self, client: &mut Client, member: &MemberReport) -> Result<(), Refusal> {
+        let name = format!("the member {} ({})", member.name, member.node_id);
+        let wait = self.founders.replace_after;
+        if self.silence_of(member.node_id).is_none_or(|silence| silence < wait) {
+            let wait = short_duration(wait.as_millis() as u64);
+            return Err(Refusal::NeedsTime(format!("it replaces {name} once that has been silent for {wait}")));
+        }
+        client.write(Write::RemoveNode { node: member.node_id.to_string(), force: true }, TIMEOUT)?;
+        warn!("an empty founder at {} replaces {name}; services that need its volumes wait for them", member.addr);
+        Err(Refusal::NeedsTime(format!("{name} is being removed")))
+    }
+
+    /// How long this manager has had no connection to a member. `None` if it has one.
+    fn silence_of(&self, member: NodeId) -> Option<Duration> {
+        let (reply, replies) = bounded(1, Gauge::default());
+        self.net.send(Completion::AskSilence { member, reply }).ok()?;
+        match replies.recv_until(monotonic() + TIMEOUT) {
+            Received::Item(silence) => silence,
+            Received::TimedOut | Received::Closed => None,
+        }
+    }
+}
+
+fn without_leader(members: &[MemberReport]) -> Refusal {
+    let reachable = members.iter().filter(|member| member.reachable).count();
+    if reachable > members.len() / 2 {
+        return Refusal::NeedsTime("its managers are electing a leader".to_owned());
+    }
+    Refusal::NeedsPerson(format!(
+        "the swarm has no majority: {reachable} of its {} managers answer; start the others, or, if their disks are lost, stop \
+         the remaining one and run `skep recover` there",
+        members.len()
+    ))
+}
+
+fn unexpected() -> Refusal {
+    Refusal::NeedsTime("the manager has sent an unexpected answer".to_owned())
+}
+
+const TIMEOUT: Duration = Duration::from_secs(8);
