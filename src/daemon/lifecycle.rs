@@ -44,7 +44,7 @@ impl Daemon for Node {
                     .to_owned(),
                 hint: format!(
                     "to join again, move {0} away (keep it: it holds the node's volumes) and start with --join \
-                     HOST:PORT and a token; run `skep shim --stop --data-dir {0}` before the move",
+                     HOST:PORT and a token, or with --founders; run `skep shim --stop --data-dir {0}` before the move",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,

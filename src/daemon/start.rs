@@ -12,7 +12,7 @@ use skep_base::sys::error::describe;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::exit::{Ended, Failure};
 use skep_deploy::command::output::warn;
-use skep_node::Config;
+use skep_node::{Config, Founders, Phase};
 use skep_transport::net::{Pages, Site};
 use skep_worker::linux::procfs;
 
@@ -32,11 +32,23 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         options.docker_socket.clone_from(&args.docker_socket);
         options.node.site = site(args, &config)?;
         options.node.is_advertise_guessed = args.advertise.is_none();
+        options.node.founders = founders(args, &config, common.json)?;
         if options.node.boots_alone {
             options.node.boot_key = boot_key()?;
         }
         Ok(server.insert(Server::start_waiting(config, options, Some(while_waiting))?).node.clone())
     })
+}
+
+/// A member starts without a usable secret too, because only empty boxes need its answers.
+fn founders(args: &RunArgs, config: &Config, json: bool) -> Result<Option<Founders>, Failure> {
+    match run::founders::from_flags(&args.founders, args.founder_secret_file.as_deref(), json) {
+        Err(failure) if matches!(skep_node::phase(&config.data_dir), Some(Phase::Member | Phase::Worker)) => {
+            warn(json, &format!("this node admits no founder: {}", failure.message));
+            Ok(None)
+        }
+        founders => founders,
+    }
 }
 
 /// Returns the key from the service manager's credential, if the unit has that (systemd.exec(5), `LoadCredentialEncrypted=`).

@@ -14,17 +14,17 @@ use super::packages::Package;
 use super::record::Record;
 use super::systemd::{self, Cursor, UnitState, systemctl};
 use super::units::{self, DAEMON, SHIM, SHUTDOWN};
-use super::{CONFIG_DIR, TOKEN_FILE, exceptions, joining, packages, plan, requirements, sudo};
+use super::{CONFIG_DIR, FOUNDER_SECRET_FILE, TOKEN_FILE, exceptions, joining, packages, plan, requirements, sudo};
 use crate::setup::install_args::InstallArgs;
 use crate::setup::options::{self, Flags};
 use crate::setup::registries::RegistrySettings;
 use crate::setup::{OWN_BINARY, VERSION, is_newer, paths};
 use crate::{run, socket_links};
 use skep_base::sys::time::monotonic;
-use skep_base::types::Code;
 use skep_base::types::api::{Answer, QueryKind, RaftState, ReportedState, StatusReport};
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::backup::Standby;
+use skep_base::types::{Code, NodeId};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::{DOCKER_SOCKET_FILE, OPTIONS_FILE, SOCKET_FILE, SYSTEM_DATA_DIR};
 use skep_deploy::command::escape::clean;
@@ -58,6 +58,7 @@ pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
     installation.record_membership()?;
     let status = match status {
         Some(status) if status.is_in(ReportedState::Ready) => status,
+        Some(status) if installation.is_waiting_founder(&status) => return report_waiting(&status, out),
         status => return Err(not_ready(status.as_deref())),
     };
     // The shim must be able to change the firewall while the paths are tested.
@@ -83,6 +84,8 @@ struct Installation {
     binary: PathBuf,
     flags: Flags,
     token: Option<Sensitive>,
+    /// What the command's `--founder-secret-file` holds.
+    founder_secret: Option<Sensitive>,
     /// The command has `--join`.
     joins: bool,
     before: Before,
@@ -130,6 +133,11 @@ impl Installation {
         };
         let joins = given.has("join");
         let mut flags = plan::flags(stored, given, before.phase, token.is_some())?;
+        let founder_secret = args.run.founder_secret_file.as_deref().map(run::founders::read_secret).transpose()?;
+        if let Some(stored) = flags.get("founder-secret-file") {
+            let secret = founder_secret.clone().map_or_else(|| run::founders::read_secret(Path::new(stored)), Ok)?;
+            run::founders::check(flags.all("founders"), &secret, common.json)?;
+        }
         if before.is_new {
             joining::choose_listen(&mut flags, common.json);
         }
@@ -147,6 +155,7 @@ impl Installation {
             binary,
             flags,
             token,
+            founder_secret,
             joins,
             before,
             changes: Changes::default(),
@@ -185,6 +194,9 @@ impl Installation {
             self.changes.write(Path::new(TOKEN_FILE), &token.0, 0o600)?;
         } else if plan::is_member(self.before.phase) {
             self.changes.remove(Path::new(TOKEN_FILE))?;
+        }
+        if let Some(secret) = &self.founder_secret {
+            self.changes.write(Path::new(FOUNDER_SECRET_FILE), &secret.0, 0o600)?;
         }
         write_options(&mut self.changes, &self.before.options, &self.flags)?;
         self.fit_to_machine()?;
@@ -302,9 +314,23 @@ impl Installation {
         // For a daemon that runs, this starts the units that it wants.
         systemctl(&["start", DAEMON.name]).map_err(|_| cursor.daemon_error())?;
         self.record_membership()?;
-        let deadline = monotonic() + patience;
+        let began = monotonic();
+        let deadline = began + patience;
+        let mut has_said_why = false;
         loop {
             let status = if let Some(Answer::Status(it)) = self.ask(QueryKind::Status) { Some(it) } else { None };
+            if let Some(status) = status.as_ref().filter(|_| monotonic() >= began + SILENT_PATIENCE) {
+                if self.is_waiting_founder(status) {
+                    // The first warning says what the box waits for. Any other one needs a person.
+                    return match &status.warnings[..] {
+                        [_, faults @ ..] if !faults.is_empty() => Err(refusal(faults.join("; "), FOUNDERS_HINT)),
+                        _ => Ok(Some(status.clone())),
+                    };
+                }
+                if !status.is_in(ReportedState::Ready) && !std::mem::replace(&mut has_said_why, true) {
+                    progress(self.json, &format!("the daemon runs; waiting until it is ready: {}", state_of(status)));
+                }
+            }
             match status.as_ref().map(|status| status.known_state()) {
                 Some(Some(ReportedState::Ready | ReportedState::Locked)) => return Ok(status),
                 None if !UnitState::of(DAEMON)?.is_active => return Err(cursor.daemon_error()),
@@ -312,6 +338,11 @@ impl Installation {
                 _ => std::thread::sleep(POLL),
             }
         }
+    }
+
+    /// Whether the node is an empty founder. The others may be installed later, so that is no failure.
+    fn is_waiting_founder(&self, status: &StatusReport) -> bool {
+        self.flags.has("founders") && status.is_in(ReportedState::Joining) && status.node_id == NodeId(0)
     }
 
     /// Whether the daemon runs the installed binary, with the planned flags, under its present unit.
@@ -327,6 +358,7 @@ impl Installation {
         identity(Path::new(&format!("/proc/{pid}/exe"))) == identity(&self.binary)
             && running.is_ok_and(|running| plan::of_member(running) == self.flags)
             && !self.changes.files().any(|path| path == DAEMON.path() || path.starts_with(DAEMON.drop_in_dir()))
+            && !self.changes.files().any(|path| path == Path::new(FOUNDER_SECRET_FILE))
             && !self.has_new_packages
             && !self.is_shut_down()
     }
@@ -338,7 +370,8 @@ impl Installation {
 
     /// Once the node belongs to a swarm: replaces the token in its options by `--existing`. That ends the time for a rollback.
     fn record_membership(&mut self) -> Result<(), Failure> {
-        if self.flags.has("existing") || !plan::is_member(skep_node::phase(Path::new(SYSTEM_DATA_DIR))) {
+        let is_recorded = self.flags.has("existing") || plan::is_member(self.before.phase);
+        if is_recorded || !plan::is_member(skep_node::phase(Path::new(SYSTEM_DATA_DIR))) {
             return Ok(());
         }
         self.changes = Changes::default();
@@ -435,7 +468,10 @@ impl Installation {
         let place = address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
         let remark = if is_changed { "" } else { "; nothing was changed" };
         out.line(&format!("{} is ready: a {role}{place}, with skep {VERSION}{remark}", clean(&status.name)))?;
-        let is_new_swarm = !plan::is_member(self.before.phase) && members.len() == 1 && standby.is_none();
+        let is_new_swarm = !plan::is_member(self.before.phase)
+            && members.len() == 1
+            && standby.is_none()
+            && self.flags.all("founders").len() < 2;
         if is_new_swarm && let Some(address) = address {
             let default = format!("{SYSTEM_DATA_DIR}/{DOCKER_SOCKET_FILE}");
             out.text(&next_steps(&address, self.flags.get("docker-socket").unwrap_or(&default)))?;
@@ -568,14 +604,33 @@ fn other_swarm() -> Failure {
     )
 }
 
+fn report_waiting(status: &StatusReport, out: &mut Output) -> Ended {
+    let waits_for = status.warnings.join("; ");
+    if out.json {
+        out.document(&json!({
+            "node_id": null, "name": status.name, "role": "manager", "addr": null,
+            "version": VERSION, "changed": true, "waiting": waits_for,
+        }))?;
+        return DONE;
+    }
+    out.line(&format!("{} has skep {VERSION}, and is {}", clean(&status.name), clean(&waits_for)))?;
+    out.line("It goes on by itself; `skep status` shows how far it is.")?;
+    DONE
+}
+
+fn state_of(status: &StatusReport) -> String {
+    [&status.state].into_iter().chain(&status.warnings).cloned().collect::<Vec<_>>().join("; ")
+}
+
 fn not_ready(status: Option<&StatusReport>) -> Failure {
-    let why = status.map_or("it does not answer".to_owned(), |status| {
-        [&status.state].into_iter().chain(&status.warnings).cloned().collect::<Vec<_>>().join("; ")
-    });
+    let why = status.map_or("it does not answer".to_owned(), state_of);
     Failure::refused(Code::Unavailable, format!("the node is installed and runs, but is not ready: {why}"))
         .with_hint("it keeps trying; `skep status` and `skep doctor` show what it waits for")
 }
 
 const READY_PATIENCE: Duration = Duration::from_secs(60);
+/// After this long the command says what the node waits for.
+const SILENT_PATIENCE: Duration = Duration::from_secs(10);
+const FOUNDERS_HINT: &str = "every founder needs the same secret, and the same addresses in the same order";
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(200);

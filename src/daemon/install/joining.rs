@@ -30,7 +30,7 @@ pub fn choose_listen(flags: &mut Flags, json: bool) {
     if is_ipv6_only && flags.get("executor") != Some("none") {
         warn(json, advertise::NO_WAY_OUT);
     }
-    let names_ipv6 = ["join", "advertise"].iter().filter_map(|name| flags.get(name)).any(has_only_ipv6);
+    let names_ipv6 = ["join", "advertise", "founders"].iter().filter_map(|name| flags.get(name)).any(has_only_ipv6);
     if !flags.has("listen") && (is_ipv6_only || names_ipv6) {
         flags.set("listen", Some(&format!("[::]:{}", address::DEFAULT_PORT)));
     }
@@ -43,7 +43,10 @@ fn has_only_ipv6(address: &str) -> bool {
 
 /// Names the private link of a new node for which skep has chosen a public address.
 pub fn name_private_link(flags: &Flags, json: bool) {
-    if flags.has("advertise") || flags.get("listen").is_some_and(|listen| !listen.starts_with("[::]")) {
+    if flags.has("advertise")
+        || flags.has("founders")
+        || flags.get("listen").is_some_and(|listen| !listen.starts_with("[::]"))
+    {
         return;
     }
     let usable = advertise::without_local_links(advertise::interfaces(), None);

@@ -18,7 +18,8 @@
 //! | `uninstall` | `skep uninstall` |
 //!
 //! Invariants: a running shim is never restarted, so no task is. The binary keeps its path, because the shim executes that path
-//! in an upgrade. The options of a member have `--existing`. A join token is in no argument of a program that is started here.
+//! in an upgrade. The options of a member have `--existing` or `--founders`.
+//! A join token is in no argument of a program that is started here.
 
 mod apply;
 mod changes;
@@ -40,3 +41,5 @@ pub use uninstall::uninstall;
 const CONFIG_DIR: &str = "/etc/skep";
 /// Exists only until the node has joined.
 const TOKEN_FILE: &str = "/etc/skep/token";
+/// A copy of `--founder-secret-file`, which the service may not be able to see.
+const FOUNDER_SECRET_FILE: &str = "/etc/skep/founder-secret";

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::TOKEN_FILE;
+use super::{FOUNDER_SECRET_FILE, TOKEN_FILE};
+use crate::run::founders;
 use crate::setup::options::Flags;
 use skep_deploy::command::context::{OPTIONS_FILE, SHARED_DOCKER_SOCKET, SHARED_SOCKET, SYSTEM_DATA_DIR};
 use skep_deploy::command::exit::{Failure, refusal};
@@ -12,8 +13,20 @@ use skep_node::Phase;
 pub fn flags(stored: Flags, given: Flags, phase: Option<Phase>, has_token: bool) -> Result<Flags, Failure> {
     let given = for_daemon(given)?;
     let stored = stored.without_unset(&given)?;
-    let stored = if given.has("join") { stored.without(&["existing"]) } else { stored };
+    let stored = match (given.has("join"), given.has("founders")) {
+        (true, _) if !is_member(phase) => stored.without(&["existing", "founders"]),
+        (_, true) => stored.without(&["existing", "join", "token", "token-file"]),
+        _ => stored,
+    };
+    let is_given_secret = given.has("founder-secret-file");
     let mut flags = stored.overridden_by(given.without(&["unset"])).without(&OF_UNIT);
+    match (flags.has("founders"), flags.has("founder-secret-file")) {
+        (true, false) => return Err(founders::needs_secret()),
+        (true, true) if is_given_secret => flags.set("founder-secret-file", Some(FOUNDER_SECRET_FILE)),
+        (false, true) if is_given_secret => return Err(founders::needs_list()),
+        (false, _) => flags = flags.without(&["founder-secret-file"]),
+        (true, true) => {}
+    }
     if flags.has("socket-group") && !flags.has("socket") {
         flags.set("socket", Some(SHARED_SOCKET));
     }
@@ -53,7 +66,10 @@ pub const fn is_member(phase: Option<Phase>) -> bool {
 /// The flags of a node that belongs to a swarm. Two sets that are equal in this form run the same daemon.
 pub fn of_member(flags: Flags) -> Flags {
     let mut flags = flags.without(&["join", "token", "token-file"]).without(&OF_UNIT);
-    flags.set("existing", None);
+    // A founder whose disk is empty begins no second swarm either, and should join again by itself.
+    if !flags.has("founders") {
+        flags.set("existing", None);
+    }
     flags
 }
 
@@ -133,6 +149,21 @@ mod tests {
         assert!(check("", "--token T", None).contains("without --join"));
         assert!(check("", "--join m", None).contains("needs a token"));
         assert_eq!(check("--existing", "--join m --token T", None), "--join m --token-file /etc/skep/token");
+    }
+
+    #[test]
+    fn a_founder_has_the_same_flags_before_and_after_it_is_a_member() {
+        let stored = "--founder-secret-file /etc/skep/founder-secret --founders a --founders b";
+        for phase in [None, Some(Phase::Member)] {
+            assert_eq!(check("", "--founders a,b --founder-secret-file secret", phase), stored);
+            assert_eq!(check("--existing", "--founders a,b --founder-secret-file secret", phase), stored);
+            assert_eq!(check(stored, "", phase), stored);
+            assert_eq!(check(stored, "--founder-secret-file new", phase), stored);
+        }
+        assert_eq!(check(stored, "--unset founders", Some(Phase::Member)), "--existing");
+        assert_eq!(check(stored, "--join m --token T", None), "--join m --token-file /etc/skep/token");
+        assert_eq!(check("", "--founders a", None), "--founders needs --founder-secret-file");
+        assert_eq!(check("", "--founder-secret-file f", None), "--founder-secret-file needs --founders");
     }
 
     #[test]

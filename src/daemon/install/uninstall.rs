@@ -11,7 +11,7 @@ use super::changes::Changes;
 use super::record::Record;
 use super::systemd::{self, UnitState, systemctl};
 use super::units::{self, DAEMON};
-use super::{CONFIG_DIR, TOKEN_FILE, exceptions, sudo};
+use super::{CONFIG_DIR, FOUNDER_SECRET_FILE, TOKEN_FILE, exceptions, sudo};
 use crate::setup::install_args::UninstallArgs;
 use crate::setup::options::{self, Flags};
 use crate::setup::{BACKUP_DIR, OWN_BINARY, PACKAGED_BINARY};
@@ -327,7 +327,7 @@ fn remove_units(purges: bool) -> Result<(), Failure> {
 }
 
 fn remove_options() -> Result<(), Failure> {
-    [TOKEN_FILE, OPTIONS_FILE].into_iter().try_for_each(|file| remove(Path::new(file)))?;
+    [TOKEN_FILE, FOUNDER_SECRET_FILE, OPTIONS_FILE].into_iter().try_for_each(|file| remove(Path::new(file)))?;
     // It stays if it has files of the operator.
     let _ = fs::remove_dir(CONFIG_DIR);
     Ok(())

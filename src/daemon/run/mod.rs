@@ -1,6 +1,9 @@
 //! `skep run`: everything around the node. Flags, logger, signals, and the service manager.
 
+pub mod founders;
+
 use std::io::{self, IsTerminal as _, Read as _};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
@@ -308,11 +311,15 @@ fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
             let join = skep_node::joined_through(&data_dir);
             advertise::later_candidates(monotonic() + NETWORK_PATIENCE, first, &listen, join.as_deref())
         }
+        None if !args.founders.is_empty() => Vec::new(),
         // A member has had another address, which may not be that of a route.
         None if skep_node::is_member(&data_dir) => advertise::without_local_links(advertise::interfaces(), None),
         None => advertise::first_candidates(&listen, join.as_deref()),
     });
+    let is_founder = !args.founders.is_empty() && advertised.is_none();
     let advertise = match chosen {
+        // An empty founder learns its address from the list. One that is listed by name keeps that name.
+        _ if is_founder && first.as_ref().is_none_or(|first| first.parse::<SocketAddr>().is_err()) => first,
         // It listens nowhere.
         Err(_) if skep_node::is_worker(&data_dir) => first,
         chosen => chosen?,

@@ -60,6 +60,11 @@ impl Flags {
         self.0.get(name)?.last().map(String::as_str)
     }
 
+    /// All values of a flag that may have several.
+    pub fn all(&self, name: &str) -> &[String] {
+        self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+
     pub fn set(&mut self, name: &str, value: Option<&str>) {
         self.0.insert(name.to_owned(), value.into_iter().map(str::to_owned).collect());
     }

@@ -27,6 +27,17 @@ pub struct RunArgs {
     /// Read the join token from this file, or from standard input with `-`
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+    /// Form a swarm with the machines at these addresses, this one among them; give each the same list
+    #[arg(
+        long,
+        value_name = "ADDRESS,...",
+        value_delimiter = ',',
+        conflicts_with_all = ["join", "token", "token_file"]
+    )]
+    pub founders: Vec<String>,
+    /// The file with the secret that all founders share
+    #[arg(long, value_name = "FILE")]
+    pub founder_secret_file: Option<PathBuf>,
     /// The address of a manager to try besides the known ones; may be repeated
     #[arg(long, value_name = "ADDR")]
     pub peer: Vec<String>,

@@ -99,10 +99,10 @@ impl FirewallChange {
         let sources = Source::merged(neighbours(&own).chain(earlier.chain(further).copied()));
         let mut members = before.and_then(|it| it.members.clone());
         if follows || members.is_some() {
-            // The manager of `--join` stands for the list until that arrives.
+            // The manager of `--join`, or the founders, stand for the list until that arrives.
             let mut known = members.unwrap_or_default();
-            let managers = flags.get("join").map(resolve).unwrap_or_default();
-            known.extend(Source::merged(managers.into_iter().map(Source::from)));
+            let managers = flags.all("join").iter().chain(flags.all("founders")).flat_map(|address| resolve(address));
+            known.extend(Source::merged(managers.map(Source::from)));
             members = Some(members::current(&known));
         }
         let mut spared = ports_of_other_programs(flags);

@@ -1,0 +1,65 @@
+//! Reads `--founders` and `--founder-secret-file`.
+
+use std::path::Path;
+
+use skep_base::types::object::Sensitive;
+use skep_deploy::command::address;
+use skep_deploy::command::context::read_data_with_hint;
+use skep_deploy::command::exit::Failure;
+use skep_deploy::command::text::TextFile;
+use skep_node::Founders;
+
+/// The founders of these flags; `None` without both flags.
+pub fn from_flags(addresses: &[String], secret_file: Option<&Path>, json: bool) -> Result<Option<Founders>, Failure> {
+    match (addresses, secret_file) {
+        ([], None) => Ok(None),
+        ([], Some(_)) => Err(needs_list()),
+        (_, None) => Err(needs_secret()),
+        (_, Some(path)) => check(addresses, &read_secret(path)?, json).map(Some),
+    }
+}
+
+pub fn needs_list() -> Failure {
+    Failure::usage("--founder-secret-file needs --founders")
+        .with_hint("add the addresses of all founders, such as `--founders 10.0.0.1,10.0.0.2,10.0.0.3`")
+}
+
+pub fn needs_secret() -> Failure {
+    Failure::usage("--founders needs --founder-secret-file").with_hint(SECRET_HINT)
+}
+
+pub fn check(addresses: &[String], secret: &Sensitive, json: bool) -> Result<Founders, Failure> {
+    let complete = |text: &String| address::complete("--founders", text.trim(), Some(address::DEFAULT_PORT), json);
+    let addresses = addresses.iter().map(complete).collect::<Result<_, _>>()?;
+    Founders::new(addresses, &secret.0).map_err(|error| Failure::usage(error.to_string()).with_hint(error.hint))
+}
+
+/// A secret is text, which an editor may have saved in any encoding, or random bytes.
+pub fn read_secret(path: &Path) -> Result<Sensitive, Failure> {
+    let bytes = Sensitive(read_data_with_hint(path, LONGEST_SECRET_BYTES, SECRET_HINT)?);
+    match TextFile::decode(String::new(), &bytes.0).map(|file| file.value()) {
+        Ok(text) if text.is_ascii() => Ok(Sensitive(text.as_bytes().to_vec())),
+        _ => Ok(bytes),
+    }
+}
+
+const SECRET_HINT: &str = "make one with `head -c 32 /dev/urandom | base64`, and copy it to every founder";
+const LONGEST_SECRET_BYTES: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_the_same_however_an_editor_has_saved_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("secret");
+        let text = "q3JxT0mYb7Zk1VwLp9RfAg==";
+        let utf16 = format!("\u{feff}{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in [text.into(), format!("{text}\n").into_bytes(), format!("\u{feff}{text}\r\n").into_bytes(), utf16]
+        {
+            std::fs::write(&path, saved).unwrap();
+            assert_eq!(read_secret(&path).unwrap().0.trim_ascii(), text.as_bytes());
+        }
+    }
+}
