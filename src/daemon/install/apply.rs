@@ -319,7 +319,9 @@ impl Installation {
         let mut has_said_why = false;
         loop {
             let status = if let Some(Answer::Status(it)) = self.ask(QueryKind::Status) { Some(it) } else { None };
-            if let Some(status) = status.as_ref().filter(|_| monotonic() >= began + SILENT_PATIENCE) {
+            if let Some(status) = &status
+                && monotonic() >= began + SILENT_PATIENCE
+            {
                 if self.is_waiting_founder(status) {
                     // The first warning says what the box waits for. Any other one needs a person.
                     return match &status.warnings[..] {

@@ -66,8 +66,8 @@ pub const fn is_member(phase: Option<Phase>) -> bool {
 /// The flags of a node that belongs to a swarm. Two sets that are equal in this form run the same daemon.
 pub fn of_member(flags: Flags) -> Flags {
     let mut flags = flags.without(&["join", "token", "token-file"]).without(&OF_UNIT);
-    // A founder whose disk is empty begins no second swarm either, and should join again by itself.
-    if !flags.has("founders") {
+    // One of several founders begins no second swarm on an empty disk either, and should join again by itself.
+    if flags.all("founders").len() < 2 {
         flags.set("existing", None);
     }
     flags
@@ -160,6 +160,7 @@ mod tests {
             assert_eq!(check(stored, "", phase), stored);
             assert_eq!(check(stored, "--founder-secret-file new", phase), stored);
         }
+        assert!(check(stored, "--founders a", Some(Phase::Member)).starts_with("--existing "));
         assert_eq!(check(stored, "--unset founders", Some(Phase::Member)), "--existing");
         assert_eq!(check(stored, "--join m --token T", None), "--join m --token-file /etc/skep/token");
         assert_eq!(check("", "--founders a", None), "--founders needs --founder-secret-file");

@@ -6,7 +6,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::common::startup_server::Progress;
-use crate::{Config, Founders, Node, Options, StartError, StartFailure, lifecycle};
+use crate::library::Core;
+use crate::{Config, Founders, Node, Options, StartError, StartFailure};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::monotonic;
 use skep_base::types::MemberRole;
@@ -34,10 +35,9 @@ impl Starting {
         founders.replace_after = Duration::from_secs(2);
         let options = Options { founders: Some(founders), ..Options::default() };
         let config = Config { listen: listen.to_owned(), ..Config::local(dir) };
-        let progress = Progress::default();
-        let shared = progress.clone();
-        let thread =
-            std::thread::spawn(move || lifecycle::start(config, options, None, &shared, None).map(Node::running));
+        let core = Core::new(&config).unwrap();
+        let progress = core.monitors.progress.clone();
+        let thread = std::thread::spawn(move || Node::start_on(core, config, options, None, None));
         Self { progress, thread }
     }
 
@@ -102,6 +102,32 @@ fn founders_wait_for_each_other_and_a_wiped_one_replaces_its_member() {
     without_majority.await_text("run `skep recover`");
     without_majority.progress.cancel();
     assert_eq!(without_majority.finish().unwrap_err().failure, StartFailure::Unavailable);
+}
+
+#[test]
+fn a_founder_whose_join_was_interrupted_is_replaced_before_the_swarm_takes_writes() {
+    let root = tempfile::tempdir().unwrap();
+    let list = &addresses()[..2];
+    // This box cannot create its log, so it stops between its entry in the list of members and its first vote.
+    let second_dir = root.path().join("b");
+    let second = Starting::new(&second_dir, &list[1], list, SECRET);
+    eventually(|| !second.progress.status_text().is_empty(), String::new);
+    std::fs::write(second_dir.join("raft"), "").unwrap();
+    let first = Starting::new(&root.path().join("a"), &list[0], list, SECRET);
+    second.finish().unwrap_err();
+    let first = first.finish().unwrap();
+    assert_eq!(
+        members(&first).iter().map(|member| member.role).collect::<Vec<_>>(),
+        [MemberRole::Voter, MemberRole::Learner]
+    );
+    assert!(matches!(
+        first.map("m").with_timeout(Duration::from_secs(1)).put("k", "v"),
+        Err(crate::Error::Unavailable(_))
+    ));
+
+    eventually(|| TcpListener::bind(&list[1]).is_ok(), String::new);
+    let second = Starting::new(&second_dir, &list[1], list, SECRET).finish().unwrap();
+    second.map("m").with_timeout(TIMEOUT).put("k", "v").unwrap();
 }
 
 #[test]

@@ -18,7 +18,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
 use skep_base::types::duration::short_duration;
 use skep_base::types::object::Sensitive;
-use skep_base::types::{NodeId, Role};
+use skep_base::types::{MemberRole, NodeId, Role};
 use skep_transport::client::{Client, ClientError};
 use skep_transport::net::{Handover, NetHandle};
 use skep_worker::linux::budget::Pool;
@@ -106,7 +106,8 @@ impl Admission {
     fn replace(&self, client: &mut Client, member: &MemberReport) -> Result<(), Refusal> {
         let name = format!("the member {} ({})", member.name, member.node_id);
         let wait = self.founders.replace_after;
-        if self.silence_of(member.node_id).is_none_or(|silence| silence < wait) {
+        // A member that has never voted is a join that was interrupted.
+        if member.role == MemberRole::Voter && self.silence_of(member.node_id).is_none_or(|silence| silence < wait) {
             let wait = short_duration(wait.as_millis() as u64);
             return Err(Refusal::NeedsTime(format!("it replaces {name} once that has been silent for {wait}")));
         }

@@ -10,7 +10,7 @@ use skep_base::codec::envelope;
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::access::Principal;
-use skep_base::types::api::{Answer, Call, IssueRequest, Query};
+use skep_base::types::api::{Answer, Call, IssueRequest, Query, Write, WriteRequest};
 use skep_base::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status, session};
 use skep_consensus::store::{RecentChanges, State, Store};
 use skep_manager::ca::{self, Decision, IssueKind, RateLimiter};
@@ -134,6 +134,11 @@ impl Router {
     }
 }
 
+/// A founder that has lost its power during its join must be replaced before the swarm can have a majority.
+fn removes_node(request: &Incoming) -> bool {
+    matches!(decode(request), Ok(WriteRequest { write: Write::RemoveNode { .. }, .. }))
+}
+
 /// Maps the outcome of a certificate request's change to the next step.
 fn issued(state: &State, caller: &Caller, request: &IssueRequest, outcome: &Outcome) -> Step<Feed> {
     match outcome {
@@ -171,6 +176,7 @@ impl Responder for Router {
     fn decide_for(&mut self, request: &Incoming, by: Principal, attempt: u32, confirmed: bool) -> Step<Feed> {
         if request.call == Call::Write
             && let Err(status) = self.store().view(founding::check)
+            && !removes_node(request)
         {
             return Step::Refuse(status);
         }
