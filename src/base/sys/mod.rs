@@ -7,7 +7,7 @@
 //! Not here: policy. `sys` knows nothing of Raft, objects or peers. The one exception is [`faults`], the list of faults
 //! that tests can plant in higher layers. A build without debug assertions contains none of them.
 //!
-//! Invariants: a panic in a thread started by [`thread::spawn`] ends the process; no [`queue`] blocks its sender; every
+//! Invariants: a panic in a thread started by [`thread::spawn`] ends the process or its node; no [`queue`] blocks its sender; every
 //! queue is bounded and has a gauge.
 
 pub mod backoff;

@@ -2,16 +2,16 @@
 //!
 //! The functions that the comments name are in `bsd/kern` and `bsd/netinet` of XNU, the kernel of macOS.
 
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsFd;
 
 use rustix::event::PollFlags;
-use socket2::Socket;
+use socket2::{SockRef, Socket};
 
 /// A socket whose writes never raise SIGPIPE, which would end a program that has not ignored it.
 ///
-/// The standard library's `write` is send(2) with `MSG_NOSIGNAL`, but its `write_vectored` is writev(2), and rustls uses that.
-/// This type keeps the trait's own `write_vectored`, which calls `write`.
+/// The standard library writes to a Unix socket with write(2) before Rust 1.90, and rustls writes to any socket with writev(2).
 #[derive(Debug)]
 pub struct WithoutSigpipe<S>(pub S);
 
@@ -21,15 +21,25 @@ impl<S: Read> Read for WithoutSigpipe<S> {
     }
 }
 
-impl<S: Write> Write for WithoutSigpipe<S> {
+impl<S: AsFd> Write for WithoutSigpipe<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes)
+        SockRef::from(&self.0).send_with_flags(bytes, NO_SIGNAL)
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        SockRef::from(&self.0).send_vectored_with_flags(slices, NO_SIGNAL)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        Ok(())
     }
 }
+
+#[cfg(target_os = "linux")]
+const NO_SIGNAL: i32 = libc::MSG_NOSIGNAL;
+/// The standard library gives each socket the option `SO_NOSIGPIPE` there.
+#[cfg(target_os = "macos")]
+const NO_SIGNAL: i32 = 0;
 
 /// Ends both directions, and wakes the threads that wait for either. It is no error if the peer is gone.
 pub fn shut_down(socket: &Socket) {
@@ -53,7 +63,7 @@ pub fn reset(socket: &TcpStream) {
     use std::os::fd::AsRawFd as _;
 
     // With a linger time of zero, a disconnection sends a reset (`tcp_disconnect`).
-    let _ = socket2::SockRef::from(socket).set_linger(Some(std::time::Duration::ZERO));
+    let _ = SockRef::from(socket).set_linger(Some(std::time::Duration::ZERO));
     // SAFETY: the call takes no pointer, and leaves the descriptor open.
     unsafe { libc::disconnectx(socket.as_raw_fd(), libc::SAE_ASSOCID_ANY, libc::SAE_CONNID_ANY) };
 }

@@ -50,8 +50,7 @@ impl<T> Stage<T> {
         while self.is_due() {
             let mut state = match self.state.try_lock() {
                 Ok(state) => state,
-                Err(TryLockError::WouldBlock) => return false,
-                Err(TryLockError::Poisoned(_)) => panic!("a panic in a stage ends the process"),
+                Err(TryLockError::WouldBlock | TryLockError::Poisoned(_)) => return false,
             };
             let Some(state) = state.as_mut() else { return false };
             while self.due.swap(false, SeqCst) {
@@ -82,8 +81,13 @@ impl<T> Stage<T> {
         self.due.load(SeqCst)
     }
 
+    /// A panic in a turn stops the stage.
     fn lock(&self) -> MutexGuard<'_, Option<T>> {
-        self.state.lock().expect("a panic in a stage ends the process")
+        self.state.lock().unwrap_or_else(|poisoned| {
+            let mut state = poisoned.into_inner();
+            *state = None;
+            state
+        })
     }
 }
 

@@ -1,6 +1,12 @@
 //! Threads as values: named, joined with a deadline, and fatal when they panic.
+//!
+//! A fatal error ends the process, unless the thread runs inside a [`Containment`]. Each thread inherits that of its creator.
 
+use std::any::Any;
+use std::cell::RefCell;
 use std::mem::replace;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
@@ -33,6 +39,69 @@ impl Thread {
     pub fn is_finished(&self) -> bool {
         self.handle.is_finished()
     }
+}
+
+/// Takes the fatal errors of one node's threads, so that they end the node and not its process.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Containment(Arc<Contained>);
+
+struct Contained {
+    has_failed: AtomicBool,
+    on_failure: Box<dyn Fn(&str) + Send + Sync>,
+}
+
+thread_local! {
+    static CONTAINMENT: RefCell<Option<Containment>> = const { RefCell::new(None) };
+}
+
+impl Containment {
+    /// `on_failure` gets the first fatal error, on the thread that has it. It must not block.
+    pub fn new(on_failure: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Contained { has_failed: AtomicBool::new(false), on_failure: Box::new(on_failure) }))
+    }
+
+    /// As [`spawn`], for the first thread inside this containment.
+    pub fn spawn(&self, name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<Thread> {
+        spawn_boxed(name, Box::new(body), Some(self.clone()))
+    }
+
+    fn current() -> Option<Self> {
+        CONTAINMENT.with_borrow(Clone::clone)
+    }
+}
+
+/// Hands a fatal error to this thread's [`Containment`]. Returns false if there is none, and the caller must end the process.
+#[doc(hidden)]
+#[must_use]
+pub fn contain(why: &str) -> bool {
+    let Some(Containment(contained)) = Containment::current() else { return false };
+    if !contained.has_failed.swap(true, SeqCst) {
+        error!("{why}");
+        (contained.on_failure)(why);
+    }
+    true
+}
+
+/// As [`abort`], but returns inside a [`Containment`]. The node then sends nothing more, because [`has_failed`] holds.
+#[doc(hidden)]
+pub fn fail(why: &str) {
+    if !contain(why) {
+        abort(why);
+    }
+}
+
+/// Whether a thread of this one's [`Containment`] has had a fatal error.
+#[doc(hidden)]
+pub fn has_failed() -> bool {
+    CONTAINMENT.with_borrow(|containment| containment.as_ref().is_some_and(|it| it.0.has_failed.load(SeqCst)))
+}
+
+/// The message of a panic that was caught.
+#[doc(hidden)]
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let formatted = || panic.downcast_ref::<String>().map(String::as_str);
+    panic.downcast_ref::<&str>().copied().or_else(formatted).unwrap_or("no message")
 }
 
 /// The nice value of background threads. On a busy CPU, they get about a tenth of a normal thread's time.
@@ -115,18 +184,25 @@ pub fn last_words(why: &str) {
 }
 
 /// Starts a thread. A panic in it aborts the process in every build profile. Otherwise the remaining threads would keep
-/// serving state that is no longer updated.
+/// serving state that is no longer updated. In a node from `Node::builder`, the panic ends only that node.
 pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<Thread> {
-    spawn_boxed(name, Box::new(body))
+    spawn_boxed(name, Box::new(body), Containment::current())
 }
 
 /// Not generic, so that the binary has one copy of it.
-fn spawn_boxed(name: &str, body: Box<dyn FnOnce() + Send>) -> std::io::Result<Thread> {
+fn spawn_boxed(
+    name: &str,
+    body: Box<dyn FnOnce() + Send>,
+    containment: Option<Containment>,
+) -> std::io::Result<Thread> {
     let (running, done) = bounded::<()>(0);
     let label = name.to_owned();
     let handle = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
         let _running = running;
-        if std::panic::catch_unwind(std::panic::AssertUnwindSafe(body)).is_err() {
+        CONTAINMENT.set(containment);
+        if let Err(panic) = std::panic::catch_unwind(std::panic::AssertUnwindSafe(body))
+            && !contain(&format!("thread {label} panicked: {}", panic_message(&*panic)))
+        {
             // The panic hook has already printed the message and its location.
             eprintln!("skep: thread {label} panicked: the process stops, because a node without it cannot be trusted");
             std::process::abort();
@@ -138,6 +214,21 @@ fn spawn_boxed(name: &str, body: Box<dyn FnOnce() + Send>) -> std::io::Result<Th
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_thread_inherits_the_containment_that_gets_its_panic() {
+        let (failures, failed) = bounded(2);
+        let containment = Containment::new(move |why| failures.send(why.to_owned()).unwrap());
+        let parent = containment.spawn("parent", || {
+            assert!(!has_failed());
+            let child = spawn("child", || std::panic::resume_unwind(Box::new("planted")));
+            assert!(child.unwrap().join(Duration::from_secs(60)) && has_failed());
+            fail("only the first failure counts");
+        });
+        assert!(parent.unwrap().join(Duration::from_secs(60)));
+        assert_eq!(failed.try_iter().collect::<Vec<_>>(), ["thread child panicked: planted"]);
+        assert!(!has_failed() && !contain("this thread is outside"));
+    }
 
     #[test]
     fn a_pipe_keeps_order_and_stops_the_producer_when_the_consumer_stops() {

@@ -145,6 +145,9 @@ struct Apply {
 impl Apply {
     fn drain(&mut self) {
         while let Some(request) = self.inbox.try_recv() {
+            if thread::has_failed() {
+                continue;
+            }
             let begin = monotonic();
             match self.carry_out(request) {
                 Ok((progress, outcomes)) => {
@@ -152,10 +155,11 @@ impl Apply {
                     (self.on_applied)(progress, outcomes);
                 }
                 Err(error) => {
-                    thread::last_words(&format!(
-                        "{error}: this manager stops, because it can no longer follow the others"
-                    ));
-                    std::process::exit(EXIT_DAMAGED);
+                    let why = format!("{error}: this manager stops, because it can no longer follow the others");
+                    if !thread::contain(&why) {
+                        thread::last_words(&why);
+                        std::process::exit(EXIT_DAMAGED);
+                    }
                 }
             }
         }

@@ -212,7 +212,7 @@ impl Handle {
 
     fn queue_report(&self, input: Input) {
         if self.internal.try_send(Box::new(input)).is_err() {
-            thread::abort("the raft thread is stuck: it does not take reports from the log and apply");
+            thread::fail("the raft thread is stuck: it does not take reports from the log and apply");
         }
     }
 

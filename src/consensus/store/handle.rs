@@ -13,6 +13,7 @@ use super::state::State;
 use super::watch::{Cursor, EVENT_OVERHEAD_BYTES, EventBatch, RecentChanges, WatchError};
 use skep_base::sys::faults::{Fault, planted};
 use skep_base::sys::heavy::Heavy;
+use skep_base::sys::mutex::lock;
 use skep_base::types::{Lineage, Revision};
 
 /// One state, one writer, any number of readers and watchers. Shared as `Arc<Store>`.
@@ -175,7 +176,7 @@ impl Store {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("a panic while the store is locked ends the process")
+        lock(&self.inner)
     }
 }
 

@@ -84,7 +84,7 @@ impl Progress {
 
 /// Starts the thread `wal`. Each iteration persists the queued requests with one [`Wal::write`], and calls `on_durable`
 /// with their `release` values in request order. The thread ends when all senders of `inbox` are dropped. If the log
-/// fails, the process aborts.
+/// fails, the process aborts, or a node from `Node::builder` ends.
 pub fn spawn<R: Send + 'static>(
     wal: Wal,
     inbox: Receiver<Request<R>>,
@@ -101,7 +101,7 @@ pub fn spawn<R: Send + 'static>(
             }
             // The state of the disk is unknown, and a retried sync could falsely report success (LWN 752063,
             // "PostgreSQL's fsync() surprise"). The next start recovers from the disk.
-            thread::abort(&format!(
+            thread::fail(&format!(
                 "the log failed, so this manager stops; the next start checks what the disk holds: {error}"
             ));
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::silence::Silence;
 use crate::controller::absences::AbsenceInbox;
+use skep_base::sys::mutex::lock;
 use skep_base::sys::time::Instant;
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::{Code, NodeId, ObjectId, Status};
@@ -59,7 +60,7 @@ pub struct Place {
 
 impl SessionTable {
     pub(super) fn lists(&self) -> MutexGuard<'_, Lists> {
-        self.0.lock().expect("no code panics while it holds this lock")
+        lock(&self.0)
     }
 
     /// Returns the inbox in which the leader finds the nodes that have been away.

@@ -17,6 +17,7 @@ use skep_base::codec::frame::{self, FrameKind, HEADER, Header};
 use skep_base::codec::request::Ping;
 use skep_base::pki;
 use skep_base::sys::lookup;
+use skep_base::sys::socket::WithoutSigpipe;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::Hello;
 use skep_base::types::limits::MAX_FRAME_BYTES;
@@ -125,7 +126,7 @@ impl<S: Write + AsFd> Write for Timed<S> {
             unless_closed(SockRef::from(&self.socket).set_write_timeout(left))?;
             self.write_timeout = Some(left);
         }
-        self.socket.write(bytes)
+        WithoutSigpipe(&self.socket).write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

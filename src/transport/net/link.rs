@@ -7,6 +7,7 @@ use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry, Token};
 
 use super::wire::{Parser, SendQueues};
+use skep_base::sys::socket::WithoutSigpipe;
 
 /// Bytes read from a socket with one system call.
 pub(super) const READ: usize = 64 << 10;
@@ -322,15 +323,15 @@ impl Read for Socket {
 impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Self::Tcp(socket) => socket.write(bytes),
-            Self::Unix(socket) => socket.write(bytes),
+            Self::Tcp(socket) => WithoutSigpipe(socket).write(bytes),
+            Self::Unix(socket) => WithoutSigpipe(socket).write(bytes),
         }
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self {
-            Self::Tcp(socket) => socket.write_vectored(slices),
-            Self::Unix(socket) => socket.write_vectored(slices),
+            Self::Tcp(socket) => WithoutSigpipe(socket).write_vectored(slices),
+            Self::Unix(socket) => WithoutSigpipe(socket).write_vectored(slices),
         }
     }
 

@@ -466,7 +466,7 @@ impl<H: Handler> Net<H> {
 
     fn run(mut self) {
         let mut events = Events::with_capacity(1024);
-        while !self.is_finished() {
+        while !self.is_finished() && !thread::has_failed() {
             let timeout = self.timeout();
             if let Err(error) = self.inbox.poll.poll(&mut events, timeout)
                 && error.kind() != io::ErrorKind::Interrupted

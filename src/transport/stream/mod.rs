@@ -28,7 +28,7 @@ pub use transfer::{join_socket, relay};
 
 use skep_base::sys::error::describe;
 use skep_base::sys::mutex::lock;
-use skep_base::sys::socket::shut_down;
+use skep_base::sys::socket::{WithoutSigpipe, shut_down};
 use skep_base::types::workload::stream::{CHUNK_BYTES, Message};
 use skep_base::types::{Code, Status};
 
@@ -186,7 +186,7 @@ impl Stream {
     }
 
     fn write(&self, records: &mut Vec<u8>, frame: &[u8]) -> io::Result<()> {
-        let Some(tls) = &self.0.tls else { return (&self.0.socket).write_all(frame) };
+        let Some(tls) = &self.0.tls else { return WithoutSigpipe(&self.0.socket).write_all(frame) };
         let mut tls = lock(tls);
         records.clear();
         tls.writer().write_all(frame)?;
@@ -194,7 +194,7 @@ impl Stream {
             tls.write_tls(records)?;
         }
         drop(tls);
-        (&self.0.socket).write_all(records)
+        WithoutSigpipe(&self.0.socket).write_all(records)
     }
 
     /// Replaces `frame` with the next message and its length.

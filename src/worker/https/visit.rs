@@ -14,6 +14,7 @@ use super::redirects::{Cookies, RoutePaths, path_of};
 use super::sites::{is_host, is_path};
 use super::{options, probe};
 use skep_base::outbound::{head, tls};
+use skep_base::sys::socket::WithoutSigpipe;
 use skep_base::sys::time::monotonic;
 use skep_base::types::workload::https::route::{HttpRoute, Login, ProbePath, Scheme, Target};
 use skep_base::types::workload::https::visit::VisitOutcome;
@@ -174,7 +175,7 @@ impl Visit {
                 let mut connection = ClientConnection::new(config.into(), name).map_err(io::Error::other)?;
                 // rustls keeps the request until the reads have completed the handshake.
                 connection.writer().write_all(&request)?;
-                Box::new(StreamOwned::new(connection, socket))
+                Box::new(StreamOwned::new(connection, WithoutSigpipe(socket)))
             }
         };
         Ok(PendingResponse { stream, scheme: self.scheme, received_bytes: Vec::new() })

@@ -194,7 +194,8 @@ impl<H: Handler> Net<H> {
     /// Flushes one connection.
     pub(super) fn flush_one(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
-        if connection.stage == Stage::Connecting || connection.write_failed {
+        // A node that has failed acknowledges nothing more.
+        if connection.stage == Stage::Connecting || connection.write_failed || skep_base::sys::thread::has_failed() {
             return;
         }
         let sent = match connection.link.flush(&mut self.staging) {
