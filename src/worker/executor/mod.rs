@@ -30,6 +30,7 @@ pub(crate) mod access;
 pub mod choice;
 pub mod container;
 mod exposure;
+mod guarded;
 pub mod health;
 pub(crate) mod ignored;
 pub(crate) mod memos;
@@ -43,8 +44,22 @@ pub mod stores;
 pub(crate) mod volumes;
 
 pub use exposure::{Exposure, RoutePorts, without_covered};
+#[doc(hidden)]
+pub use guarded::guard;
 
 /// Runs the tasks whose [`TaskSpec::executor`](skep_base::types::object::TaskSpec::executor) is its name.
+///
+/// A service selects it with `Runtime::Generic { kind, payload }`, where `kind` is that name. The scheduler places such tasks
+/// only on nodes where the executor is ready. A kind has at least three characters, and is not `process`, `docker`, `container`
+/// or `attachment`. An executor must keep these rules:
+///
+/// - No method blocks, except [`Self::logs`], and [`Self::detach`] for up to a second.
+/// - It starts a task at most once, however often it is asked.
+/// - It keeps the status and the log of an ended task until [`Self::remove`].
+/// - It writes secrets to no disk and no log.
+///
+/// A task that had started and is missing from [`Reporter::recovered`] is reported as failed, and is never started again. A panic
+/// in a method fails the task that the call was about, and the node goes on.
 pub trait Executor: Send + Sync {
     /// `process` for the image `host`, `docker` for other images, or the kind of a generic runtime.
     fn name(&self) -> &str;
@@ -115,6 +130,12 @@ pub trait Executor: Send + Sync {
     #[doc(hidden)]
     fn helpers(&self) -> Option<access::Helpers> {
         None
+    }
+
+    /// Whether its tasks are threads of this process. Such an executor must honour [`Launch::restart`].
+    #[doc(hidden)]
+    fn runs_functions(&self) -> bool {
+        false
     }
 
     /// The node stops. Called once, last; may block for a second.

@@ -33,6 +33,7 @@ use crate::shim::ManagerAccess;
 use crate::shim::layout::Layout;
 use logs::{LogAnswer, LogRead, spawn_log_reader};
 use skep_base::image::space::is_low_on_space;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::metrics::Metrics;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Receiver, Sender};
@@ -159,12 +160,17 @@ impl TaskManager {
         let streams = Streams::new(streams, node, shared.wake.clone(), metrics);
         let announced = Announced::of(&node.data_dir);
         // Only skep's own executors have helpers.
-        let can_restart = executors.iter().map(|executor| executor.helpers().is_some());
+        let can_restart = executors.iter().map(|executor| executor.helpers().is_some() || executor.runs_functions());
         let mut machine = Machine::new(fields, names).with_announced(announced.load()).with_restarts(can_restart);
         let boot_file = match boot_alone {
             Some(BootAlone { keys, wait }) => {
                 let file = BootFile::open(&node.data_dir, node.id, keys);
-                machine = machine.with_boot_memo(file.memo().clone(), boot_id(), uptime() + wait);
+                let mut boot = boot_id();
+                if executors.iter().any(|executor| executor.runs_functions()) {
+                    // Functions end with their node, so each start is a boot to them.
+                    boot += &format!(" {:x}", OsEntropy.next_u64());
+                }
+                machine = machine.with_boot_memo(file.memo().clone(), boot, uptime() + wait);
                 Some(file)
             }
             None => {
