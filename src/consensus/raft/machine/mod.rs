@@ -192,6 +192,10 @@ pub struct Machine {
     durable: Durable,
     /// The commit index last handed to the log with a sync.
     commit_asked: Index,
+    /// See [`Self::with_synced_commits`].
+    syncs_commits: bool,
+    /// When the log was last asked for a sync.
+    last_persist: Instant,
     /// On a leader, the commit index last sent to the followers. `commit_due` is when to send a newer one.
     commit_sent: Index,
     commit_due: Option<Instant>,
@@ -330,6 +334,8 @@ impl Machine {
             unsynced_bytes: 0,
             durable: Durable { hard_state: options.hard_state, last },
             commit_asked: options.hard_state.commit,
+            syncs_commits: false,
+            last_persist: now,
             commit_sent: Index(0),
             commit_due: None,
             committed: VecDeque::new(),

@@ -133,6 +133,23 @@ impl Machine {
         wal::HardState { term: Term(raft.term), vote: RaftId(raft.vote), commit: Index(raft.raft_log.committed) }
     }
 
+    /// Makes the machine sync the commit index once writes have paused. That index otherwise reaches the disk only with the next
+    /// entry, so a member that boots without a majority could not apply the last write, however old it is.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_synced_commits(self, syncs_commits: bool) -> Self {
+        Self { syncs_commits, ..self }
+    }
+
+    pub(super) fn sync_commit_after_pause(&mut self, now: Instant) {
+        let is_behind = Index(self.node.raft.raft_log.committed) > self.commit_asked;
+        let has_paused = self.in_flight.is_empty() && now.since(self.last_persist) >= COMMIT_SYNC_PAUSE;
+        // A Ready that is not handled yet may hold entries below that commit index.
+        if self.syncs_commits && is_behind && has_paused && !self.is_installing() && !self.node.has_ready() {
+            self.persist(now, None, Vec::new(), None, Vec::new());
+        }
+    }
+
     pub(super) fn persist(
         &mut self,
         now: Instant,
@@ -152,6 +169,7 @@ impl Machine {
         self.note_sizes(&entries);
         self.unsynced_bytes += bytes;
         self.commit_asked = hard_state.commit;
+        self.last_persist = now;
         let number = self.persist_number;
         let is_installed = matches!(snapshot, Some(wal::SnapshotMark::Installed(_)));
         let hard_state = (!(is_installed && planted(Fault::SnapshotWithoutHardState))).then_some(hard_state);
@@ -260,3 +278,6 @@ mod tests {
         assert_eq!((machine.in_flight.len(), machine.durable().last.index), (0, Index(2)));
     }
 }
+
+/// A program that writes more often than this pays no second sync.
+const COMMIT_SYNC_PAUSE: Duration = Duration::from_secs(2);
