@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use lettre::Address;
-use lettre::transport::smtp::authentication::Credentials;
+use email_address::{EmailAddress as Address, Options};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
@@ -22,6 +21,11 @@ pub struct Account {
     pub credentials: Option<Credentials>,
     pub from: Address,
     pub to: Vec<Address>,
+}
+
+pub struct Credentials {
+    pub user: String,
+    pub password: String,
 }
 
 /// How the connection to a mail server is encrypted.
@@ -52,7 +56,7 @@ impl Account {
             if from.is_none() {
                 from = address(&user).ok();
             }
-            credentials = Some(Credentials::new(user, login_text(password)?));
+            credentials = Some(Credentials { user, password: login_text(password)? });
         }
 
         if to.is_empty() {
@@ -136,7 +140,7 @@ pub fn header_words(line: &str) -> Vec<String> {
 }
 
 fn address(text: &str) -> Result<Address, Status> {
-    match text.parse() {
+    match Address::parse_with_options(text, Options::default().without_display_text()) {
         Ok(address) if text.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(address),
         _ => Err(invalid("an e-mail address in the URL is not NAME@DOMAIN in ASCII")),
     }

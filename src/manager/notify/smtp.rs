@@ -1,26 +1,20 @@
 //! Hands one e-mail to a server (RFC 5321).
 //!
-//! The crate lettre writes the commands, parses the replies and computes the login. skep makes the connection itself,
-//! for two reasons. lettre's timeout applies to each read (its `SmtpConnection::set_timeout`), so a server that answers
-//! very slowly could hold a connection for days. lettre also cannot use skep's rules for trusting certificates.
+//! All reads and writes share one deadline, so a server that answers very slowly cannot hold the connection.
 
-use std::fmt::Display;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, TcpStream};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use lettre::transport::smtp::authentication::{Credentials, Mechanism};
-use lettre::transport::smtp::commands::{Auth, Data, Ehlo, Mail, Quit, Rcpt, Starttls};
-use lettre::transport::smtp::extension::{ClientId, Extension, ServerInfo};
-use lettre::transport::smtp::response::Response;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use super::mail::{Account, Security};
+use super::mail::{Account, Credentials, Security};
 use skep_base::outbound::dial::alternate;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::sys::{lookup, thread};
+use skep_base::types::base64;
 
 /// The reason why a server did not take an e-mail. No message quotes the server.
 #[derive(Debug, thiserror::Error)]
@@ -42,9 +36,9 @@ pub enum SmtpError {
 /// Sends `mail`, which [`Account::compose`] has made. It returns within `timeout`.
 pub fn submit(account: &Account, mail: &str, trust: Arc<ClientConfig>, timeout: Duration) -> Result<(), SmtpError> {
     let socket = connect(account, monotonic() + timeout)?;
-    let client = match socket.stream.local_addr()?.ip() {
-        IpAddr::V4(address) => ClientId::Ipv4(address),
-        IpAddr::V6(address) => ClientId::Ipv6(address),
+    let hello = match socket.stream.local_addr()?.ip() {
+        IpAddr::V4(address) => format!("EHLO [{address}]"),
+        IpAddr::V6(address) => format!("EHLO [IPv6:{address}]"),
     };
 
     // Greet the server. Depending on the account, TLS begins before the greeting, after it, or never.
@@ -53,28 +47,28 @@ pub fn submit(account: &Account, mail: &str, trust: Arc<ClientConfig>, timeout: 
         session = session.encrypt(&account.host, trust.clone())?;
     }
     session.reply("the connection", &[220])?;
-    let mut server = session.greet(&client)?;
+    let mut server = session.ask(&hello, "EHLO", &[250])?;
     if account.security == Security::StartTls {
-        if !server.supports_feature(Extension::StartTls) {
+        if server.extension("STARTTLS").next().is_none() {
             return Err(SmtpError::NoStartTls);
         }
-        session.ask(Starttls, "STARTTLS", &[220])?;
+        session.ask("STARTTLS", "STARTTLS", &[220])?;
         session = session.encrypt(&account.host, trust)?;
-        server = session.greet(&client)?;
+        server = session.ask(&hello, "EHLO", &[250])?;
     }
 
     // Log in, and hand over the sender, the recipients and the message.
     if let Some(credentials) = &account.credentials {
         session.log_in(&server, credentials)?;
     }
-    session.ask(Mail::new(Some(account.from.clone()), Vec::new()), "the sender", &[250])?;
+    session.ask(&format!("MAIL FROM:<{}>", account.from), "the sender", &[250])?;
     for recipient in &account.to {
-        session.ask(Rcpt::new(recipient.clone(), Vec::new()), "a recipient", &[250, 251])?;
+        session.ask(&format!("RCPT TO:<{recipient}>"), "a recipient", &[250, 251])?;
     }
-    session.ask(Data, "the message", &[354])?;
-    session.ask(format!("{mail}.\r\n"), "the message", &[250])?;
+    session.ask("DATA", "the message", &[354])?;
+    session.ask(&format!("{mail}."), "the message", &[250])?;
     // A failure of QUIT is ignored, because the server has already taken the message.
-    let _ = session.ask(Quit, "QUIT", &[221]);
+    let _ = session.ask("QUIT", "QUIT", &[221]);
     Ok(())
 }
 
@@ -97,39 +91,37 @@ impl Session {
         Ok(Self(Box::new(StreamOwned::new(connection, plain))))
     }
 
-    /// Sends EHLO, and returns the extensions that the server offers.
-    fn greet(&mut self, client: &ClientId) -> Result<ServerInfo, SmtpError> {
-        let reply = self.ask(Ehlo::new(client.clone()), "EHLO", &[250])?;
-        ServerInfo::from_response(&reply).map_err(|_| SmtpError::Malformed)
-    }
-
-    /// Logs in with PLAIN or LOGIN. The reply 235 means success, and 334 asks for the next step.
-    fn log_in(&mut self, server: &ServerInfo, credentials: &Credentials) -> Result<(), SmtpError> {
-        let mechanism = server.get_auth_mechanism(&[Mechanism::Plain, Mechanism::Login]).ok_or(SmtpError::NoLogin)?;
-        let mut command = Auth::new(mechanism, credentials.clone(), None);
-        for _ in 0..MAX_LOGIN_STEPS {
-            let reply = self.ask(command.map_err(|_| SmtpError::Malformed)?, "the login", &[235, 334])?;
-            if reply.has_code(235) {
+    /// Logs in with PLAIN (RFC 4616) or LOGIN. The reply 235 means success, and 334 asks for the next step.
+    fn log_in(&mut self, server: &Reply, Credentials { user, password }: &Credentials) -> Result<(), SmtpError> {
+        let offers = |mechanism: &str| server.extension("AUTH").any(|word| word.eq_ignore_ascii_case(mechanism));
+        let steps = if offers("PLAIN") {
+            vec![format!("AUTH PLAIN {}", base64::encode(format!("\0{user}\0{password}").as_bytes()))]
+        } else if offers("LOGIN") {
+            vec!["AUTH LOGIN".to_owned(), base64::encode(user.as_bytes()), base64::encode(password.as_bytes())]
+        } else {
+            return Err(SmtpError::NoLogin);
+        };
+        for step in steps {
+            if self.ask(&step, "the login", &[235, 334])?.code == 235 {
                 return Ok(());
             }
-            command = Auth::new_from_response(mechanism, credentials.clone(), &reply);
         }
         Err(SmtpError::Malformed)
     }
 
     /// Sends a command and reads the reply. It fails unless the reply's code is one of `good_codes`.
-    fn ask(&mut self, command: impl Display, step: &'static str, good_codes: &[u16]) -> Result<Response, SmtpError> {
-        self.0.write_all(command.to_string().as_bytes())?;
+    fn ask(&mut self, command: &str, step: &'static str, good_codes: &[u16]) -> Result<Reply, SmtpError> {
+        self.0.write_all(format!("{command}\r\n").as_bytes())?;
         self.0.flush()?;
         self.reply(step, good_codes)
     }
 
     /// Reads one reply, and fails unless its code is one of `good_codes`. `step` names the command in the error.
-    fn reply(&mut self, step: &'static str, good_codes: &[u16]) -> Result<Response, SmtpError> {
-        let bytes = self.read_reply()?;
-        let reply: Response = String::from_utf8_lossy(&bytes).parse().map_err(|_| SmtpError::Malformed)?;
-        let code = u16::from(reply.code());
-        if good_codes.contains(&code) { Ok(reply) } else { Err(SmtpError::Refused { step, code }) }
+    fn reply(&mut self, step: &'static str, good_codes: &[u16]) -> Result<Reply, SmtpError> {
+        let text = String::from_utf8_lossy(&self.read_reply()?).into_owned();
+        let digits = text.get(..3).filter(|digits| text.lines().all(|line| line.starts_with(digits)));
+        let Some(Ok(code @ 200..600)) = digits.map(str::parse) else { return Err(SmtpError::Malformed) };
+        if good_codes.contains(&code) { Ok(Reply { code, text }) } else { Err(SmtpError::Refused { step, code }) }
     }
 
     /// Reads all lines of one reply. It reads one byte at a time, so that it consumes nothing after the reply.
@@ -149,6 +141,22 @@ impl Session {
             }
         }
         Err(SmtpError::Malformed)
+    }
+}
+
+struct Reply {
+    code: u16,
+    /// All lines, each of which begins with the code and one further character.
+    text: String,
+}
+
+impl Reply {
+    /// The words of the lines in a reply to EHLO that begin with this keyword, the keyword included.
+    fn extension(&self, keyword: &'static str) -> impl Iterator<Item = &str> {
+        let lines = self.text.lines().skip(1).filter_map(|line| line.get(4..)).map(str::split_whitespace);
+        lines
+            .filter(move |words| words.clone().next().is_some_and(|first| first.eq_ignore_ascii_case(keyword)))
+            .flatten()
     }
 }
 
@@ -206,5 +214,3 @@ fn time_left(deadline: Instant) -> io::Result<Duration> {
 /// The time limit for connecting to one address, so that a dead address leaves time for the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_REPLY_BYTES: usize = 16 << 10;
-/// The most commands that a login takes. LOGIN needs three: the mechanism, the user and the password.
-const MAX_LOGIN_STEPS: usize = 3;
