@@ -13,6 +13,7 @@
 //! | `constraint` | placement constraints |
 //! | `settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
 //! | `records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
+//! | `maps` | the keys and values of programs and scripts |
 //! | `images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `volumes` | the claims that keep tasks with their named volumes |
 //! | `traffic` | which tasks get traffic, also while their node has no daemon |
@@ -55,6 +56,7 @@ pub mod finisher;
 pub mod https;
 pub mod images;
 pub mod logbroker;
+pub mod maps;
 pub mod notify;
 pub mod orchestrator;
 pub mod outdated;

@@ -24,6 +24,7 @@ pub mod limits;
 pub mod log;
 #[cfg(test)]
 mod manual_tests;
+pub mod map;
 pub mod member;
 pub mod object;
 pub mod preview;

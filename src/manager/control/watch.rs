@@ -12,6 +12,7 @@ use skep_base::sys::heavy::Heavy;
 use skep_base::sys::time::Instant;
 use skep_base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
 use skep_base::types::error::{Code, Status};
+use skep_base::types::map::{self, StoredEntry};
 use skep_base::types::{Kind, Object, ObjectId, Revision, Selector};
 use skep_consensus::store::{Cursor, Event, EventBatch, RecentChanges, Search, State, Store, WatchError};
 use skep_transport::net::requests::Pull;
@@ -332,7 +333,8 @@ fn wants(request: &WatchRequest, scope: Option<&Scope>, event: &Event) -> bool {
 }
 
 fn shows(wanted: &Filter, object: &Object) -> bool {
-    !redact::is_internal(object) && filter::matches(wanted, object)
+    let is_wanted_entry = || map::is_asked_for(wanted) && StoredEntry::of(object).is_some();
+    (!redact::is_internal(object) || is_wanted_entry()) && filter::matches(wanted, object)
 }
 
 fn is_within(scope: Option<&Scope>, object: &Object) -> bool {
@@ -340,7 +342,8 @@ fn is_within(scope: Option<&Scope>, object: &Object) -> bool {
 }
 
 fn shown(scope: Option<&Scope>, object: &Object) -> Object {
-    let object = redact::redact(object);
+    // Only a watch that has asked for the entries of maps gets one, and that needs an admin.
+    let object = if StoredEntry::of(object).is_some() { object.clone() } else { redact::redact(object) };
     if let Some(scope) = scope { scope.shown(object) } else { object }
 }
 

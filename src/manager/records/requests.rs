@@ -12,7 +12,7 @@ use skep_base::types::record::{
     self, Edit, Keys, RecordRead, RecordWrite, ReportedRecord, StoredRecord, UPGRADE_HINT, Versioned,
 };
 use skep_base::types::workload::wire::{NodeReport, Page, WorkloadWrite, WorkloadWriteRequest};
-use skep_base::types::{Code, Expect, NodeId, Operation, Revision, Status};
+use skep_base::types::{Code, Expect, NodeId, Operation, Revision, Status, map};
 use skep_consensus::store::State;
 
 /// Redacted records in JSON.
@@ -28,8 +28,14 @@ pub fn write_permission(kind: &str) -> Permission {
     kinds::find(kind).map_or(Permission::Administer, |entry| entry.write_permission)
 }
 
-/// Refuses a write or a report of a record before it is forwarded to a leader that may be too old to decode it.
+/// Refuses a write or a report of a record, or a write to a map, before it is forwarded to a leader that may be too old to decode it.
 pub fn check_forwardable(swarm_level: u32, call: Call, body: &[u8]) -> Result<(), Status> {
+    if swarm_level < map::LEVEL
+        && call == Call::Write
+        && let Ok(WorkloadWriteRequest { write: WorkloadWrite::Map(_), .. }) = envelope::decode_v2(body)
+    {
+        return map::check_level(swarm_level);
+    }
     let has_record = || match call {
         Call::Write => {
             let write = envelope::decode_v2::<WorkloadWriteRequest>(body).map(|request| request.write);

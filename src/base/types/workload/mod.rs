@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::object::{
-    ContainerSpec, Driver, Mount, MountKind, Node, NodeState, Protocol, Runtime, Service, ServiceMode, Task, TaskSpec,
-    TaskState,
+    ContainerSpec, Driver, Mount, MountKind, Node, NodeState, Protocol, Runtime, Service, ServiceMode, ServiceSpec,
+    Task, TaskSpec, TaskState,
 };
 use super::{NodeId, ObjectId};
 
@@ -68,6 +68,22 @@ pub const DOCKER_EXECUTOR: &str = "docker";
 pub const WORKLOAD_LEVEL: u32 = 3;
 /// The most tasks that all services together may ask for.
 pub const MAX_DESIRED_TASKS: u64 = 1_000_000;
+
+impl ServiceSpec {
+    /// The spec of a service `name` with one replica, whose tasks run the function that nodes have registered as `function`.
+    /// Each task gets `payload`.
+    pub fn function(name: &str, function: &str, payload: impl Into<Vec<u8>>) -> Self {
+        let mut spec = Self::default();
+        spec.annotations.name = name.to_owned();
+        spec.task.runtime = Runtime::Generic { kind: function_executor(function), payload: payload.into() };
+        spec
+    }
+}
+
+/// The name of the executor that runs a function. Each function has its own, so a task goes only to nodes that have the function.
+pub fn function_executor(function: &str) -> String {
+    format!("function.{function}")
+}
 
 impl TaskSpec {
     /// The name of the executor that runs it. For [`Runtime::Generic`] this is the runtime's kind.

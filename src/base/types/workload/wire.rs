@@ -135,6 +135,8 @@ pub enum WorkloadWrite {
         stack: String,
         step: String,
     },
+    /// Needs feature level 8.
+    Map(crate::types::map::MapWrite),
 }
 
 /// What is `None` stays as it is.
@@ -224,6 +226,11 @@ pub enum WorkloadRead {
     RecoveryKey,
     /// Needs a manager of feature level 6.
     Findings,
+    /// Needs a manager of feature level 8.
+    MapEntry {
+        map: String,
+        key: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -255,6 +262,7 @@ pub enum WorkloadAnswer {
     RecoveryKey(Sensitive),
     /// The JSON of a [`Judgement`](crate::types::finding::Judgement).
     Findings(String),
+    MapEntry(Option<Versioned<Sensitive>>),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.

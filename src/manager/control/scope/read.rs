@@ -110,6 +110,7 @@ impl Scope {
             WorkloadRead::Overview => return Err(self.outside("the overview of", "all stacks")),
             WorkloadRead::PlanTransfer(_) => return Err(self.for_admins("changing a volume")),
             WorkloadRead::BackupStatus { .. } => return Err(self.for_admins("reading the state of backups")),
+            WorkloadRead::MapEntry { .. } => return Err(self.for_admins("reading a map")),
             WorkloadRead::RecoveryKey => return Err(self.for_admins("reading keys")),
         }
 
@@ -214,6 +215,7 @@ impl Scope {
             | WorkloadAnswer::TransferPlan(_)
             | WorkloadAnswer::BackupStatus(_)
             | WorkloadAnswer::RecoveryKey(_)
+            | WorkloadAnswer::MapEntry(_)
             | WorkloadAnswer::Logs(_)
             | WorkloadAnswer::Raft(_) => {}
         }
@@ -333,6 +335,7 @@ fn remove_values(state: &State, now_ms: u64, what: &WorkloadRead, answer: &mut W
         | WorkloadAnswer::Equals(_)
         | WorkloadAnswer::TransferPlan(_)
         | WorkloadAnswer::RecoveryKey(_)
+        | WorkloadAnswer::MapEntry(_)
         | WorkloadAnswer::BackupStatus(_) => {}
     }
     Ok(())

@@ -102,6 +102,7 @@ impl Scope {
                 Err(self.for_admins("changing variables outside the user's previews"))
             }
             WorkloadWrite::Record(_)
+            | WorkloadWrite::Map(_)
             | WorkloadWrite::ReleaseVolume { .. }
             | WorkloadWrite::Transfer { .. }
             | WorkloadWrite::UpdateCluster { .. }

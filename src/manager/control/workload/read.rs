@@ -77,6 +77,7 @@ pub fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadA
             WorkloadAnswer::Https(http_routes(state, now_ms, filter, *after)?)
         }
         WorkloadRead::Findings => WorkloadAnswer::Findings(findings::encode(findings::read(state, now_ms))),
+        WorkloadRead::MapEntry { map, key } => WorkloadAnswer::MapEntry(crate::maps::read(state, map, key)),
         WorkloadRead::RecoveryKey => {
             let settings = backup::settings(state).ok_or_else(backup::not_enabled)?;
             WorkloadAnswer::RecoveryKey(settings.key.0)

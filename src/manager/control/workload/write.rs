@@ -10,7 +10,7 @@ use crate::https::claims;
 use crate::images::names;
 use crate::orchestrator::record::{Rebalance, Record};
 use crate::orchestrator::update;
-use crate::{records, revisions, settings, volumes};
+use crate::{maps, records, revisions, settings, volumes};
 use skep_base::codec::envelope;
 use skep_base::template;
 use skep_base::types::access::Principal;
@@ -53,7 +53,8 @@ pub fn decide<W>(
         Ok(own) => {
             let mut operations = revisions::note_write(state, &request.write, by);
             operations.extend(own);
-            Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term: None, operations })
+            let term = if let WorkloadWrite::Map(write) = &request.write { write.fence } else { None };
+            Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term, operations })
         }
         Err(Reject::Invalid(status)) => Step::Refuse(status),
         Err(Reject::Precondition(status)) => Step::RefuseIfConfirmed(status),
@@ -76,6 +77,7 @@ pub fn ended<W>(state: &State, request: &WorkloadWriteRequest, object: Option<Ob
         Outcome::Refused(refused @ (Refusal::Invalid(_) | Refusal::Exists { .. })) => {
             Step::Refuse(refusal::other(refused))
         }
+        Outcome::Refused(Refusal::TermChanged) => Step::Refuse(maps::deposed()),
         // A concurrent write interfered. The next attempt sees that write, and reports any remaining conflict.
         Outcome::Refused(_) => Step::Rebuild,
         Outcome::Forgotten => Step::Refuse(refusal::forgotten()),
@@ -94,7 +96,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         WorkloadWrite::Record(write) => record::id(&write.kind, &write.key),
         ClaimVolume { name, .. } => record::id(Claim::KIND, name),
-        Transfer { .. } | Deploy { .. } => ObjectId(0),
+        Transfer { .. } | Deploy { .. } | Map(_) => ObjectId(0),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
         UpdateService { service, .. }
@@ -199,6 +201,7 @@ fn permitted_operations(
         }
         WorkloadWrite::RemoveImages { images } => names::remove(state, images).map_err(Reject::Precondition),
         WorkloadWrite::Record(write) => records::requests::write(state, write).map_err(Reject::Precondition),
+        WorkloadWrite::Map(write) => maps::write(state, write).map_err(Reject::Precondition),
         WorkloadWrite::Transfer { hold, step } => transfers::write(state, *hold, step).map_err(Reject::Precondition),
         WorkloadWrite::Deploy { stack, step } => {
             revisions::write(state, stack, step, by, now_ms).map_err(Reject::Precondition)

@@ -38,7 +38,7 @@ use skep_base::types::workload::volumes::transfer::{self, Step};
 use skep_base::types::workload::wire::{
     AttachmentAction, NodeCall, NodeReport, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
-use skep_base::types::{Code, Kind, Role, Status, event};
+use skep_base::types::{Code, Kind, Role, Status, event, map};
 use skep_manager::records::requests::{read_permission, write_permission};
 use skep_transport::access::Operation;
 use skep_transport::access::audit::{Action, Logged, quoted};
@@ -83,6 +83,7 @@ fn name_of_query(body: &[u8]) -> Option<&'static str> {
         WorkloadRead::BackupStatus { .. } => Some("reading the state of backups"),
         WorkloadRead::RecoveryKey => Some("reading the recovery key"),
         WorkloadRead::SecretEquals { .. } => Some("comparing a secret"),
+        WorkloadRead::MapEntry { .. } => Some("reading a map"),
         WorkloadRead::Records(_) => Some("reading this part of the swarm's state"),
         _ => None,
     }
@@ -205,6 +206,7 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         | WorkloadRead::Volumes { .. } => (Observe, None),
         // The error of a backup may quote the command that dumps a database.
         WorkloadRead::PlanTransfer(_) | WorkloadRead::BackupStatus { .. } => (Read, None),
+        WorkloadRead::MapEntry { .. } => (Administer, None),
         WorkloadRead::RecoveryKey => does(ReadKeys, "reads", "the recovery key"),
         WorkloadRead::Records(RecordRead { kind, .. }) => {
             let permission = read_permission(kind);
@@ -218,7 +220,10 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
 }
 
 /// Docker's events also name secrets and configs. A watch without kinds has all of them.
-fn watch(WatchRequest { kinds, .. }: &WatchRequest) -> Rule {
+fn watch(WatchRequest { kinds, filter, .. }: &WatchRequest) -> Rule {
+    if map::is_asked_for(filter) {
+        return (Administer, None);
+    }
     let is_shown = |kind: &Kind| to_read(*kind) == View || [Kind::Secret, Kind::Config].contains(kind);
     (if !kinds.is_empty() && kinds.iter().all(is_shown) { View } else { Observe }, None)
 }
@@ -276,6 +281,9 @@ fn workload_write(write: WorkloadWrite) -> Rule {
             (Exec, Some(action.aside(format_args!("a new task of service {}", quoted(&service)))))
         }
         WorkloadWrite::OneOff { step: one_off::Step::Renew(_) | one_off::Step::Remove(_), .. } => (Exec, None),
+        // An entry in the history would double the syncs of a program's writes.
+        WorkloadWrite::Map(write) if write.is_by_program => (Manager, None),
+        WorkloadWrite::Map(write) => named(Administer, "writes to", "map", write.map),
         WorkloadWrite::Transfer { step, .. } => transfer_step(step),
         WorkloadWrite::Deploy { stack, step } => deploy_step(stack, &step),
         WorkloadWrite::Record(RecordWrite { kind, edit, .. }) if kind == HttpsSettings::KIND => match edit {

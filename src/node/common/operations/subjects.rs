@@ -116,6 +116,7 @@ pub(super) fn of_workload_write(write: &WorkloadWrite) -> Subject {
             let first = rebound.keys().next().cloned().unwrap_or_default();
             Subject { node: Some(*to), ..volume(&first) }
         }
+        WorkloadWrite::Map(_) => Subject::of(Kind::Swarm),
         WorkloadWrite::Transfer { .. } => Subject::of(Kind::Volume),
         WorkloadWrite::Deploy { stack, step } => {
             let target =
