@@ -63,7 +63,8 @@ impl ClientError {
     }
 
     /// Whether this attempt may have been carried out.
-    pub(super) const fn leaves_doubt(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn leaves_doubt(&self) -> bool {
         match self {
             Self::Lost(_) | Self::OutcomeUnknown { .. } => true,
             Self::Refused(status) => matches!(status.code, Code::Unknown | Code::Internal),
@@ -72,7 +73,8 @@ impl ClientError {
     }
 
     /// Whether the error is transient, so that a retry may succeed.
-    pub(super) const fn is_transient(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_transient(&self) -> bool {
         match self {
             Self::Unreachable(status) => matches!(status.code, Code::Unavailable),
             Self::Lost(status) => status.code.is_transient() || matches!(status.code, Code::DeadlineExceeded),

@@ -27,6 +27,8 @@
 //! anything unexpected, the connection is dropped and a new one is opened.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -50,6 +52,7 @@ mod https;
 mod local;
 mod logs;
 mod managers;
+mod maps;
 mod networks;
 mod read;
 mod records;
@@ -97,12 +100,21 @@ pub struct Client {
     revision: Revision,
     /// Until this time, [`Self::revision`] is recent enough for a new write.
     recent_until: Instant,
+    /// Is set once the node of this process, from which the client comes, has ended.
+    node_end: Option<Arc<AtomicBool>>,
 }
 
 impl Client {
     /// Connects to the control socket at `path`. Fails at once when nobody listens there.
     pub fn local(path: &Path, timeout: Duration) -> Result<Self, ClientError> {
         Self::connect(Target::Local(path.to_owned()), timeout)
+    }
+
+    /// Makes the watches of this client end once `has_ended` is set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ending_with(self, has_ended: Arc<AtomicBool>) -> Self {
+        Self { node_end: Some(has_ended), ..self }
     }
 
     /// As [`Self::local`], with the name and the permissions of `principal`. Only the daemon's own process may do this.
@@ -139,9 +151,11 @@ impl Client {
     }
 
     /// Starts a watch on a separate connection to the same manager. `timeout` is how long the watch tries to reconnect
-    /// when that connection breaks.
+    /// when that connection breaks. A watch from `Node::client` ends with its node instead.
     pub fn watch(&self, request: WatchRequest, timeout: Duration) -> Result<Watch, ClientError> {
-        Watch::begin(Self::connect(self.target.clone(), timeout)?, request, timeout)
+        // After that end, the socket is that of a later node.
+        let node_end = self.node_end.clone().filter(|has_ended| !has_ended.load(SeqCst));
+        Watch::begin(Self { node_end, ..Self::connect(self.target.clone(), timeout)? }, request, timeout)
     }
 
     /// Starts a backup on a separate connection to the same manager. With `stale`, the backup is of that manager's
@@ -158,7 +172,7 @@ impl Client {
     fn connected(target: Target, connection: Connection, hello: Hello) -> Self {
         let revision = hello.revision;
         let recent_until = monotonic() + RECENT;
-        Self { target, connection: Some(connection), hello, revision, recent_until }
+        Self { target, connection: Some(connection), hello, revision, recent_until, node_end: None }
     }
 
     /// Records a new hello and its revision.

@@ -45,6 +45,19 @@ impl Client {
         self.list_as(kind, filter, stale, timeout, |object| object)
     }
 
+    /// Reads the object with this name, or returns `None`. Unlike [`QueryKind::Inspect`], it never takes the name for the start
+    /// of an id. Names ignore ASCII case.
+    pub fn get_by_name(
+        &mut self,
+        kind: Kind,
+        name: &str,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Option<Object>, ClientError> {
+        let filter = Filter { names: vec![name.to_owned()], ..Filter::default() };
+        Ok(self.list(kind, &filter, stale, timeout)?.into_iter().next())
+    }
+
     /// Like [`Self::list`], but keeps only the result of `take` for each object. The full objects may not fit in
     /// memory.
     pub fn list_as<T>(

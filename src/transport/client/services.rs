@@ -19,7 +19,7 @@ use skep_base::types::workload::wire::{
 use skep_base::types::workload::{
     Convergence, Explanation, Reason, ReasonKind, ServiceSummary, TaskFilter, TaskMove, TaskSummary,
 };
-use skep_base::types::{ObjectId, Revision};
+use skep_base::types::{Code, ObjectId, Revision, Status};
 
 impl Client {
     /// Creates a service. A reference to a secret or config may have the id 0: the leader then finds it by name.
@@ -193,7 +193,7 @@ impl Client {
     }
 
     /// Waits until the update and the tasks of a service have converged or failed, or until `timeout` has passed.
-    /// Returns the last summary in each case.
+    /// Returns the last summary in each case, so `Ok` does not mean that the service runs. [`Self::ensure_service`] fails instead.
     pub fn wait_for_service(&mut self, service: &str, timeout: Duration) -> Result<ServiceSummary, ClientError> {
         let deadline = monotonic() + timeout;
         let mut retries = Retries::default();
@@ -207,6 +207,35 @@ impl Client {
                 return Ok(summary);
             }
         }
+    }
+
+    /// Creates the service, or gives the one of that name this spec, and waits for its tasks. An unchanged spec replaces no task.
+    ///
+    /// # Errors
+    /// Also [`Code::FailedPrecondition`] with the reason, if the service does not run as specified within `timeout`. It stays.
+    pub fn ensure_service(&mut self, spec: ServiceSpec, timeout: Duration) -> Result<ServiceSummary, ClientError> {
+        let deadline = monotonic() + timeout;
+        let left = || deadline.since(monotonic()).max(SHORTEST_READ);
+        let name = spec.annotations.name.clone();
+        match self.create_service(spec.clone(), timeout) {
+            Err(ClientError::Refused(status)) if status.code == Code::AlreadyExists => {
+                self.update_service(&name, spec, None, left())?;
+            }
+            created => drop(created?),
+        }
+        // A task that fails as soon as it starts counts as running for a moment, so it has to last.
+        self.wait_for_service(&name, left())?;
+        std::thread::sleep(SETTLING_TIME);
+        let summary = self.wait_for_service(&name, left())?;
+        let why = match (&summary.update, &summary.tasks) {
+            (Convergence::Failed { reason, .. }, _) | (_, Convergence::Failed { reason, .. }) => reason.clone(),
+            (Convergence::Converging { obstacle }, _) | (_, Convergence::Converging { obstacle }) => {
+                let count = format!("{} of {} tasks run", summary.running, summary.desired);
+                if obstacle.is_empty() { count } else { format!("{count}: {obstacle}") }
+            }
+            _ => return Ok(summary),
+        };
+        Err(ClientError::Refused(Status::new(Code::FailedPrecondition, format!("service {name} does not run: {why}"))))
     }
 
     /// Whether a secret has this data. No read returns the data itself.
@@ -271,6 +300,9 @@ pub(super) fn all_pages<T>(
         }
     }
 }
+
+/// How long the tasks of [`Client::ensure_service`] must have run.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// The minimum timeout of each read in [`Client::wait_for_service`], even just before the deadline.
 const SHORTEST_READ: Duration = Duration::from_secs(1);

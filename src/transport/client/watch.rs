@@ -1,5 +1,6 @@
 //! A watch that reconnects and resumes when its connection breaks.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::connection::SHORTEST_WAIT;
@@ -218,6 +219,10 @@ impl Watch {
 
     /// Reconnects and resumes the watch after `self.position`, if the caller's deadline allows it.
     fn resume(&mut self, deadline: Option<Instant>) -> Result<(), ClientError> {
+        if self.client.node_end.as_ref().is_some_and(|has_ended| has_ended.load(Ordering::SeqCst)) {
+            self.schedule_retry();
+            return Err(ClientError::Unreachable(Status::new(Code::Unavailable, "the node has stopped")));
+        }
         if self.mid_snapshot {
             let status = Status::new(Code::Unavailable, "the connection broke during the snapshot")
                 .with_hint("start the watch again: a partial snapshot cannot be resumed");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Client, ClientError, Retries};
+use crate::net::requests::may_overtake_refusal;
 use skep_base::codec::envelope;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
@@ -126,7 +127,8 @@ impl Client {
             };
             // A refusal says nothing about an earlier attempt if the manager refused the connection, or was demoted and
             // now refuses every write.
-            let is_answer = !in_doubt || is_connected && self.hello.raft_id.is_some();
+            let is_from_manager = is_connected && self.hello.raft_id.is_some();
+            let is_answer = !in_doubt || is_from_manager && !may_overtake_refusal(body, error.status());
             if error.is_definite() && is_answer {
                 return Err(error);
             }

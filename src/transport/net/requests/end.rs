@@ -3,6 +3,7 @@
 
 use super::*;
 use skep_base::types::api::FORGOTTEN;
+use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 
 impl<S: Responder> Requests<S> {
     pub(super) fn on_timer(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
@@ -88,6 +89,12 @@ impl<S: Responder> Requests<S> {
             if pending.in_doubt && status.is_forgotten_write() {
                 status.message = format!("an answer was lost, and {FORGOTTEN}");
             }
+            if pending.in_doubt
+                && pending.incoming.call == Call::Write
+                && may_overtake_refusal(&pending.incoming.body, &status)
+            {
+                status = unknown(&pending.incoming, &status);
+            }
             effects.push(Effect::Refuse { stream: pending.incoming.stream, status });
         }
     }
@@ -146,6 +153,14 @@ impl<S: Responder> Requests<S> {
 pub(super) fn overloaded(what: &str) -> Status {
     Status::new(Code::ResourceExhausted, format!("this manager is busy: too many {what}"))
         .with_hint("try again in a moment")
+}
+
+/// Whether `body` is a write to a map, of which an earlier attempt may still take effect after this refusal.
+pub fn may_overtake_refusal(body: &[u8], status: &Status) -> bool {
+    match envelope::decode_v2(body) {
+        Ok(WorkloadWriteRequest { write: WorkloadWrite::Map(write), .. }) => write.may_overtake_refusal(status.code),
+        _ => false,
+    }
 }
 
 const UNREACHABLE: &str = "the managers cannot reach the new manager at";

@@ -63,7 +63,8 @@ mod streams;
 mod tests;
 
 use commands::Commands;
-pub use end::is_unreachable_joiner;
+#[doc(hidden)]
+pub use end::{is_unreachable_joiner, may_overtake_refusal};
 use end::{overloaded, unreachable_joiner};
 pub use interface::{
     Effect, Event, Leadership, Limits, Load, NotProposed, ProposalResult, Pull, Responder, Step, Token,

@@ -1,0 +1,51 @@
+//! The calls of `skep map`. Each fails with `Unimplemented` if the manager is too old for maps.
+
+use std::time::Duration;
+
+use super::{Client, ClientError, Watch};
+use skep_base::types::api::WatchRequest;
+use skep_base::types::map::{self, MapWrite};
+use skep_base::types::object::Sensitive;
+use skep_base::types::record::Versioned;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWrite};
+use skep_base::types::{Kind, Revision};
+
+impl Client {
+    #[doc(hidden)]
+    pub fn map_entry(
+        &mut self,
+        map: &str,
+        key: &str,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Option<Versioned<Sensitive>>, ClientError> {
+        self.check_knows_maps()?;
+        map::check_name(map).and_then(|()| map::check_key(key)).map_err(ClientError::Refused)?;
+        match self.read_workload(WorkloadRead::MapEntry { map: map.to_owned(), key: key.to_owned() }, stale, timeout)? {
+            WorkloadAnswer::MapEntry(entry) => Ok(entry),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Returns the version of the keys that were written.
+    #[doc(hidden)]
+    pub fn write_map(&mut self, write: MapWrite, timeout: Duration) -> Result<Revision, ClientError> {
+        self.check_knows_maps()?;
+        write.check().map_err(ClientError::Refused)?;
+        Ok(self.write_workload(WorkloadWrite::Map(write), None, timeout)?.revision)
+    }
+
+    /// Watches the entries of one map or of all, as resources. It begins with a snapshot of the manager's own copy.
+    #[doc(hidden)]
+    pub fn watch_map(&self, map: Option<&str>, timeout: Duration) -> Result<Watch, ClientError> {
+        self.check_knows_maps()?;
+        self.watch(
+            WatchRequest { kinds: vec![Kind::Resource], filter: map::filter(map), ..Default::default() },
+            timeout,
+        )
+    }
+
+    fn check_knows_maps(&self) -> Result<(), ClientError> {
+        map::check_level(self.hello.feature_level).map_err(ClientError::Refused)
+    }
+}
