@@ -15,6 +15,7 @@ use super::swarm::alerts::AlertCommand;
 use super::swarm::ca::CaCommand;
 use super::swarm::cluster::ClusterCommand;
 use super::swarm::contexts::ContextCommand;
+use super::swarm::maps::MapCommand;
 use super::swarm::nodes::NodeCommand;
 use super::swarm::raft::{LeaveArgs, RaftCommand};
 use super::swarm::resources::{DataCommand, ExtensionCommand, ResourceCommand};
@@ -173,6 +174,9 @@ pub enum Command {
     /// Manage secrets: sensitive files for services
     #[command(subcommand)]
     Secret(DataCommand),
+    /// Read, write and watch maps: keys and values that programs share
+    #[command(subcommand)]
+    Map(MapCommand),
     /// Manage extensions: custom kinds of resource
     #[command(subcommand)]
     Extension(ExtensionCommand),

@@ -222,6 +222,10 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
             let kind = if matches!(command, Command::Secret(_)) { Kind::Secret } else { Kind::Config };
             return swarm::resources::data(common, kind, data, output());
         }
+        Command::Map(command) => {
+            let input = command.input()?;
+            connected(&|context| swarm::maps::run(context, command, input.clone()))
+        }
         Command::Resource(command) => {
             let input = command.input()?;
             connected(&|context| swarm::resources::resource(context, command, input.clone()))

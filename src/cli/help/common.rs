@@ -31,6 +31,8 @@ const READERS: &[&str] = &[
     "port-forward",
     "top",
     "watch",
+    "map get",
+    "map watch",
     "service rebalance",
     "https status",
     "cert root",

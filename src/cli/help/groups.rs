@@ -37,7 +37,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Set up this machine", &["install", "uninstall", "run", "status", "unlock", "shutdown", "leave", "shim"]),
     ("Operate the swarm", &["node", "members", "token", "user", "cluster", "alert", "backup", "ca", "unlock-key"]),
     ("Diagnose and repair", &["events", "doctor", "debug", "recover", "raft", "wal", "snapshot"]),
-    ("Build on skep", &["watch", "extension", "resource", "bench"]),
+    ("Build on skep", &["map", "watch", "extension", "resource", "bench"]),
     ("Other commands", &["context", "completions", "version", "help"]),
 ];
 

@@ -26,6 +26,7 @@
 //! | `raft` | `skep raft` and `skep leave` |
 //! | `shutdown` | `skep shutdown` |
 //! | `doctor` | `skep doctor --all` |
+//! | `maps` | `skep map` |
 //! | `resources` | `skep config`, `secret`, `extension` and `resource` |
 
 pub mod add;
@@ -39,6 +40,7 @@ pub mod doctor;
 mod encryption;
 mod init;
 mod managers;
+pub mod maps;
 pub mod nodes;
 pub mod raft;
 pub mod resources;
