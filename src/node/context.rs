@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use crate::common::Config;
+use crate::common::changes::Changes;
 use crate::common::founders::Founders;
 use crate::common::sockets::Sockets;
 use crate::common::startup_server::Progress;
@@ -29,6 +30,8 @@ pub struct NodeContext {
     /// The keys as read at startup. The current certificate is in `own`.
     pub keys: Keys,
     pub progress: Progress,
+    pub changes: Arc<Changes>,
+    pub boots_alone: bool,
     /// The machine's clock was never set when the node started.
     pub clock_unset: bool,
     /// Where other nodes reach this node's tasks while it is a worker. Empty: the address that it connects from.

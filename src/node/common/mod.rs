@@ -1,5 +1,6 @@
 //! What every part of a node uses: its configuration, errors and sockets, and the task manager.
 
+pub mod changes;
 mod checkup;
 mod config;
 pub mod description;

@@ -56,6 +56,9 @@ pub struct Options {
     /// With these, an empty node forms or joins their swarm, and a manager admits the others.
     #[doc(hidden)]
     pub founders: Option<Founders>,
+    /// The log has the small files of the profile `sdcard`, whatever the swarm's profile is.
+    #[doc(hidden)]
+    pub has_small_log: bool,
 }
 
 impl Options {

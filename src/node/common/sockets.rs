@@ -57,10 +57,10 @@ impl SocketAnchor {
 
 /// Binds all listeners; a worker gets no peer listener. Call this before writing any state, so that a port in use does
 /// not leave a half-initialized node behind.
-pub fn bind(config: &Config, is_worker: bool) -> Result<Sockets, StartError> {
+pub fn bind(config: &Config, is_worker: bool, former_port: Option<u16>) -> Result<Sockets, StartError> {
     let (listen, advertise) = match is_worker {
         true => (None, String::new()),
-        false => bind_listen(config).map(|(listen, advertise)| (Some(listen), advertise))?,
+        false => bind_listen(config, former_port).map(|(listen, advertise)| (Some(listen), advertise))?,
     };
     let http = config.http.as_deref().map(|addr| bind_tcp(addr, "--http")).transpose()?;
     let (unix, path) = bind_unix(config)?;
@@ -68,12 +68,24 @@ pub fn bind(config: &Config, is_worker: bool) -> Result<Sockets, StartError> {
     Ok(Sockets { listen, unix, of_group, path, http, advertise })
 }
 
-/// Binds the peer listener. Also returns the address to advertise.
-pub fn bind_listen(config: &Config) -> Result<(TcpListener, String), StartError> {
-    let listen = bind_tcp(&config.listen, "--listen")?;
+/// Binds the peer listener. Also returns the address to advertise. A node that asks for any port tries its former one first.
+pub fn bind_listen(config: &Config, former_port: Option<u16>) -> Result<(TcpListener, String), StartError> {
+    let former = config.listen.strip_suffix(":0").zip(former_port);
+    let listen = match former.map(|(host, port)| bind_tcp(&format!("{host}:{port}"), "--listen")) {
+        Some(Ok(listen)) => listen,
+        Some(Err(_)) | None => bind_tcp(&config.listen, "--listen")?,
+    };
     let local = listen.local_addr().map_err(|error| internal(format!("cannot listen on {}", config.listen), error))?;
     let advertise = advertise(config, local);
     Ok((listen, advertise))
+}
+
+/// The port to try first at the next start, if the node has asked for any.
+pub fn chosen_port(config: &Config, listen: &TcpListener) -> Option<u16> {
+    if !config.listen.ends_with(":0") {
+        return None;
+    }
+    Some(listen.local_addr().ok()?.port())
 }
 
 fn internal(what: String, error: impl std::fmt::Display) -> StartError {

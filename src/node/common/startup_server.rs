@@ -64,6 +64,11 @@ impl Progress {
         self.cancelled.store(true, SeqCst);
     }
 
+    /// The flag behind [`Self::is_cancelled`].
+    pub fn cancelled_flag(&self) -> Arc<AtomicBool> {
+        self.cancelled.clone()
+    }
+
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(SeqCst)
     }

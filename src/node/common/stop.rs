@@ -69,6 +69,10 @@ impl<R: Clone + fmt::Debug> StopCell<R> {
         self.lock().is_some()
     }
 
+    pub fn reason(&self) -> Option<R> {
+        self.lock().clone()
+    }
+
     /// Blocks until a reason is set.
     pub fn wait(&self) -> R {
         let mut slot = self.lock();

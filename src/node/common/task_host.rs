@@ -89,6 +89,7 @@ impl TaskHost {
         own: &SharedIdentity,
         metrics: &Metrics,
     ) -> std::io::Result<Self> {
+        options.executors = options.executors.into_iter().map(skep_worker::executor::guard).collect();
         let doctor = Doctor {
             program: options.streams.doctor.program.take(),
             data_dir: std::path::absolute(&config.data_dir)?,

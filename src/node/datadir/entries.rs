@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::keys::KEY_FILE;
 use super::node_file::NODE_FILE_HINT;
-use super::{DataDir, IO_HINT, NODE_FILE, SERVED_FILE};
+use super::{DataDir, IO_HINT, NODE_FILE, PORT_FILE, SERVED_FILE};
 use crate::common::exposure::{DEFAULTS_FILE, NOTES_FILE};
 use crate::common::{StartError, StartFailure};
 use skep_worker::executor::choice::CHOICE_FILE;
@@ -55,13 +55,15 @@ pub(crate) fn is_harmless(dir: &Path, name: &str) -> bool {
 /// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
 /// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
-pub(super) const HARMLESS: [&str; 20] = [
+pub(super) const HARMLESS: [&str; 22] = [
     skep_worker::tasks::BOOT_FILE,
     ".boot-memo.new",
     skep_manager::notify::OUTAGE_FILE,
     skep_base::history::HISTORY_DIR,
     skep_worker::backup::WORK_DIR,
     DEFAULTS_FILE,
+    PORT_FILE,
+    ".last-port.new",
     SERVED_FILE,
     CHOICE_FILE,
     ENGINE_ROOT_FILE,

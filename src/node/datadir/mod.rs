@@ -5,6 +5,7 @@
 //! node.json                the node's identity and setup phase
 //! defaults                 marks a directory created by version 0.3.0 or later, which has the new port defaults
 //! ports.json               facts about the ports, for `skep doctor`
+//! last-port                the port of a node that listens on any free one
 //! peers.json               the newest boot counter seen from each peer
 //! managers.json            the managers' addresses, for a node without a log
 //! outage.json              what a manager without a leader has told the receivers of alerts
@@ -57,6 +58,7 @@ pub use retired::retired_logs;
 
 /// The hint for a file that cannot be read or written.
 const IO_HINT: &str = "check the disk (`df`, `dmesg`) and the permissions, then run the same command again";
+const PORT_FILE: &str = "last-port";
 /// Names the boot and the directory in which a worker has had a session.
 pub(crate) const SERVED_FILE: &str = "served";
 
@@ -69,6 +71,8 @@ pub struct DataDir {
     lock: File,
     /// Held while `node.json` is replaced, so that [`Self::update`] undoes no other thread's write.
     writing: Mutex<()>,
+    /// See [`crate::Options::has_small_log`].
+    pub has_small_log: bool,
 }
 
 impl Drop for DataDir {
@@ -164,7 +168,7 @@ impl DataDir {
             }
             Err(error) => return Err(fail(error.into())),
         }
-        Ok(Self { path: path.to_owned(), disk, lock, writing: Mutex::default() })
+        Ok(Self { path: path.to_owned(), disk, lock, writing: Mutex::default(), has_small_log: false })
     }
 
     /// Refuses a directory that is not skep's, and finishes operations that a crash interrupted.
@@ -205,6 +209,25 @@ impl DataDir {
     /// The directory of the log and snapshots.
     pub fn raft(&self) -> PathBuf {
         self.path.join("raft")
+    }
+
+    /// The size of the log's new segments.
+    pub fn segment_bytes(&self, profile: Profile) -> u64 {
+        if self.has_small_log || profile == Profile::Sdcard { wal::SEGMENT_BYTES_SDCARD } else { wal::SEGMENT_BYTES }
+    }
+
+    /// The port that the system has last given to a node that asks for any. The other managers look for the node there.
+    pub fn former_port(&self) -> Option<u16> {
+        self.read_text(PORT_FILE).ok()??.trim().parse().ok()
+    }
+
+    /// Stores the port for [`Self::former_port`], if there is one. The node can run without that.
+    pub fn remember_port(&self, port: Option<u16>) {
+        if let Some(port) = port.filter(|port| self.former_port() != Some(*port))
+            && let Err(error) = self.replace(PORT_FILE, format!("{port}\n").as_bytes())
+        {
+            warn!("{error}");
+        }
     }
 
     /// Marks a new directory (one without `node.json`) with the last version that has changed the defaults of a node.

@@ -13,17 +13,13 @@ use skep_base::types::Lineage;
 use skep_base::types::limits::{WATCH_RING_BYTES, WATCH_RING_BYTES_SDCARD};
 use skep_base::types::object::Profile;
 use skep_consensus::raft::recover::{self, RecoverError, Recovery, Snapshots};
-use skep_consensus::wal::{self, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalError};
+use skep_consensus::wal::{self, Wal, WalError};
 
 /// The keys and log that a manager or worker starts with.
 pub(crate) struct Opened {
     pub keys: Keys,
     /// `None` for a worker, and for a joining manager, whose lineage is not known yet.
     pub log: Option<(Wal, Recovery)>,
-}
-
-pub(crate) fn segment_bytes(profile: Profile) -> u64 {
-    if profile == Profile::Sdcard { SEGMENT_BYTES_SDCARD } else { SEGMENT_BYTES }
 }
 
 pub(crate) fn ring_bytes(profile: Profile) -> usize {
@@ -156,7 +152,7 @@ pub(crate) fn open_log(
 ) -> Result<(Wal, Recovery), StartError> {
     let begin = monotonic();
     let snapshots = Snapshots { disk: Arc::new(RealDisk), dir: dir.raft(), keys: keys.store.keyring(), lineage };
-    let (wal, recovery) = recover::open(&snapshots, segment_bytes(profile), ring_bytes(profile))
+    let (wal, recovery) = recover::open(&snapshots, dir.segment_bytes(profile), ring_bytes(profile))
         .map_err(|error| recover_error(dir, &error))?;
     info!("replayed the log up to index {} in {:?}", recovery.applied, monotonic().since(begin));
     Ok((wal, recovery))

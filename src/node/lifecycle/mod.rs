@@ -14,4 +14,4 @@ mod worker;
 pub use locked::is_locked;
 pub(super) use role_loop::{ActiveRole, Shared};
 pub use start::refuse_in_helper;
-pub(super) use start::start;
+pub(super) use start::{Monitors, start};

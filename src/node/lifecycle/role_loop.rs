@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::rolled_back;
 use super::worker::{Worker, WorkerEnd};
 use crate::common::StartError;
+use crate::common::changes::Changes;
 use crate::common::error::internal;
 use crate::common::sockets;
 use crate::common::startup_server::Progress;
@@ -23,7 +24,6 @@ use crate::datadir::{NodeFile, Phase};
 use crate::manager::Manager;
 use crate::manager::assemble::Starter;
 use skep_base::sys::backoff::Backoff;
-use skep_base::sys::metrics::Metrics;
 use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::NodeId;
@@ -44,14 +44,13 @@ pub enum ActiveRole {
 #[derive(Debug)]
 pub struct Shared {
     pub node_id: NodeId,
-    pub data_dir: PathBuf,
-    pub socket: PathBuf,
+    data_dir: PathBuf,
     pub http: Option<SocketAddr>,
-    pub metrics: Metrics,
     /// Why the whole node has stopped.
     pub stop: StopCell<Stopped>,
     asked: AtomicBool,
     progress: Progress,
+    changes: Arc<Changes>,
     tasks: TaskHost,
     active_role: Mutex<ActiveRole>,
 }
@@ -70,6 +69,11 @@ impl Shared {
         self.tasks.unfollow();
     }
 
+    /// Stops the tasks of a node whose `node` thread may not get to that, because it has panicked.
+    pub fn detach_tasks(&self) {
+        self.tasks.stop(Detach::KeepTasks);
+    }
+
     fn lock(&self) -> MutexGuard<'_, ActiveRole> {
         self.active_role.lock().expect("no code panics while it holds this lock")
     }
@@ -85,6 +89,8 @@ impl Shared {
             return Err(active_role);
         }
         *slot = active_role;
+        drop(slot);
+        self.changes.notify();
         Ok(())
     }
 }
@@ -105,12 +111,11 @@ pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> i
     let shared = Arc::new(Shared {
         node_id: context.own.identity().node_id,
         data_dir: context.config.data_dir.clone(),
-        socket: context.sockets.path.clone(),
         http,
-        metrics: context.metrics.clone(),
         stop: StopCell::default(),
         asked: AtomicBool::new(false),
         progress: context.progress.clone(),
+        changes: context.changes.clone(),
         tasks: context.tasks.clone(),
         active_role: Mutex::new(active_role),
     });
@@ -161,6 +166,8 @@ impl RoleLoop {
         // Release the directory's lock before announcing the stop.
         drop(self);
         shared.stop.stop(reason);
+        shared.progress.cancel();
+        shared.changes.notify();
     }
 
     /// Runs one role after another until the node stops.
@@ -224,6 +231,7 @@ impl RoleLoop {
     /// removed from the Raft group or must leave it, and may now be a worker.
     fn manage(&mut self, manager: &Arc<Manager>) -> Option<Stopped> {
         let reason = manager.stop.wait();
+        self.shared.changes.notify();
         self.context.tasks.unfollow();
         if reason != Stopped::Asked {
             // Stop raft first: the writes below may block, and the manager must not vote meanwhile.
@@ -320,10 +328,11 @@ impl RoleLoop {
             self.context.dir.retire(wall_ms()).map_err(internal)?;
             self.unretired = false;
         }
-        let (listen, advertise) = sockets::bind_listen(&self.context.config)?;
+        let (listen, advertise) = sockets::bind_listen(&self.context.config, self.context.dir.former_port())?;
         let advertise = self.context.address.current(&advertise);
         self.file = self.context.dir.read()?.unwrap_or_else(|| self.file.clone());
         self.file.phase = Phase::Joining;
+        self.context.dir.remember_port(sockets::chosen_port(&self.context.config, &listen));
         // Peers treat each promotion as a new start, which needs a higher boot counter.
         self.file.boot += 1;
         self.context.dir.write(&self.file)?;

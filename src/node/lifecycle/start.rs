@@ -1,11 +1,13 @@
 //! Starts a node from its data directory.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::locked;
 use super::role_loop::{self, ActiveRole, Shared};
 use super::worker::{Worker, reachable_host};
+use crate::common::changes::Changes;
 use crate::common::description::describe;
 use crate::common::error::internal;
 use crate::common::exposure;
@@ -18,7 +20,7 @@ use crate::context::NodeContext;
 use crate::datadir::bootstrap;
 use crate::datadir::keys::{KeyStore, unseal};
 use crate::datadir::managers;
-use crate::datadir::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segment_bytes};
+use crate::datadir::open::{Opened, has_log, make_room, node_keys, read_keys, reopen};
 use crate::datadir::{DataDir, NodeFile, Phase};
 use crate::founders::{self, Outcome};
 use crate::join;
@@ -31,6 +33,7 @@ use skep_base::sys::time::{distrust_before, set_floor, wall_ms};
 use skep_base::types::object::Profile;
 use skep_base::types::{ClusterId, NodeId, Role, Timestamp};
 use skep_consensus::raft::Timing;
+use skep_transport::net::requests::is_unreachable_joiner;
 use skep_worker::agent::SharedIdentity;
 use skep_worker::linux::invocation::{self, Invocation};
 use skep_worker::tasks::{BootAlone, StartTasks};
@@ -48,33 +51,44 @@ pub fn refuse_in_helper() -> Result<(), StartError> {
     }
 }
 
+/// What a node shares with its handle, which exists before the node has started.
+#[derive(Clone, Debug, Default)]
+pub struct Monitors {
+    pub progress: Progress,
+    pub changes: Arc<Changes>,
+    pub metrics: Metrics,
+}
+
 /// Starts a node. While the node waits for its unlock key or for approval, `while_waiting` is called with a status
 /// message, at once and then every few seconds. Without `while_waiting`, a locked directory is refused.
 ///
-/// An empty founder waits for the others, until `progress` is cancelled.
+/// An empty founder waits for the others, until its progress is cancelled.
 pub fn start(
     config: Config,
     options: Options,
     start_tasks: Option<StartTasks>,
-    progress: &Progress,
+    monitors: &Monitors,
     mut while_waiting: Option<&mut dyn FnMut(&str)>,
 ) -> Result<(Arc<Shared>, Thread), StartError> {
     if options.founders.is_none() {
-        return attempt(config, options, start_tasks, progress, while_waiting, &mut false);
+        return attempt(config, options, start_tasks, monitors, while_waiting, &mut false);
     }
     let mut was_admitted = false;
     loop {
         let while_waiting = while_waiting.as_mut().map(|tell| &mut **tell as _);
-        match attempt(config.clone(), options.clone(), start_tasks, progress, while_waiting, &mut was_admitted) {
+        match attempt(config.clone(), options.clone(), start_tasks, monitors, while_waiting, &mut was_admitted) {
             // The manager may have lost its power during the join. Nobody is there to start this box again.
-            Err(error)
-                if was_admitted && error.failure == StartFailure::Unavailable && progress.sleep(FOUNDER_PAUSE) =>
-            {
+            Err(error) if was_admitted && may_pass(&error) && monitors.progress.sleep(FOUNDER_PAUSE) => {
                 warn!("{error}; asking the founders again");
             }
             started => return started,
         }
     }
+}
+
+/// Whether a join has failed for a reason that time or a mended link can end.
+fn may_pass(error: &StartError) -> bool {
+    error.failure == StartFailure::Unavailable || is_unreachable_joiner(&error.why)
 }
 
 /// The pause after a founder's failed join, in which the threads of that attempt release the directory and the port.
@@ -85,7 +99,7 @@ fn attempt(
     mut config: Config,
     options: Options,
     start_tasks: Option<StartTasks>,
-    progress: &Progress,
+    Monitors { progress, changes, metrics }: &Monitors,
     mut while_waiting: Option<&mut dyn FnMut(&str)>,
     was_admitted: &mut bool,
 ) -> Result<(Arc<Shared>, Thread), StartError> {
@@ -94,7 +108,8 @@ fn attempt(
     for path in [Some(&mut config.data_dir), config.socket.as_mut()].into_iter().flatten() {
         *path = std::path::absolute(&*path).map_err(internal)?;
     }
-    let dir = DataDir::open(&config.data_dir)?;
+    let mut dir = DataDir::open(&config.data_dir)?;
+    dir.has_small_log = options.has_small_log;
     let mut known = dir.read()?;
     if let Some(file) =
         known.as_mut().filter(|file| file.phase == Phase::Joining && !managers::remembered(&dir).is_empty())
@@ -137,7 +152,7 @@ fn attempt(
     };
     let is_worker = known.as_ref().is_some_and(|file| file.phase == Phase::Worker);
     skep_worker::shim::reclaim_ports(&config.data_dir, &exposure::daemon_listeners(&config));
-    let sockets = sockets::bind(&config, is_worker)?;
+    let sockets = sockets::bind(&config, is_worker, dir.former_port())?;
     let (mut sockets, unlock) = match &known {
         Some(file) => locked::unlock(&config, &dir, file, sockets, waits.then_some(&mut waiting))?,
         None => (sockets, None),
@@ -150,8 +165,12 @@ fn attempt(
         Some(file) => file,
         None => begin(&config, &dir)?,
     };
-    if options.founders.is_some() && config.advertise.is_none() && sockets.is_advertise_unspecified() {
-        // A founder that listens on every address keeps its entry in the list.
+    let is_listed_by_name = file.advertise.as_ref().is_some_and(|address| address.parse::<SocketAddr>().is_err());
+    if options.founders.is_some()
+        && config.advertise.is_none()
+        && (is_listed_by_name || sockets.is_advertise_unspecified())
+    {
+        // A founder keeps its entry in the list, by which a box with an empty disk finds the member that it replaces.
         config.advertise.clone_from(&file.advertise);
         sockets.advertise = file.advertise.clone().unwrap_or(sockets.advertise);
     }
@@ -164,13 +183,16 @@ fn attempt(
         file.phase = Phase::Joining;
     }
     file.boot += 1;
+    if let Some(listen) = &sockets.listen {
+        dir.remember_port(sockets::chosen_port(&config, listen));
+    }
     if file.advertise.is_none() {
         file.advertise.clone_from(&config.advertise);
     }
     let opened = match file.phase {
         Phase::Founding => {
             let description = describe(config.name.as_deref());
-            let bytes = segment_bytes(file.profile);
+            let bytes = dir.segment_bytes(file.profile);
             let founders = options.founders.as_ref().map_or(1, |founders| founders.addresses().len());
             let (keys, wal, recovery) =
                 bootstrap::create_swarm(&dir, &mut file, description, &sockets.advertise, bytes, founders)?;
@@ -218,7 +240,7 @@ fn attempt(
     let own = SharedIdentity::new(opened.keys.identity.clone(), opened.keys.root_pem.clone());
     let clock_unset = correct_unset_clock(&own, managers::remembered_ms(&dir));
     let listen = sockets.listen.take();
-    let metrics = Metrics::default();
+    let boots_alone = options.boots_alone;
     let site = options.site.clone();
     let founders = options.founders.clone();
     let witness = options.witness.clone().unwrap_or_default();
@@ -227,7 +249,7 @@ fn attempt(
     let address = OwnAddress::new(&config, options.is_advertise_guessed);
     let bound = exposure::with_bound_ports(&config, listen.as_ref(), sockets.http.as_ref());
     let boot_alone = options.boots_alone.then(|| boot_alone(&options, &opened.keys.store, file.profile));
-    let tasks = TaskHost::start(&bound, options, start_tasks, boot_alone, file.phase == Phase::Worker, &own, &metrics)
+    let tasks = TaskHost::start(&bound, options, start_tasks, boot_alone, file.phase == Phase::Worker, &own, metrics)
         .map_err(internal)?;
     let context = NodeContext {
         config,
@@ -237,7 +259,9 @@ fn attempt(
         site,
         founders,
         witness,
-        metrics,
+        metrics: metrics.clone(),
+        changes: changes.clone(),
+        boots_alone,
         own,
         keys: opened.keys.clone(),
         progress: progress.clone(),

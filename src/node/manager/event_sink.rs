@@ -9,6 +9,7 @@ use super::greeting::is_demoted;
 use super::handler::Active;
 use super::leader::LeaderHandle;
 use super::snapshots::Job;
+use crate::common::changes::Changes;
 use crate::common::stop::{StopCell, Stopped};
 use skep_base::sys::queue::Sender;
 use skep_base::sys::thread;
@@ -95,6 +96,7 @@ pub struct EventSink {
     pub stop: Arc<StopCell<Stopped>>,
     /// Set while a watch or an assignment stream needs to hear of store changes.
     pub watched: Arc<AtomicBool>,
+    pub changes: Arc<Changes>,
 }
 
 impl EventSink {
@@ -106,8 +108,8 @@ impl EventSink {
 
     fn send(&self, completion: Completion) {
         if self.net.send(completion).is_err() {
-            // Abort if the queue is full: a message to the net thread must not be lost, and its sender must not block.
-            thread::abort("the net thread is stuck: it does not take reports from raft and apply");
+            // Fail if the queue is full: a message to the net thread must not be lost, and its sender must not block.
+            thread::fail("the net thread is stuck: it does not take reports from raft and apply");
         }
     }
 }
@@ -128,6 +130,7 @@ impl Outlet for EventSink {
         let outcomes = self.controllers.take_outcomes(self.leader.take_outcomes(outcomes));
         self.leader.moved();
         self.controllers.moved();
+        self.changes.store_moved();
         if outcomes.is_empty() {
             self.tell_watchers();
         } else {
@@ -138,6 +141,7 @@ impl Outlet for EventSink {
     fn moved(&self) {
         self.leader.moved();
         self.controllers.moved();
+        self.changes.store_moved();
         self.tell_watchers();
     }
 
@@ -149,6 +153,7 @@ impl Outlet for EventSink {
         self.leader.leadership(leadership);
         self.controllers.leadership(leadership);
         self.send(Completion::Leadership(leadership));
+        self.changes.set_leadership(leadership);
     }
 
     fn peers(&self, members: Vec<Member>) {

@@ -151,8 +151,8 @@ impl LeaderHandle {
 
     fn send(&self, token: u64, ended: Ended) {
         if self.outcomes.try_send((token, ended)).is_err() {
-            // Abort, because a control loop would wait for ever for a dropped outcome.
-            thread::abort("the leader thread is stuck: it does not take the outcomes of its requests");
+            // Fail, because a control loop would wait for ever for a dropped outcome.
+            thread::fail("the leader thread is stuck: it does not take the outcomes of its requests");
         }
     }
 }

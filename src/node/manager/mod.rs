@@ -51,15 +51,18 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use self::event_sink::Completion;
+use bytes::Bytes;
+
+use self::event_sink::{Completion, LocalRequest};
 use crate::common::stop::{StopCell, Stopped};
 use skep_base::sys::metrics::{Counter, Gauge};
-use skep_base::sys::queue::Sender;
+use skep_base::sys::queue::{Receiver, Sender, bounded};
 use skep_base::sys::thread::Thread;
-use skep_base::sys::time::monotonic;
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::api::Call;
 #[cfg(debug_assertions)]
 use skep_base::types::{Change, Kind, Object};
-use skep_base::types::{MemberRole, RaftId};
+use skep_base::types::{MemberRole, RaftId, Status};
 use skep_consensus::raft::run::Handle;
 use skep_consensus::raft::{Event, Timing};
 use skep_consensus::store::Store;
@@ -166,6 +169,13 @@ impl Manager {
         }
         // Ends the `peers` thread, even if this manager never became the active role.
         self.stop.stop(reason.clone());
+    }
+
+    /// Hands a request to this manager's services, with the identity of the node. Returns `None` if their queue is full.
+    pub fn ask(&self, call: Call, body: Bytes, deadline: Instant) -> Option<Receiver<Result<Bytes, Status>>> {
+        let (reply, replies) = bounded(1, Gauge::default());
+        self.net.send(Completion::Ask(LocalRequest { call, body, deadline, expired: false, reply })).ok()?;
+        Some(replies)
     }
 
     /// Whether raft, log and apply have made progress since the last call, or had nothing to do.

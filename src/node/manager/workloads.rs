@@ -17,7 +17,7 @@ use skep_base::types::access::Principal;
 use skep_base::types::api::Call;
 use skep_base::types::workload::WORKLOAD_LEVEL;
 use skep_base::types::workload::instance::Instance;
-use skep_base::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
+use skep_base::types::workload::wire::{NodeCall, NodeReport, WorkloadAnswer, WorkloadQuery, WorkloadRead};
 use skep_base::types::{Code, NodeId, ObjectId, Outcome, Status};
 use skep_consensus::store::Store;
 use skep_manager::control::workload::{attachments, node_requests, rolled_back};
@@ -98,6 +98,11 @@ impl Workloads {
             }
             Call::Query => match decode(request)? {
                 WorkloadQuery::Read { stale: false, .. } if !confirmed => Step::Barrier,
+                // One lookup costs less than the way to the `queries` thread.
+                WorkloadQuery::Read { what: WorkloadRead::MapEntry { map, key }, .. } => {
+                    let entry = store.view(|state| skep_manager::maps::read(state, &map, &key));
+                    Step::Answer(envelope::encode_v2(&WorkloadAnswer::MapEntry(entry)).into())
+                }
                 WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } | WorkloadQuery::Raft { .. } => Step::Elsewhere,
             },
             Call::Report => match (node()?, decode(request)?) {

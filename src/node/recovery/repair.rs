@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::common::{StartError, StartFailure};
 use crate::datadir::keys;
-use crate::datadir::open::{lineage, log_error, segment_bytes};
+use crate::datadir::open::{lineage, log_error};
 use crate::datadir::{DataDir, NodeFile, Phase};
 use skep_base::pki::{Keyring, UnlockKey};
 use skep_base::sys::files::RealDisk;
@@ -47,7 +47,7 @@ impl Repair {
             let hint = "restore pki/node.key from a backup; without it this node's log cannot be read";
             StartError::new(StartFailure::Damaged, what(), "its key is missing", hint)
         })?;
-        let options = Options { segment_bytes: segment_bytes(file.profile), lineage: lineage(&dir, &file)? };
+        let options = Options { segment_bytes: dir.segment_bytes(file.profile), lineage: lineage(&dir, &file)? };
         let plan = repair::plan(&RealDisk, &dir.raft(), &keys, options).map_err(|error| match error {
             RepairError::Wal(error) => log_error(&dir, &error),
             error @ RepairError::Hopeless { .. } => {

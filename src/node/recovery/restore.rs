@@ -13,7 +13,6 @@ use super::rebuild::{self, Successor};
 use crate::common::description::describe;
 use crate::common::{StartError, StartFailure};
 use crate::datadir;
-use crate::datadir::open;
 use crate::datadir::{DataDir, NodeFile, Phase};
 use skep_base::pki::KeyFile;
 use skep_base::pki::seal::DataKey;
@@ -104,7 +103,7 @@ pub fn restore_with<E: From<StartError>>(
 ) -> Result<Restored, E> {
     let (dir, file) = begin(Arc::new(RealDisk), path, &state, addr)?;
     add_files()?;
-    let segment_bytes = open::segment_bytes(file.profile);
+    let segment_bytes = dir.segment_bytes(file.profile);
     Ok(finish(Arc::new(RealDisk), (dir, file), state, name, addr, segment_bytes)?)
 }
 

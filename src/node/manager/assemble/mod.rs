@@ -90,6 +90,7 @@ impl<'a> Starter<'a> {
         opened: Opened,
     ) -> Result<Self, StartError> {
         let metrics = context.metrics.clone();
+        context.changes.set_leadership(Default::default());
         let stop = Arc::new(StopCell::default());
         let watched = Arc::new(AtomicBool::new(false));
         let certificate = context.own.identity();
@@ -209,6 +210,7 @@ impl<'a> Starter<'a> {
             store: member.store.clone(),
             stop: self.stop.clone(),
             watched: self.watched.clone(),
+            changes: self.context.changes.clone(),
         });
         let (key_manager, key_manager_thread) = self.start_key_manager(&member, &disk.snapshot_jobs)?;
         let (wal_queue, wal_thread) = self.start_wal(wal, &outlet)?;
@@ -232,7 +234,8 @@ impl<'a> Starter<'a> {
             persist_number: 0,
         };
         let machine = RaftMachine::new(monotonic(), options)
-            .map_err(|error| internal(format!("raft does not accept the log: {error}")))?;
+            .map_err(|error| internal(format!("raft does not accept the log: {error}")))?
+            .with_synced_commits(self.context.boots_alone);
         let active = Active {
             leader_notices: leader.notices,
             raft_id,

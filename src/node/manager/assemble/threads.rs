@@ -11,7 +11,6 @@ use crate::common::sockets::SocketAnchor;
 use crate::common::{StartError, operations};
 use crate::datadir::credential_store::CredentialStore;
 use crate::datadir::managers;
-use crate::datadir::open::segment_bytes;
 use crate::manager::leader::{LeaderHandle, Notices};
 use crate::manager::local_swarm::LocalSwarm;
 use crate::manager::monitor::Monitor;
@@ -93,7 +92,7 @@ impl Starter<'_> {
             lineage: *lineage,
         };
 
-        let reserve = Reserve::new(Arc::new(RealDisk), &dir.raft(), segment_bytes(self.file.profile));
+        let reserve = Reserve::new(Arc::new(RealDisk), &dir.raft(), dir.segment_bytes(self.file.profile));
         let socket = SocketAnchor::new(&self.context.sockets.path);
         let (space, space_thread) = space::spawn(
             reserve,

@@ -151,7 +151,7 @@ impl Recovery {
         let lineage = open::lineage(&dir, &file).map_err(attempted)?;
         let snapshots = Snapshots { disk, dir: dir.raft(), keys: keys.store.keyring(), lineage };
         let read = match basis {
-            Basis::Log => read_log(&dir, &snapshots, open::segment_bytes(file.profile))?,
+            Basis::Log => read_log(&dir, &snapshots, dir.segment_bytes(file.profile))?,
             Basis::Snapshot => read_snapshot(&dir, &snapshots)?,
         };
         let Read { state, known, voted, last, uncommitted, unfinished, left_out } = read;
@@ -195,7 +195,7 @@ impl Recovery {
 
     /// Creates the new swarm. `advertise` is the manager's new address; `None` keeps the old one.
     pub fn carry_out(self, advertise: Option<String>) -> Result<Recovered, StartError> {
-        let segment_bytes = open::segment_bytes(self.file.profile);
+        let segment_bytes = self.dir.segment_bytes(self.file.profile);
         self.carry_out_with(segment_bytes, advertise)
     }
 
