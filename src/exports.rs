@@ -2,14 +2,24 @@
 //!
 //! The crates of skep make more public than this, because they use each other. A module that has such items lists its exports
 //! by name. `scripts/record-api --unreleased` fails if an item gets out through a module that is exported whole.
+//! The hidden modules are internals. They were released, so they keep compiling, but no embedder needs them.
 
 pub use skep_cli as cli;
+#[doc(hidden)]
 pub use skep_consensus::apply;
+#[doc(hidden)]
 pub use skep_consensus::backup;
+#[doc(hidden)]
 pub use skep_consensus::raft;
 #[cfg(node)]
 pub use skep_daemon::{Server, ServerOptions, run_helper_if_asked};
+#[cfg(node)]
+pub use skep_embed::{
+    Builder, Canceller, End, Entry, Error, Event, Lead, Map, TaskContext, Transaction, Watch, testing,
+};
+#[doc(hidden)]
 pub use skep_manager::ca;
+#[doc(hidden)]
 pub use skep_manager::term;
 #[cfg(node)]
 pub use skep_node::{Config, Node, Options, StartError};
@@ -17,6 +27,7 @@ pub use skep_node::{Config, Node, Options, StartError};
 pub use skep_worker::executor::choice::ContainerKind;
 
 /// Encodings: connection frames, versioned envelopes, requests and Raft messages.
+#[doc(hidden)]
 pub mod codec {
     pub use skep_base::codec::{DecodeError, digest128, frame, raft_message, request};
 
@@ -27,6 +38,7 @@ pub mod codec {
 }
 
 /// Identity: keys, certificates, join tokens, and the TLS settings built from them.
+#[doc(hidden)]
 pub mod pki {
     pub use skep_base::pki::{
         BACKDATED_MS, CLOCKS, Class, Identity, JoinToken, KeyFile, Keyring, LinkSettings, NodeIdentity, PkiError,
@@ -45,6 +57,7 @@ pub mod pki {
 }
 
 /// The only access to time, randomness, threads, queues, metrics, and the files that a simulated disk must see.
+#[doc(hidden)]
 pub mod sys {
     pub use skep_base::sys::{entropy, faults, heavy, memory, metrics, queue, stage, thread};
 
@@ -108,6 +121,7 @@ pub mod types {
 }
 
 /// The replicated store: tables, indexes, changes, members, snapshots and watch.
+#[doc(hidden)]
 pub mod store {
     pub use skep_consensus::store::{
         Cursor, ERA, Event, EventBatch, MAX_CANDIDATES, News, Prepared, RecentChanges, ResolveError,
@@ -117,6 +131,7 @@ pub mod store {
 }
 
 /// The write-ahead log and the snapshot files: makes Raft's state durable before anything acts on it.
+#[doc(hidden)]
 pub mod wal {
     pub use skep_consensus::wal::{
         BatchHeader, Cut, Found, HardState, Inspect, LogReader, NamedKeys, Options, Persist, ReadError, Record,
@@ -136,6 +151,7 @@ pub mod client {
 }
 
 /// Connections: sockets, TLS, frames, streams and peers, on one thread.
+#[doc(hidden)]
 pub mod net {
     pub use skep_transport::net::{
         Config, Credentials, Limits, NetHandle, NetInbox, channel, fuzz, requests, run, spawn,
@@ -158,6 +174,7 @@ pub mod net {
 }
 
 /// The control API behind the command line: decides from the store what a request means.
+#[doc(hidden)]
 pub mod control {
     pub use skep_manager::control::{
         Backup, Context, Control, Decision, Feed, OUTLIVED, Watch, certificate_warning, certificate_warnings,
@@ -172,6 +189,7 @@ pub mod control {
 }
 
 /// Serves the sessions of nodes: tells each node what the swarm wants of it, and records what the node reports.
+#[doc(hidden)]
 pub mod dispatcher {
     pub use skep_manager::dispatcher::{Session, item, report, reported, session};
 
@@ -182,12 +200,14 @@ pub mod dispatcher {
 }
 
 /// Brings each node's role to the desired one: promotion, demotion and removal.
+#[doc(hidden)]
 pub mod roles {
     pub use skep_manager::roles::{RETRY_MS, Roles, phase};
 }
 
 /// Keeps a node's identity current, on managers and workers alike.
 #[cfg(node)]
+#[doc(hidden)]
 pub mod agent {
     pub use skep_worker::agent::{
         Link, Outside, Own, RemoteSwarm, SharedIdentity, files, machine, outside, own, remotes, run,

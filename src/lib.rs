@@ -7,28 +7,24 @@
 //!
 //! # Embedding
 //!
-//! [`Node::start`] starts a node that runs no tasks. [`Node::start_with`] also takes the executors in [`Options`].
-//! [`Server::start`] starts what `skep run` does: a node with processes, containers and the Docker API.
+//! This crate exports what `skep-embed` does, and adds processes, containers and the command line. [`Node::builder`] starts a node
+//! that never ends its process. [`Server::start`] starts what `skep run` does: a node with processes, containers and the Docker API.
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! use std::time::Duration;
-//! use skep::types::api::Write;
-//!
 //! let dir = tempfile::tempdir()?;
-//! let node = skep::Node::start(skep::Config::local(dir.path()))?;
-//! let mut client = node.client()?;
-//! let write = Write::CreateConfig { name: "motd".into(), labels: Default::default(), data: b"be kind".to_vec() };
-//! let written = client.write(write, Duration::from_secs(10))?;
-//! println!("config {} at revision {}", written.id, written.revision);
-//! node.stop(Duration::from_secs(5));
+//! let node = skep::Node::builder(dir.path()).start()?;
+//! let version = node.map("settings").put("motd", "be kind")?;
+//! println!("stored as version {version}");
+//! node.stop(std::time::Duration::from_secs(5));
 //! # Ok(())
 //! # }
 //! ```
 //!
 //! | To | Use |
 //! |---|---|
-//! | configure, start and stop a node | [`Config`], [`Options`], [`Node`] |
+//! | configure, start and stop a node | [`Builder`], [`Node`] |
+//! | share settings, let one box act, and run functions | [`Map`], [`Lead`], [`Builder::function`] |
 //! | read, write and watch objects | [`client`], with the objects and requests of [`types`] |
 //! | run processes and containers, and serve the Docker API | [`Server`], [`ServerOptions`] |
 //! | ship one file, without a skep binary | [`run_helper_if_asked`] |
@@ -36,7 +32,7 @@
 //! | run tasks in another way | [`executor::Executor`] |
 //! | see skep's messages | any logger for the `log` crate; targets begin with `skep::`, or are `raft` |
 //!
-//! The page `docs/guides/embedding.md` has more examples. An embedder needs none of the other modules, nor the rest of this page.
+//! The page `docs/guides/embedding.md` has more examples. An embedder does not need the rest of this page.
 //!
 //! # Internals
 //!
@@ -92,6 +88,7 @@
 //! | `skep-manager` | answers requests, and runs the leader's control loops |
 //! | `skep-worker` | runs tasks, with their networks, images and volumes; knows nothing of `skep-manager` |
 //! | `skep-node` | wires all of it: start, leader term, shutdown order |
+//! | `skep-embed` | exports what a program needs that embeds a node without processes, containers or commands |
 //! | `skep-deploy` | Compose files, the engine of deploys, and what all commands share; knows nothing of a node |
 //! | `skep-daemon` | `skep run` with its Docker API and status page, the installer, and the checks of `doctor` |
 //! | `skep-cli` | the grammar of the command line, and the commands that operate a swarm |

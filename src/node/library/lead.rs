@@ -1,0 +1,91 @@
+//! Raft's leadership, as the right of one node to act.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::core::Core;
+use super::node::deadline_after;
+use skep_base::sys::time::monotonic;
+use skep_base::types::Term;
+use skep_consensus::store::ERA;
+
+/// One period in which this node leads the swarm. It costs no write.
+///
+/// Two nodes may believe for a moment that they lead, as when one was frozen. So protect what must not happen twice with
+/// [`Map::fenced`](super::Map::fenced), or give [`Self::fence`] to the receiver. Any manager may be elected, so each must run the
+/// program.
+///
+/// ```
+/// # use skep_node as skep_embed;
+/// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+/// # let node = &swarm[0];
+/// let lead = node.lead().ok_or("the node has ended")?;
+/// if lead.sleep(std::time::Duration::from_millis(10)) {
+///     node.map("meter").fenced(&lead).put("last", lead.fence().to_string())?;
+/// }
+/// node.stop(std::time::Duration::from_secs(5));
+/// assert!(!lead.is_held());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Lead {
+    core: Arc<Core>,
+    term: Term,
+    fence: u64,
+}
+
+impl Lead {
+    pub(super) fn wait(core: &Arc<Core>) -> Option<Self> {
+        let look = || match present_term(core) {
+            _ if core.end().is_some() => Some(None),
+            Some((term, fence)) => Some(Some(Self { core: core.clone(), term, fence })),
+            None => None,
+        };
+        core.monitors.changes.wait_for(None, look)?
+    }
+
+    /// A number that is higher for every later lead, on any node. A receiver that remembers the highest one can refuse the others.
+    ///
+    /// It is Raft's term, to which each recovery or restore adds 2^32. Two restores of one backup may repeat a fence.
+    pub const fn fence(&self) -> u64 {
+        self.fence
+    }
+
+    /// Whether this node still leads, as far as it knows. It asks nobody.
+    pub fn is_held(&self) -> bool {
+        present_term(&self.core) == Some((self.term, self.fence))
+    }
+
+    /// Sleeps, and returns true if a majority has then confirmed that this node leads. Returns false as soon as the lead is over.
+    pub fn sleep(&self, duration: Duration) -> bool {
+        let changes = &self.core.monitors.changes;
+        let is_over = || (!self.is_held()).then_some(());
+        let mut wake_at = deadline_after(duration);
+        while changes.wait_for(Some(wake_at), is_over).is_none() {
+            // A node that was frozen or cut off does not know yet that another leads.
+            if self.core.barrier(monotonic() + CONFIRMATION_TIMEOUT).is_ok() {
+                return self.is_held();
+            }
+            wake_at = monotonic() + CONFIRMATION_PAUSE;
+        }
+        false
+    }
+
+    pub(super) const fn term(&self) -> Term {
+        self.term
+    }
+}
+
+/// The term and the fence, if this node leads.
+fn present_term(core: &Core) -> Option<(Term, u64)> {
+    let leadership = core.monitors.changes.leadership();
+    if !leadership.serving {
+        return None;
+    }
+    let manager = core.manager().ok()?;
+    let recoveries = manager.store.revision().0 / ERA;
+    Some((leadership.term, leadership.term.0 + (recoveries << 32)))
+}
+
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+const CONFIRMATION_PAUSE: Duration = Duration::from_millis(100);

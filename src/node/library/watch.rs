@@ -1,0 +1,194 @@
+//! Follows one map in this node's copy of the store.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use super::core::{self, Core};
+use super::map::{Entry, entries, entry_of};
+use crate::common::changes::{Changes, StoreInterest};
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::RaftId;
+use skep_base::types::api::Action;
+use skep_base::types::map::StoredEntry;
+use skep_consensus::store::{Cursor, Store};
+
+/// The changes of a map, in their order and without a gap. The iterator blocks, and ends with its node or when it is cancelled.
+///
+/// ```
+/// # use skep_node as skep_embed;
+/// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+/// # let node = &swarm[0];
+/// use skep_embed::Event;
+///
+/// let settings = node.map("settings");
+/// let mut known = std::collections::BTreeMap::new();
+/// # settings.put("mode", "eco")?;
+/// for event in settings.watch()? {
+///     match event {
+///         Event::All(entries) => known = entries,
+///         Event::Set(key, entry) => drop(known.insert(key, entry)),
+///         Event::Removed(key) => drop(known.remove(&key)),
+///         Event::CutOff => println!("the settings may be out of date"),
+///         _ => {}
+///     }
+/// #   break;
+/// }
+/// # assert_eq!(known.len(), 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Watch {
+    core: Arc<Core>,
+    map: Arc<str>,
+    canceller: Canceller,
+    /// The member whose store is followed, and the position in it. `None` if [`Event::All`] comes next.
+    position: Option<(RaftId, Cursor)>,
+    queued: VecDeque<Event>,
+    is_cut_off: bool,
+    _interest: StoreInterest,
+}
+
+/// What a [`Watch`] reports, whose page has an example. The keys of a transaction come one after the other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// All entries, which replace what the watcher knows. It comes first, when the watcher has fallen too far behind, and when the
+    /// node has a leader again after [`Event::CutOff`].
+    All(BTreeMap<String, Entry>),
+    /// The key has a new value.
+    Set(String, Entry),
+    /// The key is gone.
+    Removed(String),
+    /// The node has had no leader for some seconds, so it may miss changes.
+    CutOff,
+}
+
+/// Ends a [`Watch`] from another thread.
+///
+/// ```
+/// # use skep_node as skep_embed;
+/// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+/// # let node = &swarm[0];
+/// let watch = node.map("settings").watch()?;
+/// let canceller = watch.canceller();
+/// let watcher = std::thread::spawn(move || watch.count());
+/// canceller.cancel();
+/// watcher.join().map_err(|_| "the watcher has panicked")?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Canceller {
+    is_cancelled: Arc<AtomicBool>,
+    changes: Arc<Changes>,
+}
+
+impl Canceller {
+    /// Makes the watch return `None` from now on.
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, SeqCst);
+        self.changes.notify();
+    }
+}
+
+impl Watch {
+    pub(super) fn new(core: Arc<Core>, map: Arc<str>) -> Self {
+        let changes = core.monitors.changes.clone();
+        Self {
+            _interest: changes.watch_store(),
+            canceller: Canceller { is_cancelled: Arc::default(), changes },
+            core,
+            map,
+            position: None,
+            queued: VecDeque::new(),
+            is_cut_off: false,
+        }
+    }
+
+    /// A handle with which another thread ends this watch. [`Canceller`] has an example.
+    pub fn canceller(&self) -> Canceller {
+        self.canceller.clone()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.canceller.is_cancelled.load(SeqCst) || self.core.end().is_some()
+    }
+
+    /// When the node will have been without a leader for too long, if it has none.
+    fn cut_off_at(&self) -> Option<Instant> {
+        self.core.monitors.changes.leaderless_since().map(|since| since + ELECTION_PATIENCE)
+    }
+
+    /// Returns the next event, if there is one now.
+    fn poll(&mut self) -> Option<Event> {
+        let manager = self.core.manager().ok();
+        let cut_off_at = self.cut_off_at();
+        if self.is_cut_off && manager.is_some() && cut_off_at.is_none() {
+            self.is_cut_off = false;
+            self.position = None;
+        }
+        if let Some(manager) = &manager {
+            core::read(&manager.store, |store| self.fill_queue(manager.raft_id, store)).ok()?;
+        }
+        if let Some(event) = self.queued.pop_front() {
+            return Some(event);
+        }
+        // A node that has become a worker has no store to follow.
+        let is_cut_off = manager.is_none() || cut_off_at.is_some_and(|at| at <= monotonic());
+        if is_cut_off && !self.is_cut_off && self.position.is_some() && !self.has_ended() {
+            self.is_cut_off = true;
+            return Some(Event::CutOff);
+        }
+        None
+    }
+
+    fn fill_queue(&mut self, member: RaftId, store: &Store) {
+        while self.queued.is_empty() {
+            let cursor = self.position.as_mut().filter(|(followed, _)| *followed == member);
+            let Some(Ok(batches)) = cursor.map(|(_, cursor)| store.poll(cursor, BATCHES_AT_ONCE)) else {
+                let (state, cursor) = store.view_and_watch();
+                self.position = Some((member, cursor));
+                self.queued.push_back(Event::All(entries(&state, &self.map, "")));
+                return;
+            };
+            if batches.is_empty() {
+                return;
+            }
+            for event in batches.iter().flat_map(|batch| batch.events.iter()) {
+                match StoredEntry::of(&event.object.object).filter(|entry| *entry.map == *self.map) {
+                    Some(entry) if event.action == Action::Remove => {
+                        self.queued.push_back(Event::Removed(entry.key.to_owned()))
+                    }
+                    Some(entry) => self.queued.push_back(Event::Set(entry.key.to_owned(), entry_of(entry))),
+                    None => {}
+                }
+            }
+        }
+    }
+}
+
+impl Iterator for Watch {
+    type Item = Event;
+
+    fn next(&mut self) -> Option<Event> {
+        let changes = self.core.monitors.changes.clone();
+        while !self.has_ended() {
+            let cut_off_at = self.cut_off_at();
+            let deadline = cut_off_at.filter(|at| *at > monotonic());
+            // The wait also ends without an event when its deadline is out of date.
+            let look = || match self.poll() {
+                None if !self.has_ended() && self.cut_off_at() == cut_off_at => None,
+                event => Some(event),
+            };
+            if let Some(Some(event)) = changes.wait_for(deadline, look) {
+                return Some(event);
+            }
+        }
+        None
+    }
+}
+
+/// An election after the loss of a leader is over by then.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
+const BATCHES_AT_ONCE: usize = 64;
