@@ -44,13 +44,18 @@ fn start(host: &Host, name: &str, image: &str) -> String {
     host.sh("cat $SKEP_DATA_DIR/shim/lock; pgrep -xf 'sleep 1000000'; pgrep -ox httpd").ok()
 }
 
-/// Returns `SKEP_APPLIANCE_BIN`, or the example that `cargo test` builds unless it is given a target.
 pub fn appliance() -> Option<PathBuf> {
-    if let Some(path) = std::env::var_os("SKEP_APPLIANCE_BIN") {
-        return Some(std::fs::canonicalize(path).expect("SKEP_APPLIANCE_BIN names a file"));
+    example("appliance")
+}
+
+/// Returns the file that a variable such as `SKEP_APPLIANCE_BIN` names, or the example that `cargo test` builds unless it is given a
+/// target.
+pub fn example(name: &str) -> Option<PathBuf> {
+    if let Some(path) = std::env::var_os(format!("SKEP_{}_BIN", name.to_uppercase())) {
+        return Some(std::fs::canonicalize(path).expect("the variable names a file"));
     }
-    let built = Path::new(env!("CARGO_BIN_EXE_skep")).with_file_name("examples/appliance");
-    needs::condition(built.exists(), "`cargo build --example appliance`").then_some(built)
+    let built = Path::new(env!("CARGO_BIN_EXE_skep")).with_file_name("examples").join(name);
+    needs::condition(built.exists(), "`cargo build --examples`").then_some(built)
 }
 
 const VISIT: &str = "curl -fsSm 10 127.0.0.1:8080";
