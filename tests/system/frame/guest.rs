@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::router::lay_cable;
-use super::{Lan, Mirror, Router, quote, run_alone};
+use super::{Lan, Mirror, Router, Switch, quote, run_alone};
 use crate::command::Ended;
 use crate::needs;
 
@@ -13,7 +13,7 @@ use crate::needs;
 ///
 /// Two tests cannot have the same guest, so they run alone.
 pub struct Guest {
-    /// `vm1`, `vm2` or `board`.
+    /// `vm1` to `vm3`, or `board`.
     pub name: String,
     pub address: String,
     /// `GUEST` of `scripts/vm`.
@@ -21,6 +21,8 @@ pub struct Guest {
     kind: Kind,
     /// `VM_ROUTER` of `scripts/vm`.
     router: Option<PathBuf>,
+    /// `VM_SWITCH` of `scripts/vm`.
+    switch: Option<PathBuf>,
 }
 
 impl Guest {
@@ -49,6 +51,17 @@ impl Guest {
         guest
     }
 
+    /// Boots the guests 1 to 3 as identical boxes with Debian 12, on one link.
+    #[track_caller]
+    pub fn start_boxes(mirror: &Mirror, switch: &Switch) -> [Self; 3] {
+        [1, 2, 3].map(|number| {
+            let mut guest = Self::new(number, Kind::LivedIn { mirror_port: mirror.port });
+            guest.switch = Some(switch.sockets().to_owned());
+            guest.boot_anew();
+            guest
+        })
+    }
+
     /// Boots guest 1 or 2 with Docker and without a firewall. Its disk is new also with `VM_KEEP=1`.
     #[track_caller]
     pub fn with_engine(number: u8) -> Self {
@@ -71,6 +84,7 @@ impl Guest {
             id: "board".to_owned(),
             kind: Kind::Board,
             router: Some(lan.outside.path().to_owned()),
+            switch: None,
         };
         guest.vm(&["down", "--wipe"]).ok();
         guest.boot();
@@ -155,7 +169,7 @@ impl Guest {
 
     fn new(number: u8, kind: Kind) -> Self {
         let address = format!("198.51.100.{number}");
-        Self { name: format!("vm{number}"), address, id: number.to_string(), kind, router: None }
+        Self { name: format!("vm{number}"), address, id: number.to_string(), kind, router: None, switch: None }
     }
 
     #[track_caller]
@@ -182,6 +196,9 @@ impl Guest {
         };
         if let Some(sockets) = &self.router {
             command.env("VM_ROUTER", sockets);
+        }
+        if let Some(sockets) = &self.switch {
+            command.env("VM_SWITCH", sockets).env("VM_SUITE", "bookworm").env("VM_CPUS", "1");
         }
         command.arg(&self.id).args(arguments).stdin(Stdio::null());
         command

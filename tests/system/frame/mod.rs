@@ -32,6 +32,7 @@ mod receiver;
 mod router;
 mod sharing;
 mod swarm;
+mod switch;
 mod webapp;
 
 use std::cell::Cell;
@@ -50,6 +51,7 @@ pub use self::receiver::Receiver;
 pub use self::router::Router;
 pub use self::sharing::run_alone;
 pub use self::swarm::{Containers, Swarm};
+pub use self::switch::Switch;
 pub use self::webapp::WebApp;
 pub use crate::command::eventually;
 use crate::needs;

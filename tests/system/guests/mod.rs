@@ -1,5 +1,6 @@
 //! A first swarm on two lived-in virtual machines, as a user with sudo and without Docker. [`scenarios`] has the guests with Docker.
 
+mod boxes;
 mod rented;
 mod scenarios;
 
