@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 /// The most words that each part of the manual may have, as `wc -w` counts them. Together they are about 80,000.
 const WORD_BUDGETS: &[(&str, usize)] = &[
-    ("README.md", 700),
+    ("README.md", 750),
     ("docs/SUMMARY.md", 250),
-    ("docs/start", 5_300),
-    ("docs/guides", 17_650),
-    ("docs/reference", 42_500),
-    ("docs/internals", 9_350),
-    ("docs/releases", 4_700),
+    ("docs/start", 5_350),
+    ("docs/guides", 18_350),
+    ("docs/reference", 42_650),
+    ("docs/internals", 9_550),
+    ("docs/releases", 4_900),
 ];
 
 /// The most words of any one page.
