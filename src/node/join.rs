@@ -278,7 +278,7 @@ pub fn certificate(
         }
     })?;
     let identity = NodeIdentity::new(&chain, key).map_err(|error| refused(addr, &error))?;
-    identity.verify(&root_pem, wall_ms()).map_err(|error| failed(addr, error.into()))?;
+    identity.verify_at_its_time(&root_pem, wall_ms()).map_err(|error| failed(addr, error.into()))?;
     file.node_id = Some(node_id);
     file.cluster_id = Some(identity.identity().cluster_id);
     let keys = Keys { identity, root_pem, store };

@@ -208,8 +208,10 @@ impl NodeIdentity {
     /// # Errors
     /// [`PkiError::Tls`] with the reason.
     pub fn verify_at_its_time(&self, roots_pem: &str, now_ms: u64) -> Result<(), PkiError> {
-        let Identity { not_before_ms, not_after_ms, .. } = self.identity;
-        self.verify(roots_pem, now_ms.max(not_before_ms).min(not_after_ms))
+        let (leaf, rest) = self.chain.split_first().expect("a chain that was read is not empty");
+        let now = UnixTime::since_unix_epoch(std::time::Duration::from_millis(now_ms));
+        let now_ms = tls::not_before_start(leaf, rest, now).as_secs().saturating_mul(1000);
+        self.verify(roots_pem, now_ms.min(self.identity.not_after_ms))
     }
 
     /// The identity in the certificate.

@@ -16,8 +16,9 @@
 //!   reads.
 //! - A server accepts clients with no certificate ([`Class::None`]) or an expired one ([`Class::Expired`]), because
 //!   both must be able to request a new one. The caller limits what they may do. A certificate fails the handshake if
-//!   it has a foreign root, belongs to another swarm, is not yet valid or has no identity. A client accepts such a
-//!   server only with [`LinkSettings`], and decides afterwards.
+//!   it has a foreign root, belongs to another swarm or has no identity. A client accepts an expired server only with
+//!   [`LinkSettings`], and decides afterwards.
+//! - A handshake ignores start dates, so a node whose clock is behind still connects.
 //! - Certificates are checked only in the handshake. The owner of a connection must close it when
 //!   [`Identity::not_after_ms`] passes, when the node is removed, when [`check_protocol`] fails after the handshake,
 //!   and when the trusted roots change and no longer cover the peer ([`LinkSettings::check`]).

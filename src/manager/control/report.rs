@@ -1,7 +1,6 @@
 //! A manager's status reports and warnings, about itself and the Raft group.
 
 use super::{Context, refusal, rotate};
-use skep_base::pki;
 use skep_base::types::api::{
     CertificateReport, DiskLevel, DiskSpace, LinkReport, MemberReport, RaftState, ReportedState, StatusReport,
 };
@@ -298,18 +297,15 @@ pub fn clock_words(name: &str, offset: i64) -> Option<String> {
 /// The correction to add to this machine's clock when signing certificates, in milliseconds.
 ///
 /// It is zero unless the median of the managers' clocks differs from ours by more than an hour. Without the correction,
-/// a certificate dated next week would lock its node out until then.
+/// a leader whose clock is months behind would sign certificates that have expired.
 pub fn clock_skew_ms(context: &Context) -> i64 {
     const HOUR_MS: i64 = 3_600_000;
-    const MOST_MS: i64 = pki::BACKDATED_MS as i64 - HOUR_MS;
     let measured = context.links.iter().filter(|link| link.alive && link.rtt_us > 0).map(|link| link.clock_offset_ms);
     let mut offsets: Vec<i64> = measured.chain([0]).collect();
     offsets.sort_unstable();
     // An even count has two medians. Choose the value between them that is closest to our own clock.
     let offset = 0.clamp(offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]);
-    // A certificate's validity starts `BACKDATED_MS` before its signing time. Keep a forward correction below that
-    // period, or this machine would reject the certificate as not yet valid.
-    if offset.unsigned_abs() > HOUR_MS as u64 { offset.min(MOST_MS) } else { 0 }
+    if offset.unsigned_abs() > HOUR_MS as u64 { offset } else { 0 }
 }
 
 /// Warns about a certificate that has expired, or whose renewal is failing.

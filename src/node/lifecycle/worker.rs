@@ -29,7 +29,7 @@ use skep_base::sys::metrics::{Gauge, Metrics};
 use skep_base::sys::metrics_text::CONTENT_TYPE;
 use skep_base::sys::queue::{Sender, bounded};
 use skep_base::sys::thread::Thread;
-use skep_base::sys::time::{correction_ms, wall_ms};
+use skep_base::sys::time::correction_ms;
 use skep_base::types::api::{
     Admin, Answer, Call, Query, QueryKind, RaftState, ReportedState, SessionItem, StatusReport,
 };
@@ -312,7 +312,7 @@ impl WorkerHandler {
             let offset_ms = offset_ms.saturating_add_unsigned(correction_ms());
             status.warnings.extend(control::clock_words("the manager", offset_ms));
         }
-        status.warnings.extend(control::certificate_warning(status.certificate.as_ref(), wall_ms()));
+        status.warnings.extend(control::certificate_warning(status.certificate.as_ref(), self.own.now_ms()));
         status
     }
 }

@@ -172,7 +172,7 @@ impl LocalSwarm {
         let deadline = monotonic() + CALL_TIMEOUT;
         // Report the certificate as expired only in a renewal, where the leader decides. Other calls must not fail
         // because the local clock is wrong.
-        let expired = call == Call::Issue && self.own.identity().is_expired(wall_ms());
+        let expired = call == Call::Issue && self.own.identity().is_expired(self.own.now_ms());
         let ask = LocalRequest { call, body: body.clone(), deadline, expired, reply };
         let busy = || Status::new(Code::Unavailable, "this manager is too busy to handle its own request");
         self.net.send(Completion::Ask(ask)).map_err(|_| busy())?;

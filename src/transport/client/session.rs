@@ -25,6 +25,8 @@ pub struct Session {
     heard: Instant,
     ping_at: Instant,
     clock_offset_ms: Option<i64>,
+    /// The manager's clock in its latest pong, until the caller takes it.
+    manager_time_ms: Option<u64>,
     /// The interval between pings.
     period: Duration,
 }
@@ -43,6 +45,7 @@ impl Session {
             heard: now,
             ping_at: now,
             clock_offset_ms: None,
+            manager_time_ms: None,
             period: PING_INTERVAL,
         })
     }
@@ -67,6 +70,12 @@ impl Session {
     /// The manager's clock minus ours, milliseconds, once it is known.
     pub const fn clock_offset_ms(&self) -> Option<i64> {
         self.clock_offset_ms
+    }
+
+    /// Returns the manager's clock in milliseconds since 1970, if the manager has told it since the last call.
+    #[doc(hidden)]
+    pub const fn take_manager_time_ms(&mut self) -> Option<u64> {
+        self.manager_time_ms.take()
     }
 
     /// Becomes readable when the manager has sent something.
@@ -121,6 +130,7 @@ impl Session {
                 FrameKind::Pong => {
                     let pong = Ping::decode(&body).map_err(ClientError::undecodable)?;
                     self.clock_offset_ms = Some(offset_ms(&pong));
+                    self.manager_time_ms = Some(pong.wall_ms);
                 }
                 _ if header.stream != stream => {}
                 FrameKind::Answer if header.flags & END != 0 => return Err(lost("the manager ended the session")),

@@ -1,6 +1,6 @@
 //! Decides when to renew the certificate, which roots to trust, and when to report. Reads no clock and does no I/O.
 //!
-//! The caller passes two times: the monotonic clock paces retries, and the wall clock gives the certificate's age.
+//! The caller passes two times: the monotonic clock paces retries, and the managers' clock gives the certificate's age.
 
 use std::time::Duration;
 
@@ -284,7 +284,7 @@ impl Machine {
     /// Whether there is a reason to ask for a certificate now.
     fn needs_renewal(&self, now: Instant, now_ms: u64) -> bool {
         let other_role = self.role.is_some_and(|role| role != self.held.role);
-        // The issuer's clock was ahead and has been corrected. Peers will refuse the certificate at their next check.
+        // The issuer's clock was ahead and has been corrected. The certificate would otherwise last for too long.
         let from_the_future = now_ms < self.held.not_before_ms;
         let ordered = self.refused || (self.wanted && now >= self.settled);
         other_role || ordered || now_ms >= self.due_ms || from_the_future

@@ -29,8 +29,7 @@ const PAUSE_INCREMENT: Duration = Duration::from_millis(100);
 /// The longest pause. A short heartbeat period shortens it.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 /// During a session, the manager list is saved at least this often, to refresh the timestamp saved with it. After a
-/// reboot without a real-time clock, the node uses that timestamp as the current time. Certificates issued more than a
-/// day after the timestamp would then be refused as not yet valid.
+/// reboot without a real-time clock, the node uses that timestamp as the current time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// Managers of another lineage are rejected for this long after a manager of this node's lineage has answered.
@@ -383,6 +382,9 @@ impl RemoteSwarm {
         let heard = current.session.next_until(deadline.min(monotonic() + STOP_POLL_INTERVAL));
         let (addr, &Hello { node_id: manager, lineage, .. }) = (current.addr.clone(), current.session.hello());
         let clock_offset_ms = current.session.clock_offset_ms();
+        if let Some(time_ms) = current.session.take_manager_time_ms() {
+            self.own.set_managers_time(time_ms);
+        }
         let is_mute = !current.heard && monotonic().since(current.begun) > FIRST_ITEM_TIMEOUT;
         match heard {
             // The manager is reachable but may lag by days. Another manager may know this node.
@@ -503,7 +505,7 @@ impl Swarm for RemoteSwarm {
             return self.listen(deadline);
         }
         // With an expired certificate the node cannot begin a session. It can only renew.
-        let expired = self.own.identity().is_expired(wall_ms());
+        let expired = self.own.identity().is_expired(self.own.now_ms());
         if !expired && now >= self.retry_at {
             if self.link.duplicate().is_none() {
                 return self.begin(now);

@@ -1,9 +1,9 @@
 //! A node's current certificate, key and roots, shared by all code that dials or accepts connections.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use skep_base::pki::{self, Identity, LinkSettings, NodeIdentity, PkiError, Trust};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::{CertificateReport, Hello};
 use skep_base::types::{Role, Timestamp};
 use skep_transport::client::TlsTarget;
@@ -19,8 +19,8 @@ pub use SharedIdentity as Own;
 #[derive(Debug)]
 struct Inner {
     identity: NodeIdentity,
-    /// The last few previous identities, oldest first. They are not on disk.
-    former: VecDeque<NodeIdentity>,
+    /// The managers' time and the moment at which it was learned, if it was ahead of this machine's clock.
+    managers_time: Option<(u64, Instant)>,
     roots: String,
     roots_end_ms: u64,
     /// The socket loop's TLS settings, updated whenever the identity or the roots change.
@@ -30,24 +30,18 @@ struct Inner {
 }
 
 impl Inner {
-    /// The identity to present. A certificate issued while the clocks were ahead is refused after they are corrected,
-    /// even for its own renewal. The node then presents a previous certificate that is valid.
-    fn to_show(&self, now_ms: u64) -> &NodeIdentity {
-        let current = self.identity.identity();
-        let stands_in = |former: &&NodeIdentity| {
-            let former = former.identity();
-            former.role == current.role && former.not_before_ms <= now_ms && !former.is_expired(now_ms)
-        };
-        if now_ms >= current.not_before_ms {
-            return &self.identity;
-        }
-        self.former.iter().rfind(stands_in).unwrap_or(&self.identity)
+    /// Returns the later of `wall_ms` and the managers' time. The latter counts on by the monotonic clock, so it stays
+    /// right when this machine's clock is set.
+    fn now_ms(&self, wall_ms: u64) -> u64 {
+        let Some((then_ms, at)) = self.managers_time else { return wall_ms };
+        let passed_ms = u64::try_from(monotonic().since(at).as_millis()).unwrap_or(u64::MAX);
+        wall_ms.max(then_ms.saturating_add(passed_ms))
+    }
+
+    fn set_managers_time(&mut self, time_ms: u64) {
+        self.managers_time = (time_ms > wall_ms()).then(|| (time_ms, monotonic()));
     }
 }
-
-/// How many previous identities are kept, for use while the current certificate is not yet valid. Each forward jump of
-/// the clock can cause a renewal that yields such a certificate.
-const MAX_FORMER: usize = 3;
 
 fn end_of(roots: &str) -> u64 {
     // Unreadable roots are reported elsewhere.
@@ -60,7 +54,7 @@ impl SharedIdentity {
         let roots_end_ms = end_of(&roots);
         let inner = Inner {
             identity,
-            former: VecDeque::new(),
+            managers_time: None,
             roots,
             roots_end_ms,
             credentials: None,
@@ -73,6 +67,19 @@ impl SharedIdentity {
     /// The identity in the current certificate.
     pub fn identity(&self) -> Identity {
         *self.lock().identity.identity()
+    }
+
+    /// The time by which the node judges its certificate, in milliseconds since 1970: that of the managers, if this
+    /// machine's clock is behind theirs. By its own clock such a node would renew too late, and then without end.
+    #[doc(hidden)]
+    pub fn now_ms(&self) -> u64 {
+        self.lock().now_ms(wall_ms())
+    }
+
+    /// Notes what the managers' clocks say now.
+    #[doc(hidden)]
+    pub fn set_managers_time(&self, time_ms: u64) {
+        self.lock().set_managers_time(time_ms);
     }
 
     /// The current certificate chain and key.
@@ -114,10 +121,9 @@ impl SharedIdentity {
     /// When the certificate or the roots cannot be used.
     pub fn target(&self, addr: &str, now_ms: u64, hello: impl FnOnce() -> Hello) -> Result<TlsTarget, PkiError> {
         let inner = self.lock();
-        let shown = inner.to_show(now_ms);
-        let config = pki::client_config(Some(shown), Trust::Roots(inner.roots.clone()))?;
-        let identity = shown.identity();
-        let greets = identity.role == Role::Manager && !identity.is_expired(now_ms);
+        let config = pki::client_config(Some(&inner.identity), Trust::Roots(inner.roots.clone()))?;
+        let identity = inner.identity.identity();
+        let greets = identity.role == Role::Manager && !identity.is_expired(inner.now_ms(now_ms));
         drop(inner);
         let hello = greets.then(hello);
         Ok(TlsTarget { addr: addr.to_owned(), server_name: pki::manager_name(), config, expected: None, hello })
@@ -133,11 +139,9 @@ impl SharedIdentity {
         if let Some(credentials) = &inner.credentials {
             credentials.replace(settings);
         }
-        let former = std::mem::replace(&mut inner.identity, identity);
-        inner.former.push_back(former);
-        if inner.former.len() > MAX_FORMER {
-            inner.former.pop_front();
-        }
+        // The certificate has just been signed, so the managers' time is not before its start.
+        inner.set_managers_time(identity.identity().not_before_ms);
+        inner.identity = identity;
         Ok(())
     }
 
@@ -192,28 +196,30 @@ mod tests {
     use skep_base::types::{ClusterId, NodeId};
 
     const DAY_MS: u64 = 86_400_000;
-    const NOW_MS: u64 = 20_000 * DAY_MS;
 
     #[test]
-    fn a_certificate_from_a_clock_that_was_ahead_gives_way_to_a_former_one() {
+    fn a_node_whose_clock_is_behind_judges_its_certificate_by_the_managers_time() {
+        let start_ms = wall_ms();
         let entropy = &mut SeededEntropy::new(5);
-        let root = RootCa::generate(NOW_MS, entropy).unwrap();
+        let root = RootCa::generate(start_ms, entropy).unwrap();
         let mut issue = |day: u64| {
             let key = pki::generate_key(entropy);
             let life = Duration::from_millis(90 * DAY_MS);
             let request = pki::signing_request(&key).unwrap();
-            let signed_ms = NOW_MS + day * DAY_MS;
+            let signed_ms = start_ms + day * DAY_MS;
             let chain = root.sign_request(&request, NodeId(9), Role::Worker, ClusterId(1), signed_ms, life, entropy);
             NodeIdentity::new(&chain.unwrap(), key).unwrap()
         };
-        let issued = [issue(0), issue(70), issue(400)];
-        let own = SharedIdentity::new(issued[0].clone(), root.certificate_pem().to_owned());
-        for next in &issued[1..] {
-            own.renew(next.clone()).unwrap();
-        }
-        // On day 200 none of the certificates is valid.
-        for (day, expected) in [(400, 2), (200, 2), (80, 1), (1, 0)] {
-            assert_eq!(own.lock().to_show(NOW_MS + day * DAY_MS).identity(), issued[expected].identity(), "{day}");
-        }
+        let own = SharedIdentity::new(issue(0), root.certificate_pem().to_owned());
+        let day = || (own.now_ms() + DAY_MS / 2 - start_ms) / DAY_MS;
+        assert_eq!(day(), 0);
+        own.set_managers_time(start_ms + 75 * DAY_MS);
+        assert_eq!(day(), 75);
+        // A new certificate does not seem to be from the future, even before a manager has told the time.
+        own.renew(issue(400)).unwrap();
+        assert_eq!(day(), 399);
+        // The managers' clocks were ahead, and have been corrected.
+        own.set_managers_time(start_ms - DAY_MS);
+        assert_eq!(day(), 0);
     }
 }

@@ -186,7 +186,7 @@ impl<S: Swarm> Runner<S> {
     fn handle(&mut self, event: Event) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
-            for effect in self.machine.step(monotonic(), wall_ms(), event) {
+            for effect in self.machine.step(monotonic(), self.agent.own.now_ms(), event) {
                 if self.agent.swarm.is_stopping() {
                     return;
                 }

@@ -16,7 +16,7 @@ use rustls::{
 };
 
 use super::ca::check_authority;
-use super::identity::{Identity, NodeIdentity, identity_of, is_signed_by, issuer_of};
+use super::identity::{Identity, NodeIdentity, identity_of, is_signed_by, issuer_of, parse};
 use super::{PkiError, pem};
 use crate::sys::time::wall_ms;
 use crate::types::{ClusterId, NodeId, Role};
@@ -318,6 +318,7 @@ impl ClientCertVerifier for ClientVerifier {
             // The handshake proves that the client holds the key. The store says whose key it is.
             return Ok(ClientCertVerified::assertion());
         }
+        let now = not_before_start(end_entity, intermediates, now);
         let verified = self.inner.verify_client_cert(end_entity, intermediates, now);
         let verified = match verified {
             Err(error) if is_expiry(&error) => match last_second(end_entity, now) {
@@ -347,6 +348,21 @@ fn check_length(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Res
 pub(super) const MAX_INTERMEDIATES: usize = 3;
 const MAX_CHAIN_BYTES: usize = 16 << 10;
 
+/// Returns `now`, or the latest start date in the chain if that is later. Verifying at that time ignores the start dates.
+///
+/// The clock of a machine without a battery can be months behind, and would refuse every certificate that was renewed
+/// meanwhile. A start date protects nothing here, because the swarm signs no certificate for later use.
+pub(super) fn not_before_start(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime) -> UnixTime {
+    let mut seconds = now.as_secs();
+    for der in others.iter().chain([leaf]) {
+        // The verifier refuses a certificate that it cannot read.
+        if let Ok(certificate) = parse(der) {
+            seconds = seconds.max(u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or(0));
+        }
+    }
+    UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds))
+}
+
 /// The last valid second of an expired leaf; `None` if the leaf has not expired. rustls reports expiry before it checks
 /// signatures, so the caller must verify the chain again at this time.
 fn last_second(leaf: &CertificateDer<'_>, now: UnixTime) -> Option<UnixTime> {
@@ -375,6 +391,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         check_length(end_entity, intermediates)?;
+        let now = not_before_start(end_entity, intermediates, now);
         let verify = |now| self.inner.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         let verified = match verify(now) {
             Err(error) if self.admits_expired && is_expiry(&error) => match last_second(end_entity, now) {

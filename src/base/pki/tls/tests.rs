@@ -182,20 +182,16 @@ fn during_a_rotation_two_roots_are_trusted() {
 }
 
 #[test]
-fn a_certificate_from_the_future_is_refused_with_a_hint_about_clocks() {
+fn a_node_whose_clock_is_behind_takes_the_certificates_that_were_signed_since() {
     let root = root(1);
-    let days = 3 * 86_400_000;
-    let now = manager(&root, NODE, NOW_MS);
-    let future = manager(&root, OTHER_NODE, NOW_MS + days);
-    let [_, seen_by_server] = meet(Some(&future), &now, &root, manager_name(), NOW_MS);
-    check_refusal(
-        &seen_by_server,
-        "not valid before 2026-01-03T00:00:00.000Z, and this machine's clock says 2026-01-01",
-    );
-    let [seen_by_client, seen_by_server] = meet(Some(&now), &future, &root, manager_name(), NOW_MS);
-    check_refusal(&seen_by_client, "not valid before");
-    check_refusal(&seen_by_server, "expired or not yet valid");
-    assert!(explain(&seen_by_client.unwrap_err()).1.contains("clocks"));
+    let old = manager(&root, NODE, NOW_MS);
+    let renewed = manager(&root, OTHER_NODE, NOW_MS + 75 * 86_400_000);
+    let both = [Ok(Class::Valid(*old.identity())), Ok(Class::Valid(*renewed.identity()))];
+    for now_ms in [NOW_MS, 0] {
+        assert_eq!(meet(Some(&renewed), &old, &root, manager_name(), now_ms), both);
+        let [seen_by_client, seen_by_server] = meet(Some(&old), &renewed, &root, manager_name(), now_ms);
+        assert_eq!([seen_by_server, seen_by_client], both);
+    }
 }
 
 #[test]
@@ -210,7 +206,7 @@ fn an_expired_server_is_refused() {
 }
 
 #[test]
-fn a_peer_takes_an_expired_server_and_none_that_is_another_of_another_root_or_not_valid_yet() {
+fn a_peer_takes_an_expired_server_and_none_that_is_another_or_of_another_root() {
     let root = root(1);
     let later_ms = NOW_MS + 7_200_000;
     let dialer = manager(&root, NODE, NOW_MS);
@@ -227,8 +223,8 @@ fn a_peer_takes_an_expired_server_and_none_that_is_another_of_another_root_or_no
     let other = super::tests::root(2);
     let foreign = manager(&other, OTHER_NODE, NOW_MS);
     check_refusal(&meet(&foreign, &other, OTHER_NODE, later_ms), "another swarm");
-    let future = manager(&root, OTHER_NODE, NOW_MS + 3 * 86_400_000);
-    check_refusal(&meet(&future, &root, OTHER_NODE, NOW_MS), "not valid before");
+    let foreign = manager(&other, OTHER_NODE, NOW_MS + 3 * 86_400_000);
+    check_refusal(&meet(&foreign, &other, OTHER_NODE, NOW_MS), "another swarm");
 }
 
 #[test]

@@ -192,7 +192,8 @@ pub(super) fn certificate(facts: &Facts) -> Vec<Found> {
         );
     }
     if facts.now_ms < identity.not_before_ms {
-        return fail("the node's certificate is not valid yet", "set this machine's clock: `timedatectl status`");
+        let said = "this machine's clock is earlier than the start of the node's certificate";
+        return warn(said, "set the clock: `timedatectl status`");
     }
     let left = identity.not_after_ms - facts.now_ms;
     let said = format!("the node's certificate is valid for another {}", short_duration(left));

@@ -534,7 +534,7 @@ fn certificates_end() {
     check(ends(5 * DAY_MS as i64), "certificate", Severity::Warn, &["another 5d"]);
     check(ends(-(3 * HOUR_MS as i64)), "certificate", Severity::Fail, &["expired 3h ago", "`date -u`"]);
     let early = |facts: &mut Facts| facts.now_ms = NOW - 2 * DAY_MS;
-    check(early, "certificate", Severity::Fail, &["not valid yet"]);
+    check(early, "certificate", Severity::Warn, &["clock is earlier"]);
 }
 
 #[test]

@@ -125,8 +125,8 @@ fn certificates_are_signed_at_the_time_that_most_managers_agree_on() {
     check(&[-2 * DAY_MS], 0);
     check(&[-2 * DAY_MS, -2 * DAY_MS - 5], -2 * DAY_MS);
     check(&[-2 * DAY_MS, 7], 0);
-    // A forward correction is capped, so that the certificate is already valid by the signer's own slow clock.
-    check(&[DAY_MS, 2 * DAY_MS, 3 * DAY_MS], 23 * 3_600_000);
+    check(&[DAY_MS, 2 * DAY_MS, 3 * DAY_MS], DAY_MS);
+    check(&[100 * DAY_MS, 100 * DAY_MS], 100 * DAY_MS);
     check(&[60_000, 61_000], 0);
 }
 

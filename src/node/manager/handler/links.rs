@@ -3,6 +3,7 @@
 use super::*;
 use skep_manager::backup::standby;
 use skep_manager::roles::level;
+use skep_transport::access::EXPIRED_HINT;
 
 /// How long this node must be leaderless before it stops because of a rejection by a manager whose node id is unknown,
 /// such as one from `--peer`.
@@ -77,6 +78,9 @@ impl NodeHandler {
                 self.stop.stop(stopped);
             }
             None => {
+                if status.hint == EXPIRED_HINT {
+                    self.accept_expiry();
+                }
                 let now = monotonic();
                 let told = format!("{by} rejected this node: {status}{}", in_brackets(&status.hint));
                 let known = self.refusals.insert(peer, (now, told.clone()));
@@ -85,6 +89,25 @@ impl NodeHandler {
                     warn!("{told}");
                 }
             }
+        }
+    }
+
+    /// Believes a peer that this manager's certificate has expired, so that the agent renews it. A manager whose clock is
+    /// behind gets no link over which it could learn the time. With a leader, the peer's own clock is the wrong one.
+    fn accept_expiry(&self) {
+        let identity = self.own.identity();
+        if self.leadership.leader.is_none() && !identity.is_expired(self.own.now_ms()) {
+            self.own.set_managers_time(identity.not_after_ms.saturating_add(1000));
+        }
+    }
+
+    /// Lets this manager judge its certificate by the median clock of the others, who are the ones that check it.
+    fn follow_peers_clocks(&self) {
+        let measured = self.links.values().filter(|link| link.alive && link.rtt_us > 0);
+        let mut offsets: Vec<i64> = measured.map(|link| link.clock_offset_ms).collect();
+        offsets.sort_unstable();
+        if let Some(offset_ms) = offsets.get(offsets.len().saturating_sub(1) / 2) {
+            self.own.set_managers_time(wall_ms().saturating_add_signed(*offset_ms));
         }
     }
 
@@ -164,6 +187,7 @@ impl NodeHandler {
             link.sync_us = ping.sync_us;
             link.disk_low = ping.disk != DiskLevel::Ok;
         }
+        self.follow_peers_clocks();
         let mark = ping.mark.map_or((Index(0), 0), |(index, sum)| (Index(index), sum));
         self.raft.link(raft::Event::Measured { node: peer, rtt_us, sync_us: ping.sync_us, mark });
         if self.low_disks.get(&peer).copied().unwrap_or_default() != ping.disk {

@@ -334,7 +334,7 @@ impl NodeHandler {
     fn context(&self) -> Context {
         let certificate = self.own.report();
         let raft = self.report();
-        let of_certificate = control::certificate_warnings(&certificate, raft.leader.is_some(), wall_ms());
+        let of_certificate = control::certificate_warnings(&certificate, raft.leader.is_some(), self.own.now_ms());
         let of_root = control::root_warning(self.own.roots_end_ms(), wall_ms());
         let now = monotonic();
         let lately = self.refusals.values().filter(|(at, _)| now.since(*at) < REFUSAL_TTL);
