@@ -7,6 +7,7 @@ use crate::settings;
 use skep_base::sys::backoff::Backoff;
 use skep_base::types::labels::UP;
 use skep_base::types::object::{RestartCondition, ServiceMode, TaskState};
+use skep_base::types::workload::restart::{self, QUICK_CRASH_MS};
 
 /// Why a slot gets no other task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,9 +76,16 @@ pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
     let is_lost = last.task.was_lost_with_node() || is_node_away && !ended_by_itself(last);
     let started_ms = last.task.meta.created_at.0.saturating_add(delay_ms);
     let has_ended = last.task.status.state.is_terminal() && !is_lost;
-    let was_quick = has_ended && ended_ms(view, last).saturating_sub(started_ms) < QUICK_MS;
+    let policy = settings::restart_policy(&view.service.spec);
+    let life_ms = ended_ms(view, last).saturating_sub(started_ms);
+    let was_quick = if restart::has_growing_delay(&policy) && ended_by_itself(last) {
+        // A program that exits with 0 may be meant to run every few seconds.
+        last.task.status.state != TaskState::Complete && life_ms < QUICK_CRASH_MS
+    } else {
+        has_ended && life_ms < QUICK_MS
+    };
     let quick_failures = if was_quick { restarts.quick_failures + 1 } else { 0 };
-    let policy_delay_ms = if ended_by_itself(last) { settings::restart_policy(&view.service.spec).delay_ms } else { 0 };
+    let policy_delay_ms = if ended_by_itself(last) { restart::delay_ms(&policy, quick_failures) } else { 0 };
     let step_ms = view.clock.step_since_creation_ms(last.task);
     let times_ms = restarts.times_ms.iter().map(|at_ms| at_ms.saturating_add_signed(step_ms)).collect();
     // A replacement that is under way goes on. Its deadline begins again only if the time was lost with a node.

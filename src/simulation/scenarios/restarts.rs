@@ -82,3 +82,28 @@ fn a_crash_loop_without_a_delay_slows_down_and_keeps_a_bounded_history() {
     world.run_watching(120_000, |world| assert!(world.tasks("a").len() <= 6 && world.nodes[0].processes.len() <= 6));
     assert!((20..40).contains(&attempts(&world)), "{}", attempts(&world));
 }
+
+#[test]
+fn the_default_delay_grows_to_a_minute_after_ten_quick_crashes() {
+    let slow_crash = Program::Exit { after_ms: 3000, code: 1 };
+    for (program, delay_ms, max_attempts, longest_s) in [
+        (slow_crash, 5000, 0, 60),
+        (Program::Missing, 5000, 0, 60),
+        (slow_crash, 6000, 0, 6),
+        (slow_crash, 5000, 100, 5),
+        (Program::Exit { after_ms: 100, code: 0 }, 5000, 0, 5),
+        (Program::Exit { after_ms: 15_000, code: 1 }, 5000, 0, 5),
+    ] {
+        let mut world = World::new(1, 1);
+        world.create(&Spec::replicated("a", 1).runs(program).restart(RestartCondition::Any, delay_ms, max_attempts));
+        let mut delays_s = std::collections::BTreeMap::new();
+        world.run_watching(400_000, |world| {
+            for record in world.tasks("a").iter().map(Record::of) {
+                delays_s.entry(record.sequence).or_insert(record.delay_ms / 1000);
+            }
+        });
+        let expected = [1, 1, 2, 4, 8, 16, 32].map(|factor| (delay_ms / 1000 * factor).min(longest_s));
+        let seen: Vec<u64> = delays_s.range(9..16).map(|(_, delay_s)| *delay_s).collect();
+        assert_eq!(seen, expected, "{program:?} {delay_ms} {max_attempts}");
+    }
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use skep_base::sys::time::Instant;
 use skep_base::types::object::{RestartCondition, TaskState};
-use skep_base::types::workload::restart::Terms;
+use skep_base::types::workload::restart::{self, QUICK_CRASH_MS, Terms};
 
 /// The restarts in place of one task.
 #[derive(Debug, Default)]
@@ -17,6 +17,10 @@ pub struct Attempts {
     known_since: Option<Instant>,
     /// How many of `count` an earlier daemon has made.
     inherited: u64,
+    /// How many runs in a row have crashed soon after their start.
+    quick_crashes: u64,
+    /// When the present run was allowed to start. `None` during the first run.
+    started_at: Option<Instant>,
 }
 
 impl Attempts {
@@ -42,18 +46,27 @@ impl Attempts {
             RestartCondition::Any => true,
         };
         let is_used_up = policy.max_attempts > 0 && self.used(terms, ended_at) >= policy.max_attempts;
-        let delay = Duration::from_millis(policy.delay_ms).clamp(SHORTEST_DELAY, LONGEST_DELAY);
+        let delay_ms = restart::delay_ms(&policy, self.quick_crashes_after(state, ended_at));
+        let delay = Duration::from_millis(delay_ms).clamp(SHORTEST_DELAY, LONGEST_DELAY);
         (is_allowed && !is_used_up).then(|| ended_at + delay)
     }
 
-    /// Counts the restart after a run that ended at this time.
-    pub fn note(&mut self, terms: &Terms, ended_at: Instant) {
+    /// Counts the restart after a run that ended in `state` at this time.
+    pub fn note(&mut self, terms: &Terms, state: TaskState, ended_at: Instant) {
+        let started_at = self.next(terms, state, ended_at);
+        self.quick_crashes = self.quick_crashes_after(state, ended_at);
+        self.started_at = started_at;
         let window = Duration::from_millis(terms.policy.window_ms);
         self.count += 1;
         self.times.retain(|at| ended_at.since(*at) < window);
         if terms.policy.max_attempts > 0 && !window.is_zero() {
             self.times.push(ended_at);
         }
+    }
+
+    fn quick_crashes_after(&self, state: TaskState, ended_at: Instant) -> u64 {
+        let was_quick = self.started_at.is_some_and(|at| ended_at.since(at) < Duration::from_millis(QUICK_CRASH_MS));
+        if was_quick && state != TaskState::Complete { self.quick_crashes + 1 } else { 0 }
     }
 
     fn used(&self, terms: &Terms, now: Instant) -> u64 {
@@ -94,7 +107,7 @@ mod tests {
         let mut restarted = Vec::new();
         for &seconds in crashes_s {
             if attempts.next(&terms, TaskState::Failed, at(seconds)).is_some() {
-                attempts.note(&terms, at(seconds));
+                attempts.note(&terms, TaskState::Failed, at(seconds));
                 restarted.push(seconds);
             }
         }
@@ -124,5 +137,21 @@ mod tests {
         assert_eq!(check(RestartCondition::OnFailure, 0, TaskState::Complete), None);
         assert_eq!(check(RestartCondition::None, 0, TaskState::Failed), None);
         assert!(check(RestartCondition::Any, u64::MAX, TaskState::Failed) > Some(at(1_000_000)));
+    }
+
+    #[test]
+    fn the_default_delay_grows_with_quick_crashes_until_a_run_lasts() {
+        let mut terms = terms(0, 0, 0);
+        terms.policy.delay_ms = 5000;
+        let mut attempts = Attempts::default();
+        let mut started_at = at(0);
+        let mut delay_after = |life_s| {
+            let ended_at = started_at + Duration::from_secs(life_s);
+            started_at = attempts.next(&terms, TaskState::Failed, ended_at).unwrap();
+            attempts.note(&terms, TaskState::Failed, ended_at);
+            started_at.since(ended_at).as_secs()
+        };
+        assert_eq!([3; 11].map(&mut delay_after), [5; 11]);
+        assert_eq!([3, 3, 3, 3, 3, 30, 3].map(delay_after), [10, 20, 40, 60, 60, 5, 5]);
     }
 }

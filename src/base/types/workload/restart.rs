@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::sys::backoff::Backoff;
 use crate::types::object::{RestartPolicy, Task};
 
 /// Allows a node to restart one task. The node keeps the task's secrets and configs for as long as it has the grant.
@@ -25,6 +26,28 @@ pub struct Terms {
     /// The restarts in place that the node has reported. A new daemon counts on from there.
     pub restarts: u64,
 }
+
+/// Whether the policy's delay grows in a crash loop. Whoever has chosen another delay, or a limit, gets exactly that.
+pub const fn has_growing_delay(policy: &RestartPolicy) -> bool {
+    policy.delay_ms == DEFAULT_DELAY_MS && policy.max_attempts == 0
+}
+
+/// Returns the delay of a restart after so many quick crashes in a row.
+///
+/// Each restart writes to the disks of all managers and of its node. One in every 5 s comes to gigabytes a day, which wears
+/// out an SD card.
+pub fn delay_ms(policy: &RestartPolicy, quick_crashes: u64) -> u64 {
+    if !has_growing_delay(policy) {
+        return policy.delay_ms;
+    }
+    Backoff::new(DEFAULT_DELAY_MS, LONGEST_GROWN_DELAY_MS).doubled(quick_crashes.saturating_sub(CRASHES_BEFORE_GROWTH))
+}
+
+/// A crash is quick if it comes within this time of the start. A small machine needs seconds to start a container.
+pub const QUICK_CRASH_MS: u64 = 10_000;
+const CRASHES_BEFORE_GROWTH: u64 = 10;
+const DEFAULT_DELAY_MS: u64 = 5000;
+const LONGEST_GROWN_DELAY_MS: u64 = 60_000;
 
 /// The feature level of a node that understands a grant.
 pub const LEVEL: u32 = 6;

@@ -279,8 +279,8 @@ impl Machine {
         let restarts = entry.restarts.as_mut()?;
         let crash = restarts.crash.take()?;
         let launch = launch?;
-        restarts.attempts.note(&restarts.grant.as_ref()?.1, crash.at?);
         let end = entry.status.as_ref()?;
+        restarts.attempts.note(&restarts.grant.as_ref()?.1, end.state, crash.at?);
         let why = if end.error.is_empty() { "exited with code 0" } else { &end.error };
         let run = Run {
             restart: Restart { ended_at: end.timestamp, ports: crash.ports },
