@@ -5,13 +5,14 @@
 use super::*;
 use skep_base::types::labels::STOPPED;
 use skep_base::types::log::Command;
-use skep_base::types::object::{Object, Service, ServiceMode};
+use skep_base::types::object::{Object, Service, ServiceMode, Task};
 use skep_base::types::record::StoredRecord;
-use skep_base::types::workload::change::TaskChange;
+use skep_base::types::workload::change::{TaskChange, TaskEdit};
+use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::volumes::Claim;
-use skep_base::types::{Kind, Operation};
+use skep_base::types::{Kind, Operation, Timestamp};
 
 impl Machine {
     pub(super) fn on_disk_space(&mut self, space: DiskSpace) {
@@ -58,8 +59,8 @@ impl Machine {
     }
 
     /// Returns whether a low disk takes the command. A controller writes its steps for all services in one change, so
-    /// those that carry out a stop cannot be told from the rest. They get an allowance after each stop. Without that
-    /// limit a crash loop would use up the reserve.
+    /// those that carry out a stop cannot be told from the rest. They get an allowance after each stop, and after
+    /// the boot of a node. Without that limit a crash loop would use up the reserve.
     fn admit_on_low_disk(&mut self, command: &[u8]) -> bool {
         match purpose(command) {
             Purpose::Removes => {}
@@ -158,7 +159,7 @@ pub(super) fn is_healthy(peer: &Peer, lag: u64) -> bool {
 enum Purpose {
     /// It only removes objects, or says how tasks are.
     Removes,
-    /// It removes, stops or restarts a service.
+    /// It removes, stops or restarts a service, or says that a boot has ended tasks.
     StopsTasks,
     /// The stop of a task may need it: it is a controller's step, or the report of an entry node.
     FollowsUp,
@@ -167,7 +168,11 @@ enum Purpose {
 
 fn purpose(command: &[u8]) -> Purpose {
     if let Ok(change) = envelope::decode_v2::<TaskChange>(command) {
-        return if change.only_winds_down() { Purpose::Removes } else { Purpose::FollowsUp };
+        if !change.only_winds_down() {
+            return Purpose::FollowsUp;
+        }
+        let follows_boot = change.tasks.iter().any(|task| reports_boot(&task.edit));
+        return if follows_boot { Purpose::StopsTasks } else { Purpose::Removes };
     }
     let Ok(Command::Change(change)) = crate::apply::decode(command) else { return Purpose::Other };
     for operation in &change.operations {
@@ -181,6 +186,12 @@ fn purpose(command: &[u8]) -> Purpose {
         }
     }
     if only_removes(&change.operations) { Purpose::Removes } else { Purpose::Other }
+}
+
+/// Whether the edit says that a task has ended with its node. A power cut may also have cost the node its record of the task.
+fn reports_boot(edit: &TaskEdit) -> bool {
+    let cause = edit.clone().applied_to(&Task::default(), Timestamp(0)).and_then(|task| task.cause());
+    matches!(cause, Some(TaskCause::Reboot | TaskCause::NodeShutdown | TaskCause::Unobserved))
 }
 
 fn stops_tasks(service: &Service) -> bool {
@@ -211,13 +222,15 @@ fn only_removes(operations: &[Operation]) -> bool {
 }
 
 /// It is enough to replace some hundred tasks, and a small part of a log segment.
-const ALLOWANCE_BYTES: usize = 1 << 20;
+pub(super) const ALLOWANCE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skep_base::types::object::Config;
-    use skep_base::types::{Change, ChangeId, Expect, Kind, ObjectId, Revision, Timestamp};
+    use skep_base::types::object::{Config, TaskState, TaskStatus};
+    use skep_base::types::workload::change::TaskOperation;
+    use skep_base::types::workload::legacy::sentences;
+    use skep_base::types::{Change, ChangeId, Expect, Kind, ObjectId, Revision};
 
     /// The only voter of a group, its log empty after a snapshot at index 1.
     struct SoleVoter {
@@ -323,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_low_disk_takes_a_stop_or_a_restart_and_then_a_limited_number_of_steps() {
+    fn a_low_disk_takes_a_stop_a_restart_or_a_boot_and_then_a_limited_number_of_steps() {
         let update = |edit: fn(&mut Service)| {
             let mut service = Service::default();
             service.spec.mode = ServiceMode::Replicated { replicas: 1 };
@@ -334,10 +347,24 @@ mod tests {
         let operations = vec![Operation::Create(Config::default().into()); 100];
         let change = Change { id: ChangeId(1), after: Revision(0), time: Timestamp(1), term: None, operations };
         let step = envelope::encode_v2(&TaskChange { change, tasks: Vec::new() });
+        let report = |error: String| {
+            let edit =
+                TaskEdit::SetStatus(TaskStatus { state: TaskState::Failed, error, ..TaskStatus::default() }.into());
+            let operations = Vec::new();
+            let change = Change { id: ChangeId(1), after: Revision(0), time: Timestamp(1), term: None, operations };
+            let tasks = vec![TaskOperation { task: ObjectId(1), edit }];
+            Bytes::from(envelope::encode_v2(&TaskChange { change, tasks }))
+        };
         let growth = update(|service| service.spec.mode = ServiceMode::Replicated { replicas: 2 });
         let mut alone = SoleVoter::new();
         alone.disk(DiskLevel::Low);
+        // This manager has just started.
+        for _ in 0..ALLOWANCE_BYTES.div_ceil(step.len()) {
+            assert!(alone.machine.no_room(&step).is_none());
+        }
+        assert!(alone.machine.no_room(&report("non-zero exit (1)".to_owned())).is_none());
         for stop in [
+            report(sentences::ended_by_reboot().error),
             update(|service| service.spec.mode = ServiceMode::Replicated { replicas: 0 }),
             update(|service| service.spec.task.force_update = 1),
             update(|service| service.spec.annotations.labels = [(STOPPED.key.to_owned(), "true".to_owned())].into()),

@@ -239,7 +239,7 @@ pub struct Machine {
     /// When a stalled disk last made this leader try to hand over.
     handed_over_at: Option<Instant>,
     stopping: bool,
-    /// The bytes that controllers may still write on a low disk, to carry out a command that makes room.
+    /// The bytes that controllers may still write on a low disk, to carry out a stop or to replace tasks after a boot.
     low_disk_allowance: usize,
     /// A peer's disk is full.
     some_disk_full: bool,
@@ -388,7 +388,8 @@ impl Machine {
             retiring: None,
             low_disk_floor: None,
             low_disk_tail: None,
-            low_disk_allowance: 0,
+            // The machine may have booted, and its tasks may have been reported lost before that.
+            low_disk_allowance: disk::ALLOWANCE_BYTES,
             effects: Effects::default(),
         };
         machine.effects.peers = Some(machine.replicated.members.clone());
