@@ -9,7 +9,7 @@ use std::path::Path;
 use super::mounted::Mounted;
 use super::shim::{await_lines, await_state, create};
 use super::swarm::{Swarm, eventually};
-use super::workloads::{Cluster, is_alive, pids, signal};
+use super::workloads::{Cluster, is_alive, pids, run_on, signal};
 use super::writers::Writers;
 
 /// Three segments, the reserve, and some.
@@ -181,4 +181,43 @@ fn a_worker_on_a_full_disk_restarts_keeps_its_tasks_and_their_exit_codes_and_rej
     assert!(is_alive(kept[0]));
     cluster.run("service rm kept").ok();
     eventually("the task has ended", || (!is_alive(kept[0])).then_some(()));
+}
+
+#[test]
+fn a_low_disk_lets_a_task_be_replaced_that_has_ended_with_its_node_and_lost_its_record() {
+    if !super::needs::condition(rustix::process::geteuid().is_root(), "root") {
+        return;
+    }
+    let mut swarm = Swarm::empty();
+    let dir = swarm.path().join("m1");
+    let mount = format!("mount -t tmpfs -o mode=0700,size={DISK_MIB}m small \"$0\"");
+    let disk = SmallDisk(Mounted::at(&dir, false, &mount, &[&dir]).unwrap());
+    // The node stops its shim inside the namespace if it finds `shim` outside.
+    std::fs::create_dir(dir.join("shim")).unwrap();
+    swarm.join(|manager| disk.0.carry(manager));
+    let node = &mut swarm.managers[0];
+    run_on(node, "service create -q --name web host sleep 1000").ok();
+    let first = node.json(&["service", "ps", "web"])[0].clone();
+
+    disk.fill();
+    // A task needs a little room of its own.
+    let filler = File::options().write(true).open(disk.0.outside("filler")).unwrap();
+    filler.set_len(filler.metadata().unwrap().len() - (1 << 20)).unwrap();
+    eventually("the disk is low", || node.log_since(0).contains("is almost full").then_some(()));
+
+    // The daemon lives on, because its start would free a segment of the log.
+    std::fs::write(disk.0.outside(&format!("shim/tasks/{}/record", first["id"].as_str().unwrap())), "").unwrap();
+    let shim = std::fs::read_to_string(disk.0.outside("shim/lock")).unwrap().trim().parse().unwrap();
+    for pid in [shim, first["pid"].as_u64().unwrap()] {
+        signal(pid, rustix::process::Signal::KILL);
+    }
+    let tasks = eventually("another task runs", || {
+        let tasks = run_on(node, "--stale --json service ps web").json().as_array().unwrap().clone();
+        tasks.iter().any(|task| task["state"] == "running" && task["id"] != first["id"]).then_some(tasks)
+    });
+    let lost = tasks.iter().find(|task| task["id"] == first["id"]).unwrap();
+    assert_eq!(lost["error"], "ended when the node was restarted");
+    run_on(node, "service scale web=2 -d --timeout 200ms").refused_with_hint(4, &["the leader's disk is almost full"]);
+    node.kill();
+    node.stop_tasks();
 }

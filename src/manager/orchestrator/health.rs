@@ -198,7 +198,7 @@ impl Survey<'_> {
         }
         let earlier: Vec<_> = slot.entries.iter().filter(|it| it.record.sequence < newest.record.sequence).collect();
         let last = earlier.last();
-        if last.is_some_and(|it| !ended_by_itself(it)) {
+        if last.is_some_and(|it| !has_crashed(it)) {
             return None;
         }
         let cycle_ms = |entry: &Entry<'_>| self.entered_ms(entry.task).saturating_sub(clock.created_ms(entry.task));
@@ -206,7 +206,7 @@ impl Survey<'_> {
         let longest_ms = CRASH_LOOP_MS.saturating_add(start_period_ms(newest.task));
         let was_short = |entry: &Entry<'_>| {
             let never_served = entry.task.status.state == TaskState::Rejected || entry.task.job_iteration.is_some();
-            ended_by_itself(entry) && (never_served || life_ms(entry) < longest_ms)
+            has_crashed(entry) && (never_served || life_ms(entry) < longest_ms)
         };
         let series: Vec<_> = earlier.iter().rev().take_while(|it| was_short(it)).collect();
         let at_ms = last.map_or_else(|| clock.created_ms(newest.task), |it| self.entered_ms(it.task));
@@ -241,6 +241,11 @@ impl Survey<'_> {
 
 fn has_failed(entry: &Entry<'_>) -> bool {
     (ended_by_itself(entry) || entry.record.has_timed_out()) && entry.task.status.state != TaskState::Complete
+}
+
+/// An end that nobody saw is no sign of a crash. After a power cut, a node may have no record of its tasks at all.
+fn has_crashed(entry: &Entry<'_>) -> bool {
+    ended_by_itself(entry) && entry.task.cause() != Some(TaskCause::Unobserved)
 }
 
 /// Whether a long restart delay serves as the schedule of a program that exits with 0.

@@ -81,6 +81,17 @@ fn a_crash_loop_is_one_alert_at_any_pace() {
 }
 
 #[test]
+fn power_cuts_that_take_a_nodes_records_are_no_crash_loop() {
+    let mut world = swarm(1, &[Spec::replicated("a", 1)]);
+    for _ in 0..15 {
+        world.wipe(1);
+        check(&mut world, MINUTE, &[]);
+        let found = skep_manager::control::findings::read(&world.state(), world.wall_ms()).findings;
+        assert!(found.is_empty(), "{found:?}");
+    }
+}
+
+#[test]
 fn a_few_crashes_and_a_program_that_a_long_delay_paces_open_none() {
     let paced = Spec::replicated("paced", 1).runs(Program::Exit { after_ms: 100, code: 0 });
     let mut world = swarm(1, &[Spec::replicated("a", 1), paced.restart(RestartCondition::Any, 15 * MINUTE, 0)]);

@@ -204,9 +204,8 @@ impl Task {
     /// Takes over a task from its record.
     pub fn recover(id: ObjectId, token: Token, context: &mut Context) -> Self {
         let mut task = Self::new(id, token, context);
-        if let Some(record) = Record::load(&task.dir) {
-            task.record = record;
-        }
+        // A task has a record before it starts. Only a power cut loses that, so a missing record names no boot.
+        task.record = Record::load(&task.dir).unwrap_or_else(|| Record::new(Origin::default()));
         if task.record.status.state.is_terminal() {
             return task;
         }
