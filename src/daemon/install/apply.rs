@@ -48,6 +48,12 @@ pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
     for warning in &missing.warnings {
         warn(common.json, warning);
     }
+    if installation.before.is_new
+        && let Some(free_bytes) = requirements::free_bytes()
+        && let Some(warning) = requirements::small_disk_warning(&installation.flags, free_bytes)
+    {
+        warn(common.json, &warning);
+    }
     installation.add_packages(args, &missing.packages).map_err(attempted)?;
     let patience = if common.is_limited { common.timeout } else { READY_PATIENCE };
     let started = installation

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::packages::Package;
 use crate::setup::options::Flags;
+use skep_base::sys::files::{Disk as _, RealDisk};
 use skep_deploy::command::context::SYSTEM_DATA_DIR;
 use skep_worker::executor::choice::ContainerKind;
 use skep_worker::network::sandbox::passage;
@@ -46,6 +47,23 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
     let lacks_init = lacks_runtime && !machine.has("catatonit");
     missing.packages.extend(lacks_init.then_some(Package::Catatonit));
     missing
+}
+
+/// Returns a warning if a new swarm gets the default profile on a small disk. `free_bytes` is the room for its data directory.
+pub fn small_disk_warning(flags: &Flags, free_bytes: u64) -> Option<String> {
+    if flags.has("profile") || flags.has("join") || free_bytes >= SMALL_DISK_BYTES {
+        return None;
+    }
+    Some(format!(
+        "only {} MiB are free for {SYSTEM_DATA_DIR}, and the profile `sdcard` suits such a disk better; a swarm keeps its \
+         profile, so run `skep uninstall --purge` and `skep install --profile sdcard` before you deploy",
+        free_bytes >> 20
+    ))
+}
+
+/// Returns the free space of the disk that has the data directory, or will have it.
+pub fn free_bytes() -> Option<u64> {
+    Path::new(SYSTEM_DATA_DIR).ancestors().find_map(|dir| RealDisk.free_bytes(dir).ok())
 }
 
 /// Tries crun, if it is this machine's only runtime and the node will use it. Returns why the node needs runc too.
@@ -140,6 +158,8 @@ impl Machine<'_> {
     }
 }
 
+/// The log and the reserve of the default profile take up to a fifth of this, and images need room too.
+const SMALL_DISK_BYTES: u64 = 1 << 30;
 /// Where systemd has a service look for programs.
 const SERVICE_PATH: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 const SNAP: &str = "/snap/bin/docker";
@@ -205,5 +225,16 @@ mod tests {
     fn a_kernel_that_limits_containers_is_named() {
         assert!(check("", &["sys/fs/cgroup/cgroup.controllers:cpu pids"]).contains("cgroup_enable=memory"));
         assert!(check("", &["proc/self/uid_map:0 100000 65536"]).contains("user namespace"));
+    }
+
+    #[test]
+    fn a_small_disk_is_a_reason_for_sdcard_only_where_the_profile_is_open() {
+        let warning = |flags: &str, free_mib: u64| {
+            small_disk_warning(&Flags::of_run(shlex::split(flags).unwrap()).unwrap(), free_mib << 20)
+        };
+        assert!(
+            warning("", 64).unwrap().starts_with("only 64 MiB are free for /var/lib/skep, and the profile `sdcard`")
+        );
+        assert_eq!([warning("", 2000), warning("--profile wan", 64), warning("--join m", 64)], [None, None, None]);
     }
 }
