@@ -36,15 +36,19 @@ pub fn needs_tunnel(state: &State, task: &TaskSpec, has_ingress_port: bool) -> b
         || overlays.any(|network| network.spec.is_encrypted())
 }
 
+/// Whether the node lacks its address in the swarm, or connects from another one.
+pub fn is_behind_nat(node: &Node) -> bool {
+    let is_own = |ip: IpAddr| ip.is_loopback() || node.description.link_addresses().any(|it| it.addr() == ip);
+    host(node).parse().is_ok_and(|ip| !is_own(ip)) || node.description.address_check() == AddressCheck::Unconfirmed
+}
+
 /// `None` for a node without a key, and for one that waits for approval.
 pub fn peer(node: &Node) -> Option<Peer> {
     if node.spec.membership != MembershipState::Accepted {
         return None;
     }
     let end = node.description.tunnel_end()?;
-    let is_own = |ip: IpAddr| ip.is_loopback() || node.description.link_addresses().any(|it| it.addr() == ip);
-    let is_behind_nat =
-        host(node).parse().is_ok_and(|ip| !is_own(ip)) || node.description.address_check() == AddressCheck::Unconfirmed;
+    let is_behind_nat = is_behind_nat(node);
     Some(Peer { name: node.description.hostname.clone(), host: host(node).to_owned(), is_behind_nat, end })
 }
 

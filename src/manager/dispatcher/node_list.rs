@@ -1,5 +1,6 @@
 //! The list of the swarm's nodes, which the firewall of an installed node follows.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::constraint::host;
@@ -26,11 +27,14 @@ fn listed(node: &Node) -> Option<ListedNode> {
     }
     let description = &node.description;
     let task_ports = description.task_ports().unwrap_or(DEFAULT_TASK_PORTS);
+    // Nothing is known of a host name, or of a node that has not reported its links yet.
+    let can_compare = host(node).parse::<IpAddr>().is_ok() && description.link_addresses().next().is_some();
     Some(ListedNode {
         id: node.id,
         name: description.hostname.clone(),
         host: host(node).to_owned(),
         is_ready: node.status.state == NodeState::Ready,
+        is_behind_nat: can_compare && encryption::is_behind_nat(node),
         task_ports: encryption::carries_traffic(node).then_some(task_ports),
         runs_containers: description.executor(DOCKER_EXECUTOR) != ExecutorState::Missing,
         tunnel_port: description.tunnel_end().map_or(tunnel::DEFAULT_PORT, |end| end.port),
@@ -119,5 +123,20 @@ mod tests {
         }
         assert_eq!(check("", MembershipState::Accepted), None);
         assert_eq!(check("203.0.113.7", MembershipState::Pending), None);
+    }
+
+    #[test]
+    fn a_node_is_behind_nat_if_its_links_lack_its_address() {
+        let check = |address: &str, links: &[&str]| {
+            let mut node = Node::new(NodeId(1), skep_base::types::Role::Worker);
+            node.status.addr = address.to_owned();
+            node.spec.membership = MembershipState::Accepted;
+            let addresses = links.iter().map(|link| link.parse().unwrap()).collect();
+            node.description.update_facts(|facts| facts.link_addresses = addresses);
+            listed(&node).unwrap().is_behind_nat
+        };
+        assert!(check("203.0.113.7", &["192.168.1.5/24"]));
+        assert!(!check("192.168.1.5", &["192.168.1.5/24"]));
+        assert!(!check("203.0.113.7", &[]));
     }
 }

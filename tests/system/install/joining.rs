@@ -145,6 +145,28 @@ fn machines_with_only_ipv6_form_a_swarm_whose_containers_reach_each_other() {
 }
 
 #[test]
+#[ignore = "slow: it installs two machines"]
+fn a_worker_behind_nat_is_told_so_when_it_joins() {
+    let Some(lan) = Lan::start() else { return };
+    let [m, w] = ["m", "w"].map(|name| routed_machine(&lan, name));
+    let rules = format!(
+        "table ip router {{
+            chain postrouting {{
+                type nat hook postrouting priority srcnat
+                ip saddr {} masquerade
+            }}
+        }}\n",
+        w.address
+    );
+    lan.outside.sh_with_input("nft -f -", rules.as_bytes()).ok();
+    sh(&m, "skep install").ok();
+    w.write("token", sh(&m, "skep token show --role worker").ok());
+    let joined = sh(&w, &format!("skep install --join {} --token-file token", m.address));
+    says(&joined, 0, &["w is ready", "NAT seems to hide w", "--encrypt-traffic"]);
+    assert!(!joined.stderr.contains("found no fault"), "{joined:?}");
+}
+
+#[test]
 fn a_new_overlay_avoids_the_routes_of_a_node_and_doctor_names_an_overlap() {
     let Some(lan) = Lan::start() else { return };
     let m = lan.host("m");

@@ -34,6 +34,8 @@ pub struct ListedNode {
     /// The IP address or the host name at which the other nodes reach it, without a port and without brackets.
     pub host: String,
     pub is_ready: bool,
+    /// Whether `host` seems to be a router's address, or one that a router hides. The router may still forward to the node.
+    pub is_behind_nat: bool,
     /// `None` for a node that runs no tasks.
     pub task_ports: Option<RangeInclusive<u16>>,
     pub runs_containers: bool,

@@ -110,6 +110,9 @@ pub fn conclude(last: &Round, json: bool) -> Result<(), Failure> {
     if let Some((warning, remedy)) = last.whole.plain_public_traffic() {
         warn(json, &format!("{warning}; {remedy}"));
     }
+    if let Some(warning) = last.verdict.behind_nat() {
+        warn(json, &warning);
+    }
     if let Some(failure) = last.verdict.failure() {
         return Err(failure);
     }

@@ -21,6 +21,8 @@ pub struct Verdict {
     untested: Vec<String>,
     /// The names of the nodes that cannot say which datagrams have arrived.
     unconfirmed: BTreeSet<String>,
+    /// The names of the nodes behind NAT that no other node was seen to reach without the tunnel.
+    behind_nat: BTreeSet<String>,
     /// The number of paths that were tested. Each direction counts.
     paths: usize,
 }
@@ -59,6 +61,15 @@ impl Verdict {
             for probe in reports.get(&sender.id).into_iter().flat_map(|report| &report.probes) {
                 if let Some(target) = tested.get(probe.target) {
                     verdict.judge(sender, target, probe, reports, tested.is_encrypted);
+                }
+            }
+        }
+        if !tested.is_encrypted {
+            for node in tested.nodes.iter().filter(|node| node.is_behind_nat && reports.contains_key(&node.id)) {
+                // A worker tests only the paths that begin at itself, and those pass its router.
+                let was_probed = reports.values().flat_map(|it| &it.probes).any(|probe| probe.target == node.id);
+                if !was_probed || verdict.closed.contains_key(&node.id) {
+                    verdict.behind_nat.insert(node.name.clone());
                 }
             }
         }
@@ -163,8 +174,23 @@ impl Verdict {
         })
     }
 
-    /// Returns a line for a test without faults, unless there was nothing to test.
+    /// Returns a warning that names the nodes which plain traffic may not reach.
+    pub fn behind_nat(&self) -> Option<String> {
+        if self.behind_nat.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "NAT seems to hide {} from the other nodes, which then cannot reach the tasks there; unless the router forwards \
+             all ports, install wireguard-tools on each node and run `skep cluster update --encrypt-traffic`",
+            join(&self.behind_nat, ", ")
+        ))
+    }
+
+    /// Returns a line for a test without faults, unless there was nothing to test or a doubt remains.
     pub fn summary(&self) -> Option<String> {
+        if !self.behind_nat.is_empty() {
+            return None;
+        }
         let tested = match self.paths {
             0 => return None,
             1 => "tested 1 path between the nodes, and found no fault".to_owned(),
@@ -282,5 +308,26 @@ mod tests {
     fn containers_need_nodes_of_one_address_family() {
         let verdict = check(|list, _| list.nodes[1].host = "2001:db8::2".to_owned());
         assert!(verdict.failure().unwrap().message.contains("b has an IPv6 address in the swarm"));
+    }
+
+    #[test]
+    fn a_node_behind_nat_is_warned_of_unless_others_reach_it_or_traffic_is_encrypted() {
+        let check = |change: fn(&mut NodeList, &mut BTreeMap<NodeId, PathReport>)| {
+            check(|list, reports| {
+                list.nodes[1].is_behind_nat = true;
+                change(list, reports);
+            })
+        };
+        let of_worker = check(|_, reports| drop(reports.remove(&A)));
+        assert!(of_worker.behind_nat().unwrap().starts_with("NAT seems to hide b from the other nodes"));
+        assert!(of_worker.failure().is_none() && of_worker.summary().is_none());
+        assert!(check(|_, reports| make_deaf(reports, B)).behind_nat().is_some());
+
+        assert_eq!(check(|_, _| {}).behind_nat(), None);
+        let encrypted = check(|list, reports| {
+            list.is_encrypted = true;
+            reports.remove(&A);
+        });
+        assert_eq!(encrypted.behind_nat(), None);
     }
 }
