@@ -175,8 +175,10 @@ fn interfaces_by(deadline: Instant, first: &str) -> Vec<IpAddr> {
         while !has_come() && monotonic() < deadline {
             std::thread::sleep(Duration::from_millis(100));
         }
-        // Where one comes up others may follow.
-        std::thread::sleep(Duration::from_secs(1));
+        if has_come() {
+            // Where one comes up others may follow.
+            std::thread::sleep(Duration::from_secs(1));
+        }
     }
     interfaces()
 }

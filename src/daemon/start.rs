@@ -9,6 +9,7 @@ use super::server::Server;
 use crate::setup::run_args::RunArgs;
 use skep_base::pki::seal::{DataKey, SALT_BYTES};
 use skep_base::sys::error::describe;
+use skep_base::sys::time::monotonic;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::exit::{Ended, Failure};
 use skep_deploy::command::output::warn;
@@ -27,8 +28,10 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
     let program = procfs::own_program().unwrap_or_else(|_| PathBuf::from("skep"));
     // Kept here, so that its sockets are removed even while another thread still holds the node.
     let mut server = None;
+    let began = monotonic();
     run::run(common, args, |config, while_waiting| {
         let mut options = flags.options(program, &config.data_dir);
+        options.node.waited_for_network = monotonic().since(began);
         options.docker_socket.clone_from(&args.docker_socket);
         options.node.site = site(args, &config)?;
         options.node.is_advertise_guessed = args.advertise.is_none();

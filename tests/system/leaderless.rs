@@ -44,6 +44,11 @@ fn tasks_of_every_executor_resume_after_a_boot_without_a_majority() {
     site.boot_alone(0);
     site.boot_alone(2);
     site.each_node_serves_its_own_tasks();
+    for host in [0, 2] {
+        for command in ["status", "doctor"] {
+            site.swarm.hosts[host].until_says(command, "has booted without a leader, and has resumed");
+        }
+    }
     let pids = site.pids();
 
     let h2 = &site.swarm.hosts[1];
@@ -52,6 +57,7 @@ fn tasks_of_every_executor_resume_after_a_boot_without_a_majority() {
     assert_eq!(site.running_tasks(), tasks);
     assert_eq!(site.pids(), pids);
     for host in [0, 2] {
+        site.swarm.hosts[host].until("! skep status 2>&1 | grep 'has resumed'");
         site.swarm.hosts[host].sh("test -s $SKEP_DATA_DIR/boot-memo && ! grep hush $SKEP_DATA_DIR/boot-memo").ok();
     }
 }

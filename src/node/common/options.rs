@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::founders::Founders;
 use skep_base::pki::seal::DataKey;
@@ -59,6 +60,9 @@ pub struct Options {
     /// The log has the small files of the profile `sdcard`, whatever the swarm's profile is.
     #[doc(hidden)]
     pub has_small_log: bool,
+    /// How long the start has waited for the network. Such a node counts it towards its wait for a leader.
+    #[doc(hidden)]
+    pub waited_for_network: Duration,
 }
 
 impl Options {

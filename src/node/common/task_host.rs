@@ -84,7 +84,7 @@ impl TaskHost {
         config: &Config,
         mut options: Options,
         start_tasks: Option<StartTasks>,
-        boot_alone: Option<BootAlone>,
+        mut boot_alone: Option<BootAlone>,
         is_worker: bool,
         own: &SharedIdentity,
         metrics: &Metrics,
@@ -138,6 +138,9 @@ impl TaskHost {
         let node = NodeInfo::new(id, hostname, config.data_dir.clone(), addresses.task_ip, addresses.exposure);
         let executors = options.executors.clone();
         let connector = Box::new(uplink.clone());
+        if let Some(boot_alone) = &mut boot_alone {
+            boot_alone.shorten_wait(options.waited_for_network);
+        }
         let task_options = TaskOptions { streams: options.streams, tunnel_port: options.tunnel_port, boot_alone };
         let manager = match start_tasks {
             Some(start) if !executors.is_empty() => {
@@ -211,6 +214,16 @@ impl TaskHost {
     pub fn shutdown(&self, begins: bool) -> ShutdownState {
         let without_tasks = if begins { ShutdownState::Done } else { ShutdownState::NotBegun };
         self.manager.as_ref().map_or(without_tasks, |manager| manager.shutdown(begins))
+    }
+
+    /// Returns a notice for `skep status` while the node runs tasks that it has resumed.
+    pub fn resumption_notice(&self) -> Option<String> {
+        let tasks = match self.manager.as_ref()?.resumed_tasks() {
+            0 => return None,
+            1 => "1 task".to_owned(),
+            count => format!("{count} tasks"),
+        };
+        Some(format!("this node has booted without a leader, and has resumed {tasks}"))
     }
 
     /// See [`TaskManager::stop_booting_alone`].

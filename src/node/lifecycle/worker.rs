@@ -301,6 +301,7 @@ impl WorkerHandler {
         }
         drop(blocked_reason);
         status.warnings.extend(self.address.warning());
+        status.warnings.extend(self.tasks.resumption_notice());
         if self.link.duplicate().is_some() {
             ReportedState::Duplicate.name().clone_into(&mut status.state);
             status.warnings.push(link.trouble);

@@ -47,6 +47,8 @@ pub enum Completion {
     Moved,
     /// This manager's address has changed, or the machine has lost it or has it back.
     OwnAddress { advertise: String, warning: Option<String> },
+    /// The notice about the tasks that this node has resumed has changed.
+    Resumption(Option<String>),
     /// The leadership changed.
     Leadership(Leadership),
     /// Members changed.

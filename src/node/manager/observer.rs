@@ -28,6 +28,8 @@ pub struct ManagerObserver {
     pub lego: LegoWatch,
     /// The advertised address and the warning that the net thread has.
     pub told: (String, Option<String>),
+    /// The notice about resumed tasks that the net thread has.
+    pub told_resumption: Option<String>,
 }
 
 impl Observer for ManagerObserver {
@@ -62,6 +64,10 @@ impl Observer for ManagerObserver {
         let (advertise, warning) = found.clone();
         if found != self.told && self.net.send(Completion::OwnAddress { advertise, warning }).is_ok() {
             self.told = found;
+        }
+        let notice = self.tasks.resumption_notice();
+        if notice != self.told_resumption && self.net.send(Completion::Resumption(notice.clone())).is_ok() {
+            self.told_resumption = notice;
         }
     }
 

@@ -71,3 +71,14 @@ fn a_disk_that_has_filled_since_its_stored_report_is_full() {
     facts.disks = Some(report(0));
     assert!(finds(&world, &facts, Cause::DiskFull));
 }
+
+#[test]
+fn a_task_that_no_leader_has_replaced_is_not_said_to_be_restarted() {
+    let (world, mut facts) = swarm();
+    for own in facts.statuses.values_mut() {
+        own.status.state = TaskState::Failed;
+    }
+    let state = facts.applied_to(world.state(), Timestamp(world.wall_ms()));
+    let found = format!("{:?}", findings::read(&state, world.wall_ms() + 3_600_000).findings);
+    assert!(found.contains("failed, and is not replaced yet") && !found.contains("is restarted"), "{found}");
+}

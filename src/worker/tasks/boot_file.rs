@@ -31,6 +31,13 @@ pub struct BootAlone {
     pub wait: Duration,
 }
 
+impl BootAlone {
+    /// Counts the time that the node has waited for its network towards its wait for a leader.
+    pub fn shorten_wait(&mut self, waited: Duration) {
+        self.wait = self.wait.saturating_sub(waited).max(self.wait.min(SHORTEST_WAIT));
+    }
+}
+
 pub struct BootFile {
     data_dir: PathBuf,
     node: NodeId,
@@ -122,6 +129,8 @@ fn unseal(bytes: &[u8], node: NodeId, keys: &Keyring) -> io::Result<(u64, BootMe
 /// The last byte is the version of the format.
 const MAGIC: &[u8; 9] = b"skepboot\x01";
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// A node whose network has only just come up still gets this long to reach a leader.
+const SHORTEST_WAIT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
@@ -197,5 +206,15 @@ mod tests {
         file.retry_at = Some(monotonic());
         file.update(None);
         assert_eq!(*BootFile::open(dir.path(), NODE, keys(1)).memo(), BootMemo::sample(b"newer"));
+    }
+
+    #[test]
+    fn the_waits_for_the_network_and_for_a_leader_overlap() {
+        let wait_after = |waited_s| {
+            let mut boot_alone = BootAlone { keys: keys(1), wait: Duration::from_secs(10) };
+            boot_alone.shorten_wait(Duration::from_secs(waited_s));
+            boot_alone.wait.as_secs()
+        };
+        assert_eq!([0, 4, 10].map(wait_after), [10, 6, 2]);
     }
 }

@@ -29,6 +29,8 @@ pub(crate) enum Cause {
     NoAddress,
     TunnelFault,
     GivenUp(Ending),
+    /// The leader has not acted on the end, as when there is none.
+    NotReplaced(Ending),
     /// Holds how the previous task ended, or `None` if that task is no longer in the history.
     Restarted(Option<Ending>),
     NoNode {
@@ -127,6 +129,7 @@ fn of_tasks(state: &State, now_ms: u64, service: &Service) -> Vec<Cause> {
             }
             Holdup::Failed(_) => Cause::GivenUp(Ending::of(task)),
             _ if node.is_some_and(|node| node.status.state == NodeState::Down || node.is_silent()) => Cause::NodeDown,
+            _ if task.status.state.is_terminal() && task.is_wanted() => Cause::NotReplaced(Ending::of(task)),
             _ if task.status.state.is_terminal() => restarted(task),
             _ if task.cause() == Some(TaskCause::Unhealthy) => Cause::Unhealthy,
             _ if task.cause() == Some(TaskCause::Restarting) => restarted(task),
@@ -162,9 +165,12 @@ impl Cause {
             Self::TunnelFault => finding::Cause::TunnelFault,
             Self::Restarted(_) => finding::Cause::CrashLoop,
             Self::NodeDown => finding::Cause::NodeDown,
-            Self::GivenUp(_) | Self::NoNode { .. } | Self::Unhealthy | Self::InState(_) | Self::Leaving => {
-                finding::Cause::ReplicasMissing
-            }
+            Self::GivenUp(_)
+            | Self::NotReplaced(_)
+            | Self::NoNode { .. }
+            | Self::Unhealthy
+            | Self::InState(_)
+            | Self::Leaving => finding::Cause::ReplicasMissing,
         }
     }
 }
@@ -197,6 +203,7 @@ impl fmt::Display for Cause {
             Self::NoAddress => f.write_str("the service waits for a free address"),
             Self::TunnelFault => f.write_str("a node has a fault in its encrypted traffic"),
             Self::GivenUp(ending) => write!(f, "{ending}, and is not restarted"),
+            Self::NotReplaced(ending) => write!(f, "{ending}, and is not replaced yet"),
             Self::Restarted(Some(ending)) => write!(f, "{ending}, and is restarted"),
             Self::Restarted(None) => f.write_str("is restarted"),
             Self::NoNode { obstacle, nodes: 1 } => write!(f, "{obstacle} on 1 node"),

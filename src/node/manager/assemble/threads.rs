@@ -310,6 +310,7 @@ impl Starter<'_> {
                 store: member.store.clone(),
                 lego: Default::default(),
                 told: (self.identity.advertise.clone(), None),
+                told_resumption: None,
             }),
             description: self.context.tasks.describe(),
             advertise: self.identity.advertise.clone(),

@@ -35,6 +35,7 @@ impl NodeHandler {
                 self.set_peers(now, members, out);
                 self.announce(now, out);
             }
+            Completion::Resumption(notice) => self.resumption_notice = notice,
             Completion::OwnAddress { advertise, warning } => {
                 self.address_warning = warning;
                 if std::mem::replace(&mut self.identity.advertise, advertise) != self.identity.advertise {

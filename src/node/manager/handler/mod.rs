@@ -167,6 +167,7 @@ pub struct NodeHandler {
     moved_ms: Option<u64>,
     /// The machine has lost this manager's address.
     address_warning: Option<String>,
+    resumption_notice: Option<String>,
     /// Snapshot streams that this node serves.
     serving: BTreeMap<StreamId, NodeId>,
     /// The bytes handed to the socket loop so far, for each stream in `serving`.
@@ -262,6 +263,7 @@ impl NodeHandler {
             moving: None,
             moved_ms: None,
             address_warning: None,
+            resumption_notice: None,
             serving: BTreeMap::new(),
             answered: BTreeMap::new(),
             leaving: BTreeSet::new(),
@@ -355,6 +357,7 @@ impl NodeHandler {
                 .notice(monotonic())
                 .into_iter()
                 .chain(self.address_warning.clone())
+                .chain(self.resumption_notice.clone())
                 .chain(self.move_notice())
                 .chain(refused)
                 .chain(leader_notices)

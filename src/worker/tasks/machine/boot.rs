@@ -138,6 +138,11 @@ impl Machine {
         self.boot.as_ref().is_some_and(|boot| !matches!(boot.stage, Stage::Led))
     }
 
+    /// Returns how many tasks have resumed and still run, while the node has had no assignments since its boot.
+    pub fn resumed_tasks(&self) -> usize {
+        if self.is_alone() { self.running().count() } else { 0 }
+    }
+
     /// Whether the managers may hear of a shutdown, if there is one.
     pub fn announces_shutdown(&self) -> bool {
         self.boot.as_ref().is_none_or(|boot| boot.silence == Silence::Over)

@@ -126,6 +126,8 @@ struct SharedState {
     must_drop_boot_memo: bool,
     /// See [`Machine::has_booted_alone`].
     has_booted_alone: bool,
+    /// See [`Machine::resumed_tasks`].
+    resumed_tasks: usize,
 }
 
 impl TaskManager {
@@ -240,6 +242,11 @@ impl TaskManager {
         let shared = self.shared.lock();
         let states = shared.statuses.iter().map(|(id, reported)| (*id, reported.status.state));
         states.filter(|(_, state)| matches!(state, TaskState::Starting | TaskState::Running)).collect()
+    }
+
+    /// Returns how many tasks run only because the node has booted alone.
+    pub fn resumed_tasks(&self) -> usize {
+        self.shared.lock().resumed_tasks
     }
 
     /// Returns `None` unless the node is an entry node.
@@ -433,6 +440,7 @@ impl Runner {
             let mut state = self.shared.lock();
             state.hides_shutdown &= !self.machine.announces_shutdown();
             state.has_booted_alone = self.machine.has_booted_alone();
+            state.resumed_tasks = self.machine.resumed_tasks();
         }
     }
 
