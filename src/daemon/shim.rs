@@ -24,7 +24,7 @@ pub fn run(common: &Common, args: &ShimArgs) -> Ended {
 pub fn serve(dir: &Path, options: ServeOptions) -> Ended {
     heap::use_one_for_each_core();
     logger::install(log::LevelFilter::Info);
-    ended("run", dir, shim::serve(dir, options))
+    ended("run", dir, shim::serve(dir, options, skep_worker::helper::read_usage))
 }
 
 /// Stops the shim and the tasks of a data directory.

@@ -43,7 +43,7 @@ use crate::shim::layout::Layout;
 use crate::target::{Kind, Target};
 use crate::{backup, data, image, oci};
 use skep_base::sys::error::describe;
-use skep_base::types::workload::stream::{ExecSpec, Message};
+use skep_base::types::workload::stream::{ExecSpec, Message, Usage};
 use skep_base::types::{Code, ObjectId, Status};
 use skep_transport::stream::Stream;
 
@@ -89,6 +89,11 @@ pub fn main(arguments: &[OsString]) -> u8 {
     )
 }
 
+/// Returns the usage of those of the tasks that run. The working directory must be the shim's.
+pub fn read_usage(tasks: Vec<ObjectId>) -> Vec<(ObjectId, Usage)> {
+    tasks.into_iter().filter_map(|task| Some((task, Target::find(task).ok()?.usage()?))).collect()
+}
+
 /// The working directory is the shim's.
 fn answer() -> io::Result<()> {
     // What a job writes is the shim's own.
@@ -101,10 +106,7 @@ fn answer() -> io::Result<()> {
         Job::ChooseRuntime => send(&connection, &oci::trial::choose_runtime()),
         Job::Layer(job) => send(&connection, &image::run_job(&Path::new("..").join(IMAGES_DIR), &job)),
         Job::Signal(task, signal) => send(&connection, &enter(task).and_then(|()| runtime::kill(signal))),
-        Job::Usage(tasks) => {
-            let usage = tasks.into_iter().filter_map(|task| Some((task, Target::find(task).ok()?.usage()?)));
-            send(&connection, &Ok::<_, String>(usage.collect::<Vec<_>>()))
-        }
+        Job::Usage(tasks) => send(&connection, &Ok::<_, String>(read_usage(tasks))),
         Job::Processes(task) => send(&connection, &Target::find(task).map(|target| target.process_table())),
         Job::Connect(task, port) => connect::answer(&connection, task, port),
         Job::Exec(task, spec) => {

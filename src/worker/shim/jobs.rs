@@ -1,14 +1,16 @@
 //! Starts a helper process for each job of the daemon (`worker::helper`).
 //!
 //! A thread of its own waits for each. The supervisor sees only the children of the main thread, and so leaves it alone.
+//! That thread reads the usage of tasks itself, because the daemon asks for it every 30 seconds, even on a node at rest.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, BufReader};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::net::RecvFlags;
 use rustix::process::{Pid, WaitOptions};
 
 use super::layout::Layout;
@@ -16,18 +18,25 @@ use crate::linux::budget::Pool;
 use crate::linux::cgroup::Cgroup;
 use crate::linux::spawn::{self, Environment};
 use crate::oci::bundle::helper_command;
+use crate::oci::job::{self, Job};
 use crate::oci::paths::cannot;
 use crate::restic::lock_within;
 use skep_base::sys::{credentials, thread};
+use skep_base::types::ObjectId;
+use skep_base::types::workload::stream::Usage;
+
+/// Returns the usage of those of the tasks that run, whichever executor runs them. It may block.
+pub type ReadUsage = fn(Vec<ObjectId>) -> Vec<(ObjectId, Usage)>;
 
 #[derive(Debug)]
 pub struct Jobs {
     listener: UnixListener,
     running: Pool,
+    read_usage: ReadUsage,
 }
 
 impl Jobs {
-    pub fn listen(socket: &Path) -> io::Result<Self> {
+    pub fn listen(socket: &Path, read_usage: ReadUsage) -> io::Result<Self> {
         // An earlier shim's socket. If it cannot be deleted, `bind` says so.
         let _ = std::fs::remove_file(socket);
         let listener = UnixListener::bind(socket)?;
@@ -35,7 +44,7 @@ impl Jobs {
         if has_abandoned_trial() {
             thread::spawn("job", sweep_trials)?;
         }
-        Ok(Self { listener, running: Pool::new(MAX_JOBS) })
+        Ok(Self { listener, running: Pool::new(MAX_JOBS), read_usage })
     }
 
     pub fn accept(&self) {
@@ -49,8 +58,14 @@ impl Jobs {
             return Err(io::Error::other("it is from another user"));
         }
         let claim = self.running.claim(1).ok_or_else(|| io::Error::other(format!("{MAX_JOBS} are running")))?;
+        let read_usage = self.read_usage;
         let run = move || {
-            run_helper("job", connection.into()).unwrap_or_else(|error| warn!("a job has failed: {error}"));
+            let result = if asks_for_usage(&connection) {
+                answer_usage(&connection, read_usage).map_err(cannot("tell the usage of tasks"))
+            } else {
+                run_helper("job", connection.into())
+            };
+            result.unwrap_or_else(|error| warn!("a job has failed: {error}"));
             if has_abandoned_trial() {
                 sweep_trials();
             }
@@ -64,6 +79,19 @@ impl AsFd for Jobs {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
+}
+
+/// Waits for the start of the job, and leaves it unread. A helper can do any job that is not recognised here.
+fn asks_for_usage(connection: &UnixStream) -> bool {
+    let mut start = [0; USAGE_JOB_START.len()];
+    rustix::net::recv(connection, &mut start, RecvFlags::PEEK).is_ok() && start == *USAGE_JOB_START
+}
+
+fn answer_usage(connection: &UnixStream, read_usage: ReadUsage) -> io::Result<()> {
+    let Job::Usage(tasks) = job::receive(&mut BufReader::new(connection))? else {
+        return Err(io::Error::other("it is another job"));
+    };
+    job::send(connection, &Ok::<_, String>(read_usage(tasks)))
 }
 
 /// Whether a trial of a backup has left its directory. A trial that runs holds the lock.
@@ -89,3 +117,22 @@ fn run_helper(role: &str, input: OwnedFd) -> Result<(), String> {
 }
 
 const MAX_JOBS: usize = 256;
+/// The first bytes of [`Job::Usage`] in JSON.
+const USAGE_JOB_START: &[u8; 9] = br#"{"usage":"#;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usage_of_tasks_is_read_without_a_helper() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("jobs");
+        let jobs = Jobs::listen(&socket, |tasks| vec![(tasks[0], Usage::default())]).unwrap();
+        let connection = UnixStream::connect(&socket).unwrap();
+        job::send(&connection, &Job::Usage(vec![ObjectId(7)])).unwrap();
+        jobs.accept();
+        let answer: Result<Vec<(ObjectId, Usage)>, String> = job::receive(&mut BufReader::new(connection)).unwrap();
+        assert_eq!(answer.unwrap()[0].0, ObjectId(7));
+    }
+}

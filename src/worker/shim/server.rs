@@ -19,7 +19,7 @@ use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
 use super::calls::{Answer, Call};
 use super::containers::Containers;
-use super::jobs::Jobs;
+use super::jobs::{Jobs, ReadUsage};
 use super::journal;
 use super::layout::Layout;
 use super::lock::Lock;
@@ -51,7 +51,7 @@ pub struct ServeOptions {
 }
 
 /// Makes this process the shim of a data directory, and returns when the shim is done.
-pub fn serve(data_dir: &Path, options: ServeOptions) -> io::Result<()> {
+pub fn serve(data_dir: &Path, options: ServeOptions, read_usage: ReadUsage) -> io::Result<()> {
     let mut inherited = spawn::inherited_descriptors();
     let daemon = options.is_connected.then(spawn::take_stdin).transpose()?;
     if options.is_connected {
@@ -68,7 +68,7 @@ pub fn serve(data_dir: &Path, options: ServeOptions) -> io::Result<()> {
     let mut server = Server::new(lock, options.stays, dns_sockets, &mut inherited)?;
     server.containers.recover_api(&mut inherited);
     server.proxy.recover(inherited);
-    server.listen()?;
+    server.listen(read_usage)?;
     if let Some(daemon) = daemon {
         server.attach(daemon.into());
     }
@@ -235,14 +235,15 @@ impl Server {
         Ok(server)
     }
 
-    fn listen(&mut self) -> io::Result<()> {
+    fn listen(&mut self, read_usage: ReadUsage) -> io::Result<()> {
         // An earlier shim's socket. If it cannot be deleted, `bind` says so.
         let _ = fs::remove_file(self.layout.socket());
         let listener = UnixListener::bind(self.layout.socket())?;
         listener.set_nonblocking(true)?;
         register(&self.poll, &listener, LISTENER, Interest::READABLE)?;
         self.listener = Some(listener);
-        register(&self.poll, self.jobs.insert(Jobs::listen(&self.layout.jobs_socket())?), JOBS, Interest::READABLE)
+        let jobs = Jobs::listen(&self.layout.jobs_socket(), read_usage)?;
+        register(&self.poll, self.jobs.insert(jobs), JOBS, Interest::READABLE)
     }
 
     fn run(mut self) -> io::Result<()> {
