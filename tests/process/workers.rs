@@ -1,6 +1,7 @@
 //! Workers as people run them: the same command, with a worker's token.
 
 use super::swarm::{Manager, Swarm, eventually};
+use super::workloads::Cluster;
 
 /// A worker that was told to join through the first manager. It is not started.
 fn worker(swarm: &Swarm, name: &str) -> Manager {
@@ -100,4 +101,25 @@ fn a_worker_without_a_manager_says_why_and_waits() {
     worker.skep(&["config", "ls"]).refused_with_hint(3, &["this node is a worker", "skep status"]);
     swarm.managers[0].start();
     in_touch(&worker);
+}
+
+#[test]
+fn a_long_heartbeat_period_puts_off_the_keepalive_probes_at_both_ends_of_both_connections() {
+    let cluster = Cluster::start(1, 1);
+    cluster.run("cluster update --heartbeat 10m").ok();
+    // proc_pid_net(5): the kernel prints an address as one number in the machine's byte order.
+    let manager: std::net::SocketAddrV4 = cluster.manager().addr.parse().unwrap();
+    let address = format!("{:08X}:{:04X}", u32::from_ne_bytes(manager.ip().octets()), manager.port());
+    let sockets = format!("/proc/{}/net/tcp", cluster.manager().pid().as_raw_nonzero());
+    eventually("four sockets wait for over ten minutes", || {
+        let mut quiet = 0;
+        for line in std::fs::read_to_string(&sockets).unwrap().lines().filter(|line| line.contains(&address)) {
+            // Timer 2 is that of keepalive, and counts hundredths of a second.
+            let timer = line.split_whitespace().nth(5).unwrap().strip_prefix("02:");
+            if timer.is_some_and(|left| u64::from_str_radix(left, 16).unwrap() > 60_000) {
+                quiet += 1;
+            }
+        }
+        (quiet == 4).then_some(())
+    });
 }

@@ -39,6 +39,9 @@ pub fn usable_period(period: Duration, manager_level: u32) -> Duration {
     if manager_level >= SLOW_LINKS_LEVEL { period } else { period.min(VOUCH) }
 }
 
+/// The longest time for which a connection can be idle before a keepalive probe (`MAX_TCP_KEEPIDLE` in Linux).
+pub const LONGEST_KEEPALIVE_IDLE: Duration = Duration::from_secs(32_767);
+
 /// The message of the status that [`is_forgotten`] recognises.
 pub const FORGOTTEN: &str = "the request is too old to tell whether it was carried out";
 

@@ -87,6 +87,11 @@ impl AssignmentStream {
         self.connection.socket()
     }
 
+    /// Tells the stream the period of its heartbeats.
+    pub fn set_heartbeat(&self, period: Duration) {
+        self.connection.set_heartbeat(period);
+    }
+
     pub const fn heard(&self) -> Instant {
         self.heard
     }

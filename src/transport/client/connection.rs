@@ -21,6 +21,7 @@ use skep_base::sys::socket::WithoutSigpipe;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::Hello;
 use skep_base::types::limits::MAX_FRAME_BYTES;
+use skep_base::types::session::LONGEST_KEEPALIVE_IDLE;
 use skep_base::types::workload::stream;
 use skep_base::types::{Code, Status};
 
@@ -300,6 +301,12 @@ impl Connection {
         self.transport.socket()
     }
 
+    /// Tells the connection how often its owner sends something, so that no keepalive probe comes in between.
+    pub(super) fn set_heartbeat(&self, period: Duration) {
+        // A local socket has no keepalive.
+        let _ = SockRef::from(&self.socket()).set_tcp_keepalive(&keepalive(period));
+    }
+
     /// Reads once from a readable socket. An incomplete TLS record is not an error.
     pub(super) fn read_available(&mut self) -> Result<(), ClientError> {
         match self.fill(Some(monotonic() + 4 * SHORTEST_WAIT)) {
@@ -469,9 +476,11 @@ fn cannot_reach(path: &Path, error: &io::Error) -> ClientError {
     ClientError::Unreachable(status)
 }
 
-/// A watch may be idle for days. Keepalive detects the loss of the manager's host within 30 seconds.
-const fn keepalive() -> TcpKeepalive {
-    TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5)).with_retries(3)
+/// A watch may be idle for days. Keepalive detects the loss of the manager's host within 30 seconds. On a
+/// connection with a heartbeat, the probes begin only after three of its periods.
+fn keepalive(heartbeat: Duration) -> TcpKeepalive {
+    let idle = (3 * heartbeat).clamp(Duration::from_secs(15), LONGEST_KEEPALIVE_IDLE);
+    TcpKeepalive::new().with_time(idle).with_interval(Duration::from_secs(5)).with_retries(3)
 }
 
 fn dial(addr: &str, deadline: Instant) -> Result<TcpStream, ClientError> {
@@ -496,7 +505,7 @@ fn dial(addr: &str, deadline: Instant) -> Result<TcpStream, ClientError> {
         match TcpStream::connect_timeout(address, (remaining / left).max(SHORTEST_WAIT)) {
             Ok(stream) => {
                 // Keepalive is optional, so ignore errors.
-                let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive());
+                let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive(Duration::ZERO));
                 return Ok(stream);
             }
             Err(error) => last = error,

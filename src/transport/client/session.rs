@@ -59,6 +59,9 @@ impl Session {
             self.period = period;
             self.heard = monotonic();
             self.ping_at = monotonic();
+            if let Some(connection) = &self.client.connection {
+                connection.set_heartbeat(period);
+            }
         }
     }
 

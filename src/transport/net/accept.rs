@@ -22,6 +22,7 @@ use skep_base::sys::limits::{allow_open_files, is_kept_back};
 use skep_base::sys::time::Instant;
 use skep_base::types::access::Principal;
 use skep_base::types::error::{Code, Status};
+use skep_base::types::session::LONGEST_KEEPALIVE_IDLE;
 use skep_base::types::{Caller, NodeId};
 
 /// The most unsent bytes that the kernel may buffer for one connection (`TCP_NOTSENT_LOWAT`).
@@ -441,16 +442,19 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Sets the socket options for low latency and dead-peer detection. They are optional, so errors are ignored.
 pub(super) fn tune(socket: &TcpStream) {
     let _ = socket.set_nodelay(true);
-    let socket = socket2::SockRef::from(socket);
-    // Only managers are pinged. TCP keepalive detects other dead nodes within 20 seconds, so that a worker that lost
-    // power does not count as connected. The kernel probes only idle connections.
-    let idle = Duration::from_secs(10);
-    let again = Duration::from_secs(3);
-    let keepalive = socket2::TcpKeepalive::new().with_time(idle).with_interval(again).with_retries(3);
-    let _ = socket.set_tcp_keepalive(&keepalive);
+    keep_alive(socket, Duration::ZERO);
     // On a slow link the kernel would buffer megabytes of appends, and a heartbeat cannot overtake buffered data.
     #[cfg(node)]
-    let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+}
+
+/// Has the kernel probe a connection that is idle for two heartbeat periods, and at least for 10 seconds.
+///
+/// Only managers are pinged. The probes find other dead nodes, so that a worker that lost power does not count as connected.
+pub(super) fn keep_alive(socket: &TcpStream, heartbeat: Duration) {
+    let idle = (2 * heartbeat).clamp(Duration::from_secs(10), LONGEST_KEEPALIVE_IDLE);
+    let keepalive = socket2::TcpKeepalive::new().with_time(idle).with_interval(Duration::from_secs(3)).with_retries(3);
+    let _ = socket2::SockRef::from(socket).set_tcp_keepalive(&keepalive);
 }
 
 /// This many local clients, and as many HTTP probes, may connect even when only reserved file descriptors are left.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use mio::Token;
 use rustc_hash::FxHashMap;
@@ -100,6 +101,8 @@ pub(super) struct Connection {
     pub full_since: Option<Instant>,
     /// Pings sent since the last sign of life: incoming data, or write progress on a blocked socket.
     pub missed: u32,
+    /// The heartbeat period that the socket's keepalive follows. It is zero unless a worker keeps a session here.
+    pub heartbeat: Duration,
     /// When data last arrived.
     pub heard: Instant,
     /// The send time of the newest answered ping, on our monotonic clock; zero before the first pong.
@@ -154,6 +157,7 @@ impl Connection {
             expires_ms: u64::MAX,
             credentials: 0,
             output_ended: false,
+            heartbeat: Duration::ZERO,
         }
     }
 

@@ -1,6 +1,8 @@
 //! Pings, which measure round-trip times and clock offsets, and detect dead links.
 
 use super::*;
+use crate::net::accept::keep_alive;
+use crate::net::link::Socket;
 
 impl<H: Handler> Net<H> {
     pub(super) fn ping(&mut self, id: ConnectionId, body: &Bytes) {
@@ -14,6 +16,20 @@ impl<H: Handler> Net<H> {
         let pong = Ping { sent_ns: asked.sent_ns, wall_ms: wall_ms(), ..report };
         connection.link.lanes.push_urgent(FrameKind::Pong, 0, 0, pong.encode().into());
         self.answer_queued(id, false);
+        self.follow_heartbeat(id);
+    }
+
+    /// Spaces the keepalive probes of a worker's session by the heartbeat period. At a fixed pace they would be nearly all
+    /// the traffic of a worker with a long period.
+    pub(super) fn follow_heartbeat(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get_mut(id).filter(|it| it.keeps_session()) else { return };
+        let heartbeat = self.handler.heartbeat_period();
+        if connection.heartbeat != heartbeat
+            && let Socket::Tcp(socket) = connection.link.socket()
+        {
+            keep_alive(socket, heartbeat);
+            connection.heartbeat = heartbeat;
+        }
     }
 
     pub(super) fn pong(&mut self, id: ConnectionId, body: &Bytes) {

@@ -5,6 +5,7 @@ use bytes::Buf;
 use super::admission::Admitted;
 use super::*;
 use crate::access::audit;
+use skep_base::types::api::Call;
 
 /// The most open requests on an unauthenticated connection.
 const UNAUTHENTICATED_STREAMS: usize = 16;
@@ -75,6 +76,9 @@ impl<H: Handler> Net<H> {
         }
         if let Some(open) = self.connections.get_mut(id).and_then(|it| it.incoming.get_mut(&header.stream)) {
             open.entry = Some(audit::Entry::begin(module_path!(), principal, action).seen_by(witness));
+        }
+        if call == Call::Session {
+            self.follow_heartbeat(id);
         }
         self.handler.request_by(self.now, incoming, principal, &mut self.out);
     }

@@ -31,6 +31,7 @@ impl Runner {
                     self.pause = Duration::ZERO;
                     if let Some(link) = &mut self.link {
                         link.heartbeat_at = Instant::default();
+                        link.stream.set_heartbeat(self.period);
                     }
                 }
                 Assignment::ReadLogs { request, tasks } => self.read_logs(request, tasks)?,
