@@ -111,11 +111,7 @@ impl Boxes {
     fn disturb(&mut self, lan: &Lan, fault: u64, index: usize, meanwhile: impl FnOnce()) {
         let host = &mut self.hosts[index];
         match fault {
-            0 => {
-                host.sh("kill -STOP $(cat box.pid)").ok();
-                meanwhile();
-                host.sh("kill -CONT $(cat box.pid)").ok();
-            }
+            0 => host.freeze("box", meanwhile),
             1 => {
                 lan.set_link(host, "down");
                 meanwhile();

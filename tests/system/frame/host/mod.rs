@@ -221,6 +221,19 @@ impl Host {
         self.until(&format!("[ ! -e /proc/$(cat {name}.pid) ]"));
     }
 
+    /// Stops a program of [`Self::spawn`] while `meanwhile` runs.
+    pub fn freeze(&self, name: &str, meanwhile: impl FnOnce()) {
+        self.sh(&format!("kill -s STOP $(cat {name}.pid)")).ok();
+        meanwhile();
+        self.sh(&format!("kill -s CONT $(cat {name}.pid)")).ok();
+        // nsenter stops together with its child, and would never reap it.
+        for program in self.programs.borrow_mut().iter_mut() {
+            if program.try_wait().unwrap().is_none() {
+                rustix::process::kill_process(Pid::from_child(program), Signal::CONT).unwrap();
+            }
+        }
+    }
+
     /// What a program of [`Self::spawn`] has printed.
     pub fn log(&self, name: &str) -> String {
         String::from_utf8_lossy(&fs::read(self.path().join(format!("{name}.log"))).unwrap_or_default()).into_owned()
