@@ -66,7 +66,7 @@ fn boxes_outlast_a_boot_alone_a_wiped_disk_and_the_loss_of_all_disks() {
         lan.reboot(host);
         host.sh("rm -r $SKEP_DATA_DIR").ok();
     }
-    boxes.hosts[0].skep(&format!("backup restore saved --advertise {}", boxes.hosts[0].address)).ok();
+    boxes.hosts[0].skep(&format!("backup restore saved --yes --advertise {}", boxes.hosts[0].address)).ok();
     for index in 0..3 {
         boxes.run(index);
     }
