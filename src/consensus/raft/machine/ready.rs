@@ -234,6 +234,9 @@ impl Machine {
     }
 }
 
+/// A program that writes more often than this pays no second sync.
+const COMMIT_SYNC_PAUSE: Duration = Duration::from_secs(2);
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -278,6 +281,3 @@ mod tests {
         assert_eq!((machine.in_flight.len(), machine.durable().last.index), (0, Index(2)));
     }
 }
-
-/// A program that writes more often than this pays no second sync.
-const COMMIT_SYNC_PAUSE: Duration = Duration::from_secs(2);
