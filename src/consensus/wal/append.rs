@@ -43,13 +43,23 @@ impl Appender {
             Some(Err(error)) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
                 debug!("the log is written through the page cache: {error}");
                 self.direct = None;
-                self.file.write_at(self.end, bytes)?;
+                self.write_cached(bytes)?;
             }
             Some(written) => written?,
-            None => self.file.write_at(self.end, bytes)?,
+            None => self.write_cached(bytes)?,
         }
         self.end += bytes.len() as u64;
         Ok(())
+    }
+
+    fn write_cached(&self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(self.end, bytes).inspect_err(|error| {
+            // A disk loses whole sectors, but a limit on the size of files cuts at any byte, and recovery would take half a
+            // sector for damage. The zeros fail at the same byte, after they have erased the part that was written.
+            if error.kind() == io::ErrorKind::FileTooLarge {
+                let _ = self.file.write_at(self.end, &vec![0; bytes.len()]);
+            }
+        })
     }
 }
 
@@ -121,8 +131,16 @@ mod tests {
         error: io::ErrorKind,
     }
 
+    /// With the error `FileTooLarge`, a [`Strict`] file takes writes of any alignment, and cuts them at this byte.
+    const SIZE_LIMIT: usize = 700;
+
     impl File for Strict {
         fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+            if self.error == io::ErrorKind::FileTooLarge {
+                let taken = &bytes[..bytes.len().min(SIZE_LIMIT - offset as usize)];
+                self.file.write_at(offset, taken)?;
+                return if taken == bytes { Ok(()) } else { Err(self.error.into()) };
+            }
             assert_eq!([offset as usize, bytes.len(), bytes.as_ptr().addr()].map(|it| it % DIRECT_ALIGN), [0; 3]);
             match self.writes_before_error.fetch_sub(1, SeqCst) {
                 0 => Err(self.error.into()),
@@ -176,6 +194,19 @@ mod tests {
     fn a_reader_finds_what_was_appended_and_zeros_after_it() {
         assert_eq!(check(4 * PIECE, None), []);
         assert_eq!(check(4 * PIECE + 512, None), []);
+    }
+
+    #[test]
+    fn a_write_that_a_size_limit_has_cut_leaves_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        let file = RealDisk.create(&path).unwrap();
+        file.allocate(1024).unwrap();
+        let file = Arc::new(Strict { file, writes_before_error: 0.into(), error: io::ErrorKind::FileTooLarge });
+        let mut appender = Appender::new(&RealDisk, &path, file, 1024);
+        appender.append(&[1; 512]).unwrap();
+        appender.append(&[2; 512]).unwrap_err();
+        assert!(files::read(&RealDisk, &path).unwrap() == [[1; 512], [0; 512]].concat());
     }
 
     #[test]
