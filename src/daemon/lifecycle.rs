@@ -88,6 +88,14 @@ impl Daemon for Node {
                 ),
                 exit: Exit::Damaged,
             },
+            skep_node::Stopped::Twice(why) if why.starts_with(skep_node::SECOND_SWARM) => Stopped {
+                reason: why,
+                hint: format!(
+                    "on this box, stop the tasks first (`skep shim --stop --data-dir {0}`), and keep {0}: it holds the volumes",
+                    self.data_dir().display()
+                ),
+                exit: Exit::Refused,
+            },
             skep_node::Stopped::Twice(why) => Stopped {
                 reason: why,
                 hint: format!(

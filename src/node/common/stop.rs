@@ -20,7 +20,7 @@ pub enum Stopped {
     Outlived(String),
     /// The manager has lost acknowledged writes and must not take part in Raft again. It could not go on as a worker.
     Fenced(String),
-    /// Another process runs as this node, from a copy of the same data directory.
+    /// Another process runs as this node, from a copy of the same data directory. Or its founders have another swarm.
     Twice(String),
     /// This manager's state differs from that of a majority of the managers.
     Outvoted(String),

@@ -10,6 +10,7 @@
 //! | `machine` | decides from a round of answers |
 //! | `run` | asks, answers the other boxes, and says what the box waits for |
 //! | `protocol` | the messages, and the proof of the secret |
+//! | `second_swarm` | stops a box that has brought a swarm of its own |
 //!
 //! Not here: a manager's answers (`manager::admission`), and the new swarm's wait for a majority (`skep_manager::roles`).
 //!
@@ -19,6 +20,7 @@
 mod machine;
 pub mod protocol;
 mod run;
+pub mod second_swarm;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use socket2::Socket;
 
 use super::machine::{Answer, BoxId};
+use super::second_swarm::Membership;
 use crate::common::founders::Founders;
 use skep_base::pki::tls::FOUNDERS_PROTOCOL;
 use skep_base::pki::{self, Trust};
@@ -35,6 +36,7 @@ pub enum Question {
         id: BoxId,
         place: usize,
     },
+    Membership,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,6 +53,7 @@ pub enum Reply {
         why: String,
         needs_person: bool,
     },
+    Membership(Option<Membership>),
 }
 
 /// Why there is no reply.
@@ -70,7 +73,9 @@ pub fn ask_state(founders: &Founders, address: &str) -> Answer {
         Ok(Reply::Empty(id)) => Answer::Empty(id),
         Ok(Reply::Founding(id)) => Answer::Founding(id),
         Ok(Reply::Swarm { leads }) => Answer::Swarm { leads },
-        Ok(Reply::Admitted(_) | Reply::NotYet { .. }) => Answer::Silent("it has sent an unexpected reply".to_owned()),
+        Ok(Reply::Admitted(_) | Reply::NotYet { .. } | Reply::Membership(_)) => {
+            Answer::Silent("it has sent an unexpected reply".to_owned())
+        }
         Err(Failure::Silent(why)) => Answer::Silent(why),
         Err(mismatch) => Answer::Mismatch(mismatch.to_string()),
     }
@@ -78,7 +83,7 @@ pub fn ask_state(founders: &Founders, address: &str) -> Answer {
 
 pub fn ask(founders: &Founders, address: &str, question: Question) -> Result<Reply, Failure> {
     let timeout = match question {
-        Question::State => STEP_TIMEOUT,
+        Question::State | Question::Membership => STEP_TIMEOUT,
         Question::Admission { .. } => ADMISSION_TIMEOUT,
     };
     let (socket, tls) = dial(address).map_err(|error| Failure::Silent(explain(&error)))?;

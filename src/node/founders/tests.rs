@@ -159,3 +159,20 @@ fn another_secret_or_list_is_named_on_both_sides_and_changes_nothing() {
         assert!(!root.path().join(name).join("node.json").exists(), "{name}");
     }
 }
+
+#[test]
+fn a_box_that_has_run_without_founders_gives_way_and_joins_once_it_is_empty() {
+    let root = tempfile::tempdir().unwrap();
+    let list = &addresses()[..2];
+    let start = |dir: &str, place: usize| Starting::new(&root.path().join(dir), &list[place], list, SECRET).finish();
+    for dir in ["a", "b"] {
+        drop(Node::start(Config::local(root.path().join(dir))).unwrap());
+    }
+    let second = start("b", 1).unwrap();
+    let first = start("a", 0).unwrap();
+    let end = second.wait_for_end().to_string();
+    assert!(end.contains(&format!("the founder at {} has another one", list[0])), "{end}");
+    drop(second);
+    let _emptied = start("emptied", 1).unwrap();
+    assert_eq!(members(&first).len(), 2);
+}

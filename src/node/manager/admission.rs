@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::event_sink::Completion;
 use crate::common::founders::Founders;
 use crate::founders::protocol::{self, MOST_CONNECTIONS, Question, Reply};
+use crate::founders::second_swarm::Membership;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, Sender, bounded};
 use skep_base::sys::thread;
@@ -64,8 +65,15 @@ impl From<ClientError> for Refusal {
 
 impl Admission {
     fn reply(&self, question: Question) -> Reply {
-        let Question::Admission { id, place } = question else { return Reply::Swarm { leads: self.leads() } };
-        let answers_there = |address: &&String| matches!(protocol::ask(&self.founders, address, Question::State), Ok(Reply::Empty(found)) if found == id);
+        let (id, place) = match question {
+            Question::State => return Reply::Swarm { leads: self.leads() },
+            Question::Membership => return Reply::Membership(Membership::of(&self.socket)),
+            Question::Admission { id, place } => (id, place),
+        };
+        let answers_there = |address: &&String| {
+            let reply = protocol::ask(&self.founders, address, Question::State);
+            matches!(reply, Ok(Reply::Empty(found)) if found == id)
+        };
         let admitted = match self.founders.addresses().get(place).filter(answers_there) {
             Some(address) => self.admit(address),
             None => Err(Refusal::NeedsTime("the manager cannot reach this box at its address".to_owned())),

@@ -25,6 +25,7 @@ use crate::datadir::NodeFile;
 use crate::datadir::managers;
 use crate::datadir::managers::managers_of;
 use crate::datadir::open::{Opened, lineage};
+use crate::founders::second_swarm;
 use skep_base::history::{self, Recorder};
 use skep_base::sys::entropy::{Entropy, OsEntropy};
 use skep_base::sys::metrics::{Gauge, Metrics};
@@ -117,6 +118,9 @@ impl<'a> Starter<'a> {
         net_inbox.streams = Some(streams);
         net_inbox.scrapes = scrapes.0;
         if let Some(founders) = context.founders.clone() {
+            if founders.addresses().len() > 1 {
+                second_swarm::watch(founders.clone(), context.sockets.path.clone(), stop.clone()).map_err(internal)?;
+            }
             let queue = admission::spawn(founders, context.sockets.path.clone(), net.clone()).map_err(internal)?;
             net_inbox.founders = Some(queue);
         }
