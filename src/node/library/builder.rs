@@ -74,7 +74,8 @@ impl Builder {
     }
 
     /// Forms a swarm with the boxes at these addresses, this one among them. Give every box the same addresses in the same order,
-    /// and the same secret of at least 128 random bits, at every start. A box with an empty disk joins again by itself.
+    /// and the same secret of at least 128 random bits, at every start. A box whose disk was emptied joins again by itself,
+    /// after two minutes. The node ends soon after its start if the others have another secret, list or swarm.
     ///
     /// ```
     /// # use skep_node as skep_embed;
@@ -232,9 +233,13 @@ impl Builder {
         }
         let is_founder = first_founder.is_some();
         let core = Core::new(&config).map_err(of_start)?;
+        let mut tasks = Vec::new();
         for (name, function) in functions {
-            options.executors.push(Arc::new(FunctionExecutor::new(&name, function, Arc::downgrade(&core))));
+            let executor = FunctionExecutor::new(&name, function, Arc::downgrade(&core));
+            tasks.push(executor.tasks());
+            options.executors.push(Arc::new(executor));
         }
+        core.functions.get_or_init(|| tasks);
 
         let starting = core.clone();
         let start = move || match lifecycle::start(config, options, start_tasks, &starting.monitors, None) {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use super::error::{End, Error, end_of};
+use super::function::{Tasks, end_tasks};
 use crate::common::error::internal;
 use crate::common::stop::Stopped;
 use crate::common::{Config, StartError};
@@ -20,6 +21,7 @@ pub struct Core {
     pub monitors: Monitors,
     pub data_dir: PathBuf,
     pub socket: PathBuf,
+    pub functions: OnceLock<Vec<Arc<Tasks>>>,
     /// Empty while a founder waits.
     shared: OnceLock<Arc<Shared>>,
     /// The failed start, or the first fatal error of a thread.
@@ -35,6 +37,7 @@ impl Core {
             monitors: Monitors::default(),
             data_dir: std::path::absolute(&config.data_dir).map_err(internal)?,
             socket: std::path::absolute(config.control_socket()).map_err(internal)?,
+            functions: OnceLock::new(),
             shared: OnceLock::new(),
             failure: OnceLock::new(),
             starter: Mutex::default(),
@@ -141,9 +144,13 @@ impl Core {
     /// Hands over leadership, and stops the threads.
     pub fn stop(&self, deadline: Duration) {
         let until = monotonic() + deadline;
+        // The functions can still use the maps. The last quarter of the time is for the handover.
+        if let Some(functions) = self.functions.get() {
+            end_tasks(functions, monotonic() + (deadline - deadline / 4));
+        }
         // A lead must be over before another node's can begin.
         self.begin_ending();
-        join(&self.starter, deadline);
+        join(&self.starter, until.since(monotonic()));
         if self.failure.get().is_some() {
             return self.halt();
         }
@@ -198,12 +205,17 @@ fn changing_role() -> Error {
     Error::Unavailable("the node is changing its role".to_owned())
 }
 
-/// Holds the lock meanwhile, so that other callers wait too.
+/// Holds the lock meanwhile, so that other callers wait too. A thread that is late stays, so that the next caller waits again.
 fn join(slot: &Mutex<Option<Thread>>, deadline: Duration) {
     let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
-    if slot.take().is_some_and(|thread| !thread.join(deadline)) {
-        warn!("the node did not stop in time");
+    let until = monotonic() + deadline;
+    while slot.take_if(|thread| thread.is_finished()).is_none() && slot.is_some() {
+        if monotonic() >= until {
+            return warn!("the node did not stop in time");
+        }
+        std::thread::sleep(JOIN_POLL_INTERVAL);
     }
 }
 
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const HALT_TIMEOUT: Duration = Duration::from_secs(2);

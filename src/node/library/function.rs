@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::Map;
 use super::core::Core;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::thread::{self, Thread, panic_message};
-use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::object::{Runtime, TaskState, TaskStatus};
 use skep_base::types::workload::function_executor;
 use skep_base::types::{ObjectId, Timestamp};
@@ -94,9 +95,12 @@ pub struct FunctionExecutor {
     tasks: Arc<Tasks>,
 }
 
+/// The tasks of one function.
 #[derive(Default)]
-struct Tasks {
+pub struct Tasks {
     reporter: OnceLock<Reporter>,
+    /// The node is stopping, so no further task starts.
+    is_closed: AtomicBool,
     runs: Mutex<BTreeMap<ObjectId, Run>>,
 }
 
@@ -110,6 +114,34 @@ struct Run {
 impl FunctionExecutor {
     pub fn new(name: &str, function: Function, core: Weak<Core>) -> Self {
         Self { name: function_executor(name), function, core, tasks: Arc::default() }
+    }
+
+    pub fn tasks(&self) -> Arc<Tasks> {
+        self.tasks.clone()
+    }
+}
+
+/// Asks all these tasks to return, and waits for them until `deadline`. They report no status any more.
+pub fn end_tasks(functions: &[Arc<Tasks>], deadline: Instant) {
+    let mut threads = Vec::new();
+    for tasks in functions {
+        let mut runs = lock(&tasks.runs);
+        tasks.is_closed.store(true, Relaxed);
+        for run in std::mem::take(&mut *runs).into_values() {
+            run.stop.make();
+            threads.extend(run.thread);
+        }
+    }
+    for thread in threads {
+        if !thread.join(deadline.since(monotonic())) {
+            warn!("a function has not returned, and goes on without its node");
+        }
+    }
+}
+
+impl std::fmt::Debug for Tasks {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Tasks").finish_non_exhaustive()
     }
 }
 
@@ -148,6 +180,7 @@ impl Executor for FunctionExecutor {
 
     fn attach(&self, _: &NodeInfo, reporter: Reporter) -> io::Result<()> {
         // Its tasks end with the node, so there are none to recover.
+        self.tasks.is_closed.store(false, Relaxed);
         self.tasks.reporter.get_or_init(|| reporter).recovered([]);
         Ok(())
     }
@@ -157,7 +190,7 @@ impl Executor for FunctionExecutor {
         let mut runs = lock(&self.tasks.runs);
         let is_restart_of =
             |run: &Run| restart.as_ref().is_some_and(|it| it.follows(run.status.state, run.status.timestamp));
-        if runs.get(&task.id).is_some_and(|run| !is_restart_of(run)) {
+        if self.tasks.is_closed.load(Relaxed) || runs.get(&task.id).is_some_and(|run| !is_restart_of(run)) {
             return;
         }
         let run = runs.entry(task.id).or_default();
@@ -197,16 +230,7 @@ impl Executor for FunctionExecutor {
     }
 
     fn detach(&self, _: Detach) {
-        let runs = std::mem::take(&mut *lock(&self.tasks.runs));
-        for run in runs.values() {
-            run.stop.make();
-        }
-        let deadline = monotonic() + DETACH_TIMEOUT;
-        for thread in runs.into_values().filter_map(|run| run.thread) {
-            if !thread.join(deadline.since(monotonic())) {
-                warn!("a task of {} has not returned, and goes on without its node", self.name);
-            }
-        }
+        end_tasks(&[self.tasks()], monotonic() + DETACH_TIMEOUT);
     }
 }
 

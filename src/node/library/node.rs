@@ -307,7 +307,9 @@ impl Node {
 
     /// Hands over leadership and stops the threads. Gives up after `deadline`, which is safe because acknowledged
     /// writes are already on disk. Threads that miss the deadline keep the directory locked for a few more seconds, and
-    /// a new start is refused meanwhile.
+    /// a new start is refused meanwhile. [`Self::wait_for_end`] waits for them.
+    ///
+    /// Functions are asked to return first, and get three quarters of `deadline` for that. Dropping the node gives them a second.
     pub fn stop(&self, deadline: Duration) {
         self.core().stop(deadline);
     }

@@ -262,3 +262,24 @@ fn entries_are_hidden_from_calls_for_resources_and_only_a_manager_writes_unaudit
     swarm[0].stop(TIMEOUT);
     assert_eq!(watch.last().unwrap().unwrap_err().status().message, "the node has stopped");
 }
+
+#[test]
+fn a_stop_waits_for_the_last_write_of_a_function_and_the_node_starts_again_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (began, has_begun) = mpsc::channel();
+    let builder = Node::builder(dir.path()).function("slow", move |task| {
+        began.send(())?;
+        while task.sleep(TIMEOUT) {}
+        std::thread::sleep(Duration::from_millis(1500));
+        task.map("m").put("last", "words")?;
+        Ok(())
+    });
+    for deadline in [TIMEOUT, Duration::ZERO] {
+        let node = builder.clone().start().unwrap();
+        node.ensure_service(ServiceSpec::function("slow", "slow", "")).unwrap();
+        has_begun.try_recv().unwrap();
+        node.stop(deadline);
+        assert!(matches!(node.wait_for_end(), End::Stopped));
+    }
+    assert!(builder.start().unwrap().map("m").get("last").unwrap().is_some());
+}
