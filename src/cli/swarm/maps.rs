@@ -131,7 +131,8 @@ fn write(
     };
     let version = context.client.write_map(write, context.timeout).map_err(|error| match error {
         skep_transport::client::ClientError::OutcomeUnknown { status, .. } => {
-            Failure::refused(Code::Unknown, format!("the outcome is not known: {}", status.message))
+            let why = status.message.trim_start_matches("the outcome is not known: ");
+            Failure::refused(Code::Unknown, format!("the outcome is not known: {why}"))
                 .with_hint("`skep map get` shows whether the key was written")
         }
         error => error.into(),
