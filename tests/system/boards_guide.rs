@@ -14,7 +14,8 @@ fn every_command_of_the_guide_prints_what_its_page_shows() {
     let Some(lan) = Lan::start() else { return };
     let hosts = ["pi1", "pi2", "pi3", "kiosk", "pi"].map(|name| machine(&lan, name));
     for host in &hosts {
-        host.sh("mkdir -p /etc/skep").ok();
+        // The machine's own `/var/lib` is an overlay, on which no container starts.
+        host.sh("mkdir -p /etc/skep card /var/lib/skep; mount --bind card /var/lib/skep").ok();
         host.write("/etc/skep/registries.json", r#"{"insecure-registries": ["registry.test:5000"]}"#);
     }
     let site = format!("--stop-signal KILL {IMAGE} sh -c 'echo Welcome >index.html; exec httpd -f'");

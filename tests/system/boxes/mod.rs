@@ -148,7 +148,7 @@ impl Clients {
             if let Ok(Some(meter)) = client.map_entry("meter", "last", false, CALL_TIMEOUT) {
                 self.fences.lock().unwrap().insert(meter.version.0, number(&meter.value));
             }
-            let expected = self.read(&mut client, false).filter(|_| OsEntropy.next_u64() % 2 == 0);
+            let expected = self.read(&mut client, false).filter(|_| OsEntropy.next_u64().is_multiple_of(2));
             self.write(&mut client, expected);
         }
     }
