@@ -10,7 +10,7 @@ use skep_base::codec::envelope;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Call, Filter};
 use skep_base::types::finding::{self, Judgement};
-use skep_base::types::object::{Sensitive, ServiceSpec};
+use skep_base::types::object::{Sensitive, ServiceSpec, TaskState};
 use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::readiness::{self, Readiness};
 use skep_base::types::workload::wire::{
@@ -19,7 +19,7 @@ use skep_base::types::workload::wire::{
 use skep_base::types::workload::{
     Convergence, Explanation, Reason, ReasonKind, ServiceSummary, TaskFilter, TaskMove, TaskSummary,
 };
-use skep_base::types::{Code, ObjectId, Revision, Status};
+use skep_base::types::{Code, ObjectId, Revision, Status, Timestamp};
 
 impl Client {
     /// Creates a service. A reference to a secret or config may have the id 0: the leader then finds it by name.
@@ -223,19 +223,31 @@ impl Client {
             }
             created => drop(created?),
         }
-        // A task that fails as soon as it starts counts as running for a moment, so it has to last.
-        self.wait_for_service(&name, left())?;
-        std::thread::sleep(SETTLING_TIME);
-        let summary = self.wait_for_service(&name, left())?;
-        let why = match (&summary.update, &summary.tasks) {
-            (Convergence::Failed { reason, .. }, _) | (_, Convergence::Failed { reason, .. }) => reason.clone(),
-            (Convergence::Converging { obstacle }, _) | (_, Convergence::Converging { obstacle }) => {
-                let count = format!("{} of {} tasks run", summary.running, summary.desired);
-                if obstacle.is_empty() { count } else { format!("{count}: {obstacle}") }
+        // A task that fails at its start counts as running for a moment. So the same tasks have to run at two looks.
+        let mut running_before = None;
+        let why = loop {
+            let summary = self.wait_for_service(&name, left())?;
+            if let Some(why) = why_not_running(&summary) {
+                break why;
             }
-            _ => return Ok(summary),
+            let running = self.running_since(&name, left())?;
+            if running_before.as_ref() == Some(&running) && running.len() as u64 >= summary.running {
+                return Ok(summary);
+            }
+            if running_before.replace(running).is_some() && monotonic() >= deadline {
+                break "its tasks keep ending".to_owned();
+            }
+            std::thread::sleep(SETTLING_TIME);
         };
         Err(ClientError::Refused(Status::new(Code::FailedPrecondition, format!("service {name} does not run: {why}"))))
+    }
+
+    /// The running tasks of a service, each with the time of its status, which a restart on its node changes.
+    fn running_since(&mut self, service: &str, timeout: Duration) -> Result<Vec<(ObjectId, Timestamp)>, ClientError> {
+        let of_running = |TaskSummary { task, .. }: TaskSummary| {
+            (task.status.state == TaskState::Running).then_some((task.id, task.status.timestamp))
+        };
+        Ok(self.tasks_as(&TaskFilter::of_service(service), false, timeout, of_running)?.into_iter().flatten().collect())
     }
 
     /// Whether a secret has this data. No read returns the data itself.
@@ -283,6 +295,17 @@ impl Client {
     ) -> Result<WorkloadAnswer, ClientError> {
         let body = envelope::encode_v2(&WorkloadQuery::Read { stale, what });
         self.read(timeout, |client, deadline| client.attempt_with(Call::Query, &body, deadline, envelope::decode_v2))
+    }
+}
+
+fn why_not_running(summary: &ServiceSummary) -> Option<String> {
+    match (&summary.update, &summary.tasks) {
+        (Convergence::Failed { reason, .. }, _) | (_, Convergence::Failed { reason, .. }) => Some(reason.clone()),
+        (Convergence::Converging { obstacle }, _) | (_, Convergence::Converging { obstacle }) => {
+            let count = format!("{} of {} tasks run", summary.running, summary.desired);
+            Some(if obstacle.is_empty() { count } else { format!("{count}: {obstacle}") })
+        }
+        _ => None,
     }
 }
 
