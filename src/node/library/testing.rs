@@ -108,7 +108,7 @@ impl Drop for Swarm {
         for (_, node) in &self.members {
             node.core().halt();
         }
-        if let Err(error) = std::fs::remove_dir_all(&self.dir) {
+        if let Err(error) = skep_base::sys::tree::remove(&self.dir) {
             warn!("cannot remove {}: {error}", self.dir.display());
         }
     }
