@@ -508,7 +508,9 @@ mod tests {
     #[test]
     #[should_panic(expected = "promise 9: the swarm does not settle")]
     fn a_swarm_that_keeps_writing() {
-        running(&Spec::replicated("a", 1).runs(Program::Missing));
+        // The default delay would grow, until the pauses are long enough to count as rest.
+        let always = skep_base::types::object::RestartCondition::Any;
+        running(&Spec::replicated("a", 1).runs(Program::Missing).restart(always, 4000, 0));
     }
 
     #[test]
