@@ -135,6 +135,7 @@ fn managers_are_known_by_names_that_are_looked_up_each_time() {
     let mut known = None;
     for manager in &mut swarm.managers {
         manager.addr = "127.0.0.1:0".to_owned();
+        std::fs::remove_file(manager.dir.join("last-port")).unwrap();
         manager.arguments = vec!["--advertise".into(), "localhost:0".into()];
         manager.arguments.extend(known.iter().flat_map(|port| ["--peer".to_owned(), format!("localhost:{port}")]));
         manager.start();

@@ -83,6 +83,7 @@ fn two_of_three_managers_are_destroyed_and_the_third_goes_on_with_everything() {
     // With another address, as on a machine that was moved.
     let third = &mut swarm.managers[2];
     third.addr = "127.0.0.1:0".to_owned();
+    std::fs::remove_file(third.dir.join("last-port")).unwrap();
     third.start();
     assert_ne!(third.addr, old_addr);
     swarm.votes(2);
