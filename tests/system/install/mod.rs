@@ -295,7 +295,7 @@ case $* in
         env -i /usr/local/bin/skep run --data-dir /var/lib/skep $(sed -n 's/^SKEP_OPTIONS=//p' /etc/skep/options) >/run/daemon.log 2>&1 &
         echo $! >/run/daemon.pid
         socket=$(grep -o -e '--socket [^ ]*' /etc/skep/options)
-        until /usr/local/bin/skep $socket status --timeout 1s 2>&1 | grep -qE '^state +(ready|locked)'; do
+        until /usr/local/bin/skep $socket status --timeout 1s 2>&1 | grep -qE '^state +(ready|locked)|waiting for'; do
             [ -e /proc/$!/exe ] || exit 1; sleep 0.05
         done ;;
     'restart skep.service') $0 stop skep.service; $0 start skep.service ;;
