@@ -75,6 +75,7 @@ mod stores;
 mod successors;
 mod traefik;
 mod traffic_keys;
+mod transcripts;
 mod tutorial;
 mod up;
 mod upgrade;
