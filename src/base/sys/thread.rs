@@ -55,6 +55,7 @@ thread_local! {
     static CONTAINMENT: RefCell<Option<Containment>> = const { RefCell::new(None) };
 }
 
+#[doc(hidden)]
 impl Containment {
     /// `on_failure` gets the first fatal error, on the thread that has it. It must not block.
     pub fn new(on_failure: impl Fn(&str) + Send + Sync + 'static) -> Self {

@@ -72,6 +72,7 @@ pub struct DataDir {
     /// Held while `node.json` is replaced, so that [`Self::update`] undoes no other thread's write.
     writing: Mutex<()>,
     /// See [`crate::Options::has_small_log`].
+    #[doc(hidden)]
     pub has_small_log: bool,
 }
 
@@ -212,16 +213,19 @@ impl DataDir {
     }
 
     /// The size of the log's new segments.
+    #[doc(hidden)]
     pub fn segment_bytes(&self, profile: Profile) -> u64 {
         if self.has_small_log || profile == Profile::Sdcard { wal::SEGMENT_BYTES_SDCARD } else { wal::SEGMENT_BYTES }
     }
 
     /// The port that the system has last given to a node that asks for any. The other managers look for the node there.
+    #[doc(hidden)]
     pub fn former_port(&self) -> Option<u16> {
         self.read_text(PORT_FILE).ok()??.trim().parse().ok()
     }
 
     /// Stores the port for [`Self::former_port`], if there is one. The node can run without that.
+    #[doc(hidden)]
     pub fn remember_port(&self, port: Option<u16>) {
         if let Some(port) = port.filter(|port| self.former_port() != Some(*port))
             && let Err(error) = self.replace(PORT_FILE, format!("{port}\n").as_bytes())
@@ -258,6 +262,7 @@ impl DataDir {
     }
 
     /// Makes the directory new again after an unfinished first start.
+    #[doc(hidden)]
     pub fn forget_first_start(&self) -> Result<(), StartError> {
         self.wipe_unfinished()?;
         let path = self.path.join(NODE_FILE);

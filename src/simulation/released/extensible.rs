@@ -25,7 +25,7 @@ use skep_base::types::workload::{
     backup, checkup, defaults, disk, failover, https, network, node_list, outdated, path_test, protected, pushed,
     readiness, revision, stream, survey, trend, variables, volumes,
 };
-use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, preview, receiver, user};
+use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, founding, preview, receiver, user};
 use skep_deploy::command::remote::Context;
 use skep_worker::https::protocol;
 use skep_worker::network::node_list::SavedList;
@@ -81,6 +81,7 @@ fn formats() -> Vec<Format> {
         record::<entry::EntryReport>(),
         record::<failover::FailoverSettings>(),
         record::<flaps::Flaps>(),
+        record::<founding::Founding>(),
         record::<https::HttpsSettings>(),
         record::<https::maintenance::Pause>(),
         record::<network::PoolStart>(),

@@ -63,7 +63,6 @@ mod streams;
 mod tests;
 
 use commands::Commands;
-#[doc(hidden)]
 pub use end::{is_unreachable_joiner, may_overtake_refusal};
 use end::{overloaded, unreachable_joiner};
 pub use interface::{
