@@ -19,6 +19,7 @@ use skep_base::types::object::{
 use skep_base::types::workload::devices::HostAccess;
 use skep_base::types::workload::docker_socket::USUAL_PATHS;
 use skep_base::types::workload::host_ports::Port;
+use skep_base::types::workload::volumes::system::is_missing_system_file;
 
 /// What a task asks of its container, before the defaults of the image apply. It holds no secret data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -85,7 +86,7 @@ impl Description {
             read_only: own.read_only,
             stop_signal: own.stop_signal,
             stop_grace_ms: own.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),
-            mounts: own.mounts,
+            mounts: own.mounts.into_iter().filter(|mount| !is_missing_system_file(mount)).collect(),
             file_targets: secrets.chain(configs).collect(),
             hosts: own.hosts,
             dns: own.dns.unwrap_or_default(),

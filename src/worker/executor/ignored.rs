@@ -1,9 +1,10 @@
-//! Names the settings of a container that have no effect. They become part of its status message. Does no I/O.
+//! Names the settings of a container that have no effect. They become part of its status message.
 
 use std::net::IpAddr;
 
 use super::{NodeInfo, container};
 use skep_base::types::object::{ContainerSpec, HealthConfig, MountKind, Task};
+use skep_base::types::workload::volumes::system::is_missing_system_file;
 
 /// A sentence for each setting.
 #[derive(Debug, Default)]
@@ -37,6 +38,13 @@ impl Ignored {
         for server in spec.dns.iter().flat_map(|dns| &dns.nameservers) {
             let address = server.split_once('%').map_or(server.as_str(), |(address, _zone)| address);
             ignored.add(address.parse::<IpAddr>().is_err(), &format!("dns {server}"), "it is not an IP address");
+        }
+        for mount in &spec.mounts {
+            ignored.add(
+                is_missing_system_file(mount),
+                &format!("the mount of {}", mount.source),
+                "the node lacks that file",
+            );
         }
         for config in &spec.configs {
             ignored.add(config.target.is_none(), &format!("config {}", config.config_name), "it has no target");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::types::object::Mount;
+use crate::types::object::{Mount, MountKind};
 use crate::types::workload::docker_socket::clean;
 
 /// Returns whether a path in a container holds only temporary files. Images declare such paths as a `VOLUME` for speed.
@@ -28,6 +28,15 @@ pub fn is_on_every_node(mount: &Mount) -> bool {
     ON_EVERY_NODE.iter().any(|it| path.starts_with(it)) && !REMOVABLE_MEDIA.iter().any(|it| path.starts_with(it))
 }
 
+/// Returns whether a bind mount asks for a file that describes the system, and that this machine lacks. Debian 13 has no
+/// `/etc/timezone`. Such a source must not be created, and a directory that Docker has left in its place is not mounted.
+pub fn is_missing_system_file(mount: &Mount) -> bool {
+    let may_create = matches!(&mount.kind, MountKind::Bind(options) if options.create_mountpoint);
+    let path = Path::new(&mount.source);
+    let is_missing_file = SYSTEM_FILES.iter().any(|file| path == Path::new(file)) && !path.is_file();
+    may_create && (is_missing_file || (path.starts_with("/lib/modules") && !path.exists()))
+}
+
 /// Returns whether a mount at this path in a container would cover or change a file system of the kernel. The path must
 /// not contain `..` or links.
 pub fn is_reserved(path: &Path) -> bool {
@@ -37,6 +46,7 @@ pub fn is_reserved(path: &Path) -> bool {
 
 const ON_EVERY_NODE: [&str; 9] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone", "/etc/machine-id"];
+const SYSTEM_FILES: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/etc/machine-id"];
 const REMOVABLE_MEDIA: [&str; 2] = ["/run/media", "/var/run/media"];
 /// The paths that belong to the system. Only an exact match counts: a path below one of them may have the user's data.
 const SYSTEM_DIRECTORIES: [&str; 15] = [
