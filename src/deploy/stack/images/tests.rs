@@ -58,7 +58,7 @@ fn deploy_with(facts: &Facts, old: Option<&ServiceSpec>, mut stack: Stack) -> Re
     stack.known_images.extend(stack.replaced_images(&deployed).into_iter().filter_map(look_up));
     let services: Vec<Service> = deployed.into_iter().map(|spec| Service { spec, ..Service::default() }).collect();
     let warnings = &mut Warnings::default();
-    let findings = name_image_volumes(&mut stack, &services, facts, warnings);
+    let findings = name_image_volumes(&mut stack, &services, facts);
     placement::limit_stack(&mut stack, &services, Some(&facts.nodes), warnings)
         .and_then(|()| findings.check(facts))
         .map_err(|status| format!("{} ({})", status.message, status.hint))?;

@@ -7,7 +7,6 @@ use super::sources::{DataSource, Group, claimable};
 use super::{Facts, StoragePlanner, old_spec};
 use crate::stack::images::volumes::{self, Difference, Hidden};
 use crate::stack::images::{KnownImages, image_of, keeps_image};
-use crate::stack::node::Warnings;
 use crate::stack::{IMAGE_LABEL, ServiceDefinition, Stack};
 use skep_base::types::object::{Mount, MountKind, Service, ServiceMode, ServiceSpec};
 use skep_base::types::workload::survey::{Adoption, AnonymousVolume};
@@ -75,16 +74,11 @@ pub fn name_volume(mount: &mut Mount, service: &str) {
     }
 }
 
-/// Mounts a named, pinned volume at each new `VOLUME` of an image, unless the file already mounts something there.
+/// Mounts a named, pinned volume at each `VOLUME` of an image, unless the file already mounts something there.
 ///
-/// A deployed service keeps its volume names. If the service already runs with an anonymous volume, that volume stays
-/// anonymous and the user gets a warning. Pinning the volume would change how the service is updated and where it runs.
-pub fn name_image_volumes(
-    stack: &mut Stack,
-    services: &[Service],
-    facts: &Facts,
-    warnings: &mut Warnings,
-) -> ImageFindings {
+/// A deployed service keeps its volume names. If it runs with an anonymous volume, because its image could not be read when
+/// it was deployed, the data moves into the named one.
+pub fn name_image_volumes(stack: &mut Stack, services: &[Service], facts: &Facts) -> ImageFindings {
     let mut namer = VolumeNamer {
         stack_name: &stack.name,
         known_images: &stack.known_images,
@@ -93,7 +87,7 @@ pub fn name_image_volumes(
     };
     for service in &mut stack.services {
         let old = old_spec(services, service);
-        namer.name_volumes_of(service, old, warnings);
+        namer.name_volumes_of(service, old);
     }
     namer.findings
 }
@@ -108,7 +102,7 @@ struct VolumeNamer<'a> {
 
 impl VolumeNamer<'_> {
     /// Mounts named volumes at the `VOLUME`s of one service. `old` is its deployed spec, or `None` if it is new.
-    fn name_volumes_of(&mut self, service: &mut ServiceDefinition, old: Option<&ServiceSpec>, warnings: &mut Warnings) {
+    fn name_volumes_of(&mut self, service: &mut ServiceDefinition, old: Option<&ServiceSpec>) {
         let facts = self.facts;
         let reported_paths =
             image_volumes(&service.spec, self.known_images, facts).or_else(|| volumes_of_tag(service, old, facts));
@@ -116,11 +110,9 @@ impl VolumeNamer<'_> {
         let image_paths = reported_paths.unwrap_or_default();
 
         // A change of the image is checked even for a service whose volumes get no names.
-        let paths_to_name = match old {
-            Some(old) => self.check_image_change(service, old, image_paths),
-            // A new service gets a volume at each `VOLUME` that it does not mount.
-            None => unlisted(service, image_paths),
-        };
+        if let Some(old) = old {
+            self.check_image_change(service, old, image_paths);
+        }
         if !gets_names(service) {
             return;
         }
@@ -130,40 +122,20 @@ impl VolumeNamer<'_> {
         if let Some(old) = old {
             keep_names(service, old);
         }
-        volumes::add_named(&mut service.spec, &paths_to_name);
-        warn_of_anonymous_volumes(service, image_paths, warnings);
+        let unmounted_paths = unlisted(service, image_paths);
+        volumes::add_named(&mut service.spec, &unmounted_paths);
     }
 
     /// Records a refusal for each mount whose data a new image would leave behind. `old` is the deployed spec.
-    ///
-    /// Returns the `image_paths` that need a new volume. A path needs one if the service does not mount the path, and
-    /// the former image had no `VOLUME` there.
-    fn check_image_change(
-        &mut self,
-        service: &ServiceDefinition,
-        old: &ServiceSpec,
-        image_paths: &[String],
-    ) -> Vec<String> {
+    fn check_image_change(&mut self, service: &ServiceDefinition, old: &ServiceSpec, image_paths: &[String]) {
         let is_data_guarded = service.is_compose || volumes::is_guarded(old);
         if keeps_image(old, &service.spec) || !is_data_guarded {
-            return Vec::new();
+            return;
         }
         let unmounted_paths = unlisted(service, image_paths);
         let old_image_paths = image_volumes(old, self.known_images, self.facts);
         let difference = Difference::new(old, old_image_paths, image_paths, &unmounted_paths);
         self.findings.add_moves(self.stack_name, service, old, &difference);
-        difference.added
-    }
-}
-
-/// Warns of each `VOLUME` in `image_paths` that the service does not mount. Such a volume stays anonymous.
-fn warn_of_anonymous_volumes(service: &ServiceDefinition, image_paths: &[String], warnings: &mut Warnings) {
-    for target in unlisted(service, image_paths) {
-        warnings.push(format!(
-            "{}: what its image keeps in {target:.200} is lost with each task; list that path under volumes, \
-             and the next deploy brings the data along, or name it in the label skep.volumes.disposable",
-            service.spec.annotations.name
-        ));
     }
 }
 

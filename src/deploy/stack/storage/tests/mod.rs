@@ -71,7 +71,7 @@ impl Swarm {
     fn plan(&mut self, services: &str) -> StoragePlan {
         let mut stack = stack(services);
         let mut warnings = Warnings::default();
-        name_image_volumes(&mut stack, &self.services, &self.facts, &mut warnings);
+        name_image_volumes(&mut stack, &self.services, &self.facts);
         self.facts.asked = stack.sources(&self.facts.claims);
         let plan = StoragePlan::new(&mut stack, &self.services, &self.facts, self.skips_silent_nodes, &mut warnings);
         self.warnings = warnings.messages().join("\n");
@@ -278,9 +278,9 @@ fn an_images_volume_is_named_for_a_new_service_and_brings_composes_data_along() 
     assert!(!later.plan(DB).is_notable);
     assert_eq!(later.stack.unwrap().services[0].spec, spec);
 
-    let mut older = swarm.running(DB, &[2]);
-    assert_eq!(older.plan(DB).rows.len(), 1);
-    assert!(older.warnings.contains("what its image keeps in /v/data/ is lost with each task"), "{}", older.warnings);
+    // The image could not be read when this service was deployed.
+    let plan = swarm.running(DB, &[2]).plan(DB);
+    assert_eq!((&plan.adoptions[0].1.name, plan.rows.len()), (name, 2));
 }
 
 #[test]
