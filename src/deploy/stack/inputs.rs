@@ -23,6 +23,8 @@ pub struct ProjectInputs {
     pub env_files: BTreeSet<String>,
     /// The variables whose value in an env file is not used, because the swarm has another.
     pub shadowed: BTreeSet<String>,
+    /// The variables whose value in the swarm is not used, because the shell has another.
+    pub overridden: BTreeSet<String>,
     /// The optional env files that services name, and that do not exist.
     pub(super) absent_files: BTreeSet<String>,
     pub(super) unset: Vec<UnsetVariables>,
@@ -60,6 +62,7 @@ pub struct Usage {
     pub env_files: BTreeSet<String>,
     pub absent_files: BTreeSet<String>,
     pub shadowed: BTreeSet<String>,
+    pub overridden: BTreeSet<String>,
     /// The variables that each place refers to. A variable that is unset or empty has no provider.
     uses: BTreeMap<Location, BTreeMap<String, Option<Provider>>>,
 }
@@ -72,6 +75,18 @@ impl Usage {
 
     pub fn has_note(&self, at: &Location, name: &str) -> bool {
         self.uses.get(&unmerged(at)).is_some_and(|names| names.contains_key(name))
+    }
+
+    /// Returns each place that refers to variables with a value, and their names.
+    pub fn references(&self) -> Vec<(&Location, Vec<&String>)> {
+        let mut references = Vec::new();
+        for (at, uses) in &self.uses {
+            let names: Vec<_> = uses.iter().filter(|(_, provider)| provider.is_some()).map(|(name, _)| name).collect();
+            if !names.is_empty() {
+                references.push((at, names));
+            }
+        }
+        references
     }
 
     /// Returns the settings of the stack that each noted place has become.
@@ -108,6 +123,11 @@ impl Usage {
 }
 
 impl Project {
+    /// Returns whether any of the project's files refers to the variable `name`, or passes it to a service.
+    pub fn uses_variable(&self, name: &str) -> bool {
+        self.variables.usage.borrow().uses.values().any(|names| names.contains_key(name))
+    }
+
     /// Returns the inputs of this project as the stack `stack`, or `None` outside Compose's dialect.
     pub(super) fn inputs(&self, stack: &str) -> Option<ProjectInputs> {
         if !self.is_compose() {
@@ -144,6 +164,7 @@ impl Project {
             directory: self.directory.clone(),
             env_files: env_files.into_values().collect(),
             shadowed: usage.shadowed.clone(),
+            overridden: usage.overridden.clone(),
             absent_files: usage.absent_files.iter().map(name_of).collect(),
             unset,
         })

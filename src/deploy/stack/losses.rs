@@ -13,6 +13,7 @@ use skep_base::types::Kind;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::https::route::{self, protection};
 use skep_base::types::workload::inputs::DeployInputs;
+use skep_base::types::workload::variables::configures_client;
 
 /// One thing that a change takes away.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +37,7 @@ pub enum LossKind {
     MissingEnvFile,
     /// A host is lost while another env file is read, as when staging's settings reach production.
     OtherEnvFile,
-    /// A host or a variable is lost, other files are read, or the commit is older.
+    /// A host or a variable is lost, other files are read, the shell replaces the swarm's value, or the commit is older.
     Setting,
     /// A route is lost, and nothing suggests a mistake.
     Route,
@@ -67,6 +68,7 @@ impl DeployPlan {
             losses.extend(self.lost_routes(host_kind));
             losses.extend(comparison.lost_variables());
             losses.extend(comparison.other_files());
+            losses.extend(comparison.replaced_by_shell());
         } else {
             losses.extend(stack.inputs.as_ref().and_then(|inputs| self.lost_with_dotenv(inputs)));
             if stack.is_up {
@@ -84,7 +86,7 @@ impl DeployPlan {
         }
         let mut lost = BTreeSet::new();
         for Environments { old, new } in self.updates().into_values() {
-            lost.extend(old.into_keys().filter(|name| !new.contains_key(name)));
+            lost.extend(old.into_keys().filter(|name| !new.contains_key(name) && !configures_client(name)));
         }
         let text = format!("the stack loses the value of {}, because .env is missing", name_list(&lost));
         (!lost.is_empty()).then_some(Loss { kind: LossKind::MissingEnvFile, text })
@@ -167,7 +169,8 @@ impl Comparison<'_> {
         let unset = self.unset_variables();
         let mut lost = unset.clone();
         for Environments { old, new } in self.updates.values() {
-            lost.extend(old.keys().copied().filter(|name| !new.contains_key(name)));
+            // `env_file: .env` passes the client's own settings on, and the swarm cannot keep those.
+            lost.extend(old.keys().copied().filter(|name| !new.contains_key(name) && !configures_client(name)));
         }
 
         let mut losses = Vec::new();
@@ -226,6 +229,13 @@ impl Comparison<'_> {
     fn replaces_env_file(&self) -> bool {
         let had_value = self.former.variables();
         self.new_env_files().flat_map(|(_, names)| names).any(|name| had_value.contains(name))
+    }
+
+    /// Describes the variables that the last deploy has taken from the swarm, and to which the shell now gives other values.
+    fn replaced_by_shell(&self) -> Option<Loss> {
+        let replaced: Vec<&String> = self.inputs.overridden.intersection(&self.former.from_swarm).collect();
+        let text = format!("the shell replaces the value that `skep env` has for {}", name_list(&replaced));
+        (!replaced.is_empty()).then_some(Loss { kind: LossKind::Setting, text })
     }
 
     /// Describes a change of the files. An env file that is no longer read counts only through its variables, so that

@@ -3,6 +3,7 @@
 //! Only `ls --values` prints a value. No error quotes an argument that may be one.
 
 use std::collections::BTreeMap;
+use std::io::{IsTerminal as _, stderr, stdin, stdout};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -19,12 +20,14 @@ use skep_deploy::command::error::cannot;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{Output, progress};
+use skep_deploy::command::output::{Output, progress, warn};
+use skep_deploy::command::protections::is_protected;
+use skep_deploy::command::question::ask;
 use skep_deploy::command::text::TextFile;
 use skep_deploy::observer::with_warnings;
 use skep_deploy::project::files::process_environment;
 use skep_deploy::queries::{deployed_inputs, is_preview, services_of};
-use skep_deploy::stack::{Action, MAX_FILE_BYTES, Source, Warnings, read_dotenv};
+use skep_deploy::stack::{Action, MAX_FILE_BYTES, Source, Warnings, name_list, read_dotenv};
 use skep_deploy::variables::{self, Values};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -79,15 +82,12 @@ pub fn env(common: &Common, command: &EnvCommand, out: Output) -> Ended {
             let (context, stack) = &mut open_stack(common, out, project)?;
             return list(context, stack, *values, format);
         }
+        EnvCommand::Import { file, overwrite, project } => return import(common, out, project, file, *overwrite),
         EnvCommand::Set { variables, generate: true, project } => {
             (project, Edit::Set(generated(variables)?, OnConflict::Keep))
         }
         EnvCommand::Set { variables, generate: false, project } => {
             (project, Edit::Set(assigned(variables, &process_environment())?, OnConflict::Replace))
-        }
-        EnvCommand::Import { file, overwrite, project } => {
-            let values = with_warnings(out.json, |warnings| imported(file, warnings))?;
-            (project, Edit::Set(values, if *overwrite { OnConflict::Replace } else { OnConflict::Refuse }))
         }
         EnvCommand::Rm { names, project } => (project, Edit::Remove(names.clone())),
     };
@@ -95,8 +95,66 @@ pub fn env(common: &Common, command: &EnvCommand, out: Output) -> Ended {
     if let EnvCommand::Set { variables, generate: true, .. } = command {
         refuse_deployed(context, stack, variables)?;
     }
-    let changed = variables::change(context, stack, |stored| edit.apply(stored));
-    report(context, stack, &changed.map_err(cannot("change the variables of stack", stack))?)
+    change(context, stack, project, &edit)
+}
+
+/// Runs `skep env import`.
+fn import(common: &Common, out: Output, project: &ProjectArgs, path: &Path, overwrites: bool) -> Ended {
+    let file = TextFile::read_with_hint(path, MAX_FILE_BYTES, "keep large data in a secret")?;
+    let source = Source { name: file.name().to_owned(), text: file.text() };
+    let project = &project_of_import(project, path, &source);
+    let (context, stack) = &mut open_stack(common, out, project)?;
+
+    let mut fallback = process_environment();
+    fallback.extend(variables::values_of(variables::read(context, stack)?)?);
+    let values = with_warnings(context.out.json, |warnings| imported(&source, fallback, warnings))?;
+    let on_conflict = if overwrites { OnConflict::Replace } else { OnConflict::Refuse };
+    change(context, stack, project, &Edit::Set(values, on_conflict))
+}
+
+/// Returns the flags that choose the stack. A file that names a stack chooses it, as it does for `skep up --env-file`.
+fn project_of_import(given: &ProjectArgs, path: &Path, source: &Source) -> ProjectArgs {
+    let mut project = given.clone();
+    let values = read_dotenv(source, process_environment(), &mut Warnings::default()).unwrap_or_default();
+    let Some(name) = values.get("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) else { return project };
+    if path.is_file() && project.env_file.is_empty() {
+        project.env_file.push(path.to_owned());
+    } else if project.stack.is_none() && project.env_file.is_empty() {
+        // A pipe cannot be read again.
+        project.stack = Some(name.clone());
+    }
+    project
+}
+
+/// Stores the edit, and prints what has happened to each variable.
+fn change(context: &mut CommandContext, stack: &str, project: &ProjectArgs, edit: &Edit) -> Ended {
+    let is_person = !context.out.json && stdin().is_terminal() && stderr().is_terminal();
+    let asks = is_person && is_protected(context, stack)?;
+    let changed = variables::change(context, stack, |stored| {
+        let actions = edit.apply(stored)?;
+        let is_lost = |(_, action): &(&String, &Action)| matches!(action, Action::Update | Action::Remove);
+        let lost = name_list(actions.iter().filter(is_lost).map(|(name, _)| name));
+        if asks && !lost.is_empty() {
+            let question = format!("The stack {stack} is protected, and loses its value of {lost} for good. Go on?");
+            ask(&clean(&question), false, false, stdin().lock())?;
+        }
+        Ok(actions)
+    });
+    let actions = changed.map_err(cannot("change the variables of stack", stack))?;
+    let unused = unused_variables(context, project, &actions);
+    report(context, stack, &actions, &unused)
+}
+
+/// Returns the variables that were set, and that the project's files do not use. Without readable files there are none.
+fn unused_variables<'a>(context: &mut CommandContext, project: &ProjectArgs, actions: &'a Actions) -> Vec<&'a String> {
+    // A pipe has been read already.
+    if !project.compose_file.iter().chain(&project.env_file).all(|path| path.is_file()) {
+        return Vec::new();
+    }
+    let Ok(Some(located)) = project.locate() else { return Vec::new() };
+    let Ok(loaded) = located.load(context, &mut Warnings::default()) else { return Vec::new() };
+    let set = actions.iter().filter(|(_, action)| matches!(action, Action::Create | Action::Update));
+    set.map(|(name, _)| name).filter(|name| !loaded.project.uses_variable(name)).collect()
 }
 
 /// What a command does to the variables of a stack.
@@ -225,12 +283,10 @@ fn refuse_deployed(context: &mut CommandContext, stack: &str, names: &[String]) 
     Ok(())
 }
 
-/// Reads a file as a deploy reads `.env`, so that importing a project's `.env` changes none of its services.
-fn imported(path: &Path, warnings: &mut Warnings) -> Result<Values, Failure> {
-    let file = TextFile::read_with_hint(path, MAX_FILE_BYTES, "keep large data in a secret")?;
-    let source = Source { name: file.name().to_owned(), text: file.text() };
+/// Reads a file as a deploy reads `.env`. `fallback` has the values of the variables that the file uses and does not set.
+fn imported(source: &Source, fallback: Values, warnings: &mut Warnings) -> Result<Values, Failure> {
     let mut values = Values::new();
-    for (name, value) in read_dotenv(&source, process_environment(), warnings)? {
+    for (name, value) in read_dotenv(source, fallback, warnings)? {
         if configures_client(&name) {
             warnings
                 .push(format!("{name} is left out, because it configures the client; each checkout still needs it"));
@@ -246,7 +302,7 @@ fn imported(path: &Path, warnings: &mut Warnings) -> Result<Values, Failure> {
 }
 
 /// Prints what has happened to each variable.
-fn report(context: &mut CommandContext, stack: &str, actions: &Actions) -> Ended {
+fn report(context: &mut CommandContext, stack: &str, actions: &Actions, unused: &[&String]) -> Ended {
     let out = &mut context.out;
     if out.json {
         let rows =
@@ -258,7 +314,16 @@ fn report(context: &mut CommandContext, stack: &str, actions: &Actions) -> Ended
         }
     }
     out.flush()?;
-    if actions.values().any(|action| *action != Action::Keep) {
+    if !unused.is_empty() {
+        let names = name_list(unused);
+        warn(
+            out.json,
+            &clean(&format!(
+                "the Compose files do not use {names}; a service gets only what it names under `environment`"
+            )),
+        );
+    }
+    if actions.values().filter(|action| **action != Action::Keep).count() > unused.len() {
         progress(out.json, &format!("the next deploy of {stack} applies this"));
     }
     DONE
@@ -291,8 +356,10 @@ fn list(context: &mut CommandContext, stack: &str, shows_values: bool, format: &
     } else if out.json {
         out.document(&json!(rows))?;
     } else {
+        // A file must get the exact values, so that an import gives them back.
+        let is_exact = shows_values && !stdout().is_terminal();
         for line in lines {
-            out.line(&clean(&line))?;
+            out.line(&if is_exact { line } else { clean(&line).to_string() })?;
         }
     }
     out.flush()?;
@@ -326,9 +393,8 @@ mod tests {
     }
 
     fn import(text: &str) -> Result<Values, Failure> {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), text).unwrap();
-        imported(file.path(), &mut Warnings::default())
+        let source = Source { name: ".env".to_owned(), text: text.into() };
+        imported(&source, values("PASSWORD=outer USER=outer"), &mut Warnings::default())
     }
 
     #[test]
@@ -360,6 +426,11 @@ mod tests {
         for value in ["", "a=b", " a # b ", "pa$$word ${A}", "it's \"so\"", "C:\\new\\", "one\r\n\ttwo\n", "grüße"] {
             assert_eq!(import(&dotenv_line("KEY", value)).unwrap()["KEY"], value);
         }
+    }
+
+    #[test]
+    fn a_reference_gets_the_value_of_the_file_before_any_other() {
+        assert_eq!(import("USER=own\nURL=${USER}:${PASSWORD}\n"), Ok(values("USER=own URL=own:outer")));
     }
 
     #[test]

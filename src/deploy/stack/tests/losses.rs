@@ -172,3 +172,21 @@ fn the_swarms_variables_hide_no_missing_dotenv_of_a_stack_without_recorded_input
     let new = Checkout(&[("swarm", "OTHER=1")]).stack("env_file: .env");
     assert_eq!(check(&old, &new), ["MissingEnvFile: the stack loses the value of KEY, because .env is missing"]);
 }
+
+#[test]
+fn the_shell_takes_something_away_only_if_it_replaces_a_value_that_came_from_the_swarm() {
+    let keys = "environment: [KEY]";
+    let replaced = ["Setting: the shell replaces the value that `skep env` has for KEY"];
+    let exported = |value| Checkout(&[("swarm", "KEY=production"), ("shell", value)]).stack(keys);
+    let of_swarm = Checkout(&[("swarm", "KEY=production")]).stack(keys);
+    assert_eq!(check(&of_swarm, &exported("KEY=dev")), replaced);
+    assert_eq!(check(&of_swarm, &exported("KEY=production")), [""; 0]);
+    assert_eq!(check(&exported("KEY=1"), &exported("KEY=2")), [""; 0]);
+}
+
+#[test]
+fn a_setting_of_the_client_is_not_missed_when_the_swarm_replaces_the_env_file() {
+    let keys = "env_file: [{path: .env, required: false}]";
+    let old = Checkout(&[(".env", "COMPOSE_PROJECT_NAME=s\nKEY=1")]).stack(keys);
+    assert_eq!(check(&old, &Checkout(&[("swarm", "KEY=1")]).stack(keys)), [""; 0]);
+}

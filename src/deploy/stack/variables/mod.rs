@@ -13,7 +13,7 @@ use std::rc::Rc;
 use super::budget::Budget;
 use super::inputs::{Provider, Usage};
 use super::node::{Location, Node, Warnings};
-use super::{Dialect, Files, Source};
+use super::{Dialect, Files, Source, name_list};
 use skep_base::types::Status;
 use skep_base::types::workload::variables::configures_client;
 
@@ -31,6 +31,8 @@ pub struct Variables {
     from_files: Layer,
     /// The variables that `skep env` keeps for the stack.
     swarm: Rc<Values>,
+    /// The variables that rank below all others. Only an import has any.
+    fallback: Rc<Values>,
     /// The notes on the project's inputs, which all its scopes share.
     pub usage: Rc<RefCell<Usage>>,
     /// The key `env_file` of a service, while one of its files is read. Uses of variables are noted for that key.
@@ -67,10 +69,18 @@ pub fn read_credentials(source: &Source, environment: Values, warnings: &mut War
     Ok(variables.into_file_values())
 }
 
-/// Returns the variables that a file sets if it is the `.env` of a Compose project.
-pub fn read_dotenv(source: &Source, environment: Values, warnings: &mut Warnings) -> Result<Values, Status> {
-    let mut variables = Variables::new(environment, Dialect::Compose, Budget::default());
+/// Returns the variables that a `.env` file sets, for `skep env import`. A reference gets the file's own value, or else the
+/// one in `fallback`. Each reference gets a warning, because the stored value no longer follows it.
+pub fn read_dotenv(source: &Source, fallback: Values, warnings: &mut Warnings) -> Result<Values, Status> {
+    let mut variables =
+        Variables { fallback: fallback.into(), ..Variables::new(Values::new(), Dialect::Compose, Budget::default()) };
     variables.read_dotenv(source, warnings)?;
+    for (at, names) in variables.usage.borrow().references() {
+        warnings.add(
+            at,
+            format!("this is stored with the present value of {}, and does not follow a change", name_list(names)),
+        );
+    }
     Ok(variables.into_file_values())
 }
 
@@ -80,6 +90,7 @@ impl Variables {
             outer: vec![Layer::of_environment(environment)],
             from_files: Layer::default(),
             swarm: Rc::default(),
+            fallback: Rc::default(),
             usage: Rc::default(),
             env_file_key: None,
             of_files: Vec::new(),
@@ -195,8 +206,11 @@ impl Variables {
             }
             return Some((value.as_str(), Provider::Swarm));
         }
-        let layer = layer?;
+        let Some(layer) = layer else { return Some((self.fallback.get(name)?, Provider::Environment)) };
         let provider = layer.files.get(name).cloned().map_or(Provider::Environment, Provider::File);
+        if !layer.files.contains_key(name) && self.swarm.get(name).is_some_and(|value| *value != layer.values[name]) {
+            self.usage.borrow_mut().overridden.insert(name.to_owned());
+        }
         Some((layer.values[name].as_str(), provider))
     }
 
