@@ -14,6 +14,7 @@ use skep_base::codec::digest128;
 use skep_base::types::labels::PROBE;
 use skep_base::types::object::{Availability, Node, Sensitive, Service, Task, TaskState};
 use skep_base::types::record::StoredRecord;
+use skep_base::types::workload::Backend;
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Order, is_private};
 use skep_base::types::workload::https::entry::EntryConfig;
@@ -120,7 +121,8 @@ impl Sites {
             }
             (_, None) | (Changed::Network { .. }, _) => {}
             (Changed::Task { old, new }, _) => {
-                let Some(task) = new.or(old).filter(|task| task.status.state >= TaskState::Running) else { return };
+                let is_dialled = |task: &&Task| task.status.state >= TaskState::Running || backends::is_unready(task);
+                let Some(task) = new.or(old).filter(is_dialled) else { return };
                 self.stale.services.extend(task.service_id.filter(|id| self.services.contains_key(id)));
                 // The manager of the task's node holds back the stop until the entry nodes report this revision.
                 self.stale.is_awaited |= self.is_leaving(task);
@@ -200,7 +202,8 @@ impl Sites {
         }
         let service_name = service.spec.annotations.name.clone();
         let mut backends = backends::of(state, service, &routes);
-        for of_port in backends.values_mut() {
+        let mut unready = backends::unready(state, service, &routes);
+        for of_port in backends.values_mut().chain(unready.values_mut()) {
             of_port.retain(|backend| !state.task(backend.task).is_some_and(isolation::is_isolated));
         }
         let outlook = outlook::of(state, service);
@@ -215,6 +218,7 @@ impl Sites {
             users,
             outlook,
             backends,
+            unready,
             probe,
             visit_round,
             pages,
@@ -345,18 +349,23 @@ fn knows_routes(node: &Node) -> bool {
 
 /// Returns only the backends that run on this node, without the routes. Returns `None` if there are none.
 fn own_backends(all: &ServiceRoutes, node: NodeId) -> Option<ServiceRoutes> {
-    let mut backends = BTreeMap::new();
-    for (port, of_port) in &all.backends {
-        let own: Vec<_> = of_port.iter().filter(|backend| backend.node == node).cloned().collect();
-        if !own.is_empty() {
-            backends.insert(*port, own);
-        }
-    }
-    if backends.is_empty() {
-        return None;
-    }
-    let service_name = all.service_name.clone();
-    Some(ServiceRoutes { service: all.service, service_name, backends, ..ServiceRoutes::default() })
+    let own = |by_port: &BTreeMap<u16, Vec<Backend>>| {
+        let mut by_port = by_port.clone();
+        by_port.retain(|_, backends| {
+            backends.retain(|backend| backend.node == node);
+            !backends.is_empty()
+        });
+        by_port
+    };
+    let routes = ServiceRoutes {
+        service: all.service,
+        service_name: all.service_name.clone(),
+        backends: own(&all.backends),
+        unready: own(&all.unready),
+        ..ServiceRoutes::default()
+    };
+    let has_backends = routes.dialled().next().is_some();
+    has_backends.then_some(routes)
 }
 
 fn to_json(routes: &ServiceRoutes) -> Sensitive {

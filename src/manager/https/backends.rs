@@ -8,7 +8,8 @@ use crate::encryption;
 use crate::settings::proxy_protocol;
 use crate::settings::routes::{is_for_route, leads_to};
 use crate::traffic;
-use skep_base::types::object::{Node, PortConfig, Service, Task};
+use skep_base::types::Selector;
+use skep_base::types::object::{Node, PortConfig, Service, Task, TaskState};
 use skep_base::types::workload::Backend;
 use skep_base::types::workload::https::LEVEL;
 use skep_base::types::workload::https::route::{self, HttpRoute, Target};
@@ -17,8 +18,27 @@ use skep_consensus::store::State;
 
 /// Returns the backends for each port of the service's `routes`.
 pub fn of(state: &State, service: &Service, routes: &[HttpRoute]) -> BTreeMap<u16, Vec<Backend>> {
-    let mut ready_tasks = traffic::receivers(state, service.id);
-    ready_tasks.retain(|(_, node)| is_reachable(state, node));
+    of_tasks(state, service, routes, traffic::receivers(state, service.id))
+}
+
+/// Returns the tasks that have never been healthy and are left running, as the backends that they would be.
+pub fn unready(state: &State, service: &Service, routes: &[HttpRoute]) -> BTreeMap<u16, Vec<Backend>> {
+    let tasks = state.tasks(Selector::Service(service.id)).filter(|task| task.is_wanted() && is_unready(task));
+    let placed: Vec<_> = tasks.filter_map(|task| Some((task, state.node(task.node_id?)?))).collect();
+    if placed.is_empty() { BTreeMap::new() } else { of_tasks(state, service, routes, placed) }
+}
+
+pub fn is_unready(task: &Task) -> bool {
+    task.status.state == TaskState::Starting && task.is_left_unhealthy()
+}
+
+fn of_tasks(
+    state: &State,
+    service: &Service,
+    routes: &[HttpRoute],
+    mut tasks: Vec<(&Task, &Node)>,
+) -> BTreeMap<u16, Vec<Backend>> {
+    tasks.retain(|(_, node)| is_reachable(state, node));
 
     // For each port of the routes, find the port on each task's node that leads there.
     let route_ports: BTreeSet<_> = routes.iter().filter_map(HttpRoute::port).collect();
@@ -27,7 +47,7 @@ pub fn of(state: &State, service: &Service, routes: &[HttpRoute]) -> BTreeMap<u1
     for &route_port in &route_ports {
         let max_backends_per_port = MAX_BACKENDS / route_ports.len();
         let mut backends = Vec::new();
-        for &(task, node) in &ready_tasks {
+        for &(task, node) in &tasks {
             if backends.len() == max_backends_per_port {
                 break;
             }

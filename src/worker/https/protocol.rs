@@ -68,6 +68,9 @@ pub struct Site {
     /// The users in the route's `auth_secret`. A route with a secret and no users admits nobody.
     pub users: Vec<BasicUser>,
     pub servers: Vec<Server>,
+    /// The tasks that get visits, and no visitors. HAProxy does not know them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unready_servers: Vec<Server>,
     pub outlook: Outlook,
     pub probe: ProbePath,
     /// The round of visits that the lease of the service's stack asks for.

@@ -2,6 +2,7 @@
 //!
 //! The thread starts when the node first becomes an entry node. It never writes private keys to the disk.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -265,7 +266,7 @@ impl PlanSender {
     fn update_plan(&mut self, view: Arc<EntryView>, is_shutting_down: bool) {
         // The tunnel's addresses follow from node ids, so with encryption no name is looked up.
         let services: &[Arc<ServiceRoutes>] = if view.is_encrypted { &[] } else { &view.services };
-        let dialled = || services.iter().flat_map(|service| service.backends.values().flatten());
+        let dialled = || services.iter().flat_map(|service| service.dialled());
         let mut has_new_addresses = self.resolver.refresh(dialled());
         let node = &self.shared.node;
         let own = dialled().find(|backend| backend.node == node.id);
@@ -348,7 +349,10 @@ fn is_probing(report: &EntryReport) -> bool {
 
 /// Makes the site for one route of a service. A backend for which `address` returns `None` is left out.
 fn site(service: &ServiceRoutes, route: &HttpRoute, address: &impl Fn(&Backend) -> Option<SocketAddr>) -> Site {
-    let backends = route.port().and_then(|port| service.backends.get(&port)).into_iter().flatten();
+    let servers = |by_port: &BTreeMap<u16, Vec<Backend>>| {
+        let backends = route.port().and_then(|port| by_port.get(&port)).into_iter().flatten();
+        backends.filter_map(|backend| Some(Server { task: backend.task, address: address(backend)? })).collect()
+    };
     Site {
         route: route.clone(),
         service: service.service,
@@ -359,9 +363,8 @@ fn site(service: &ServiceRoutes, route: &HttpRoute, address: &impl Fn(&Backend) 
         pause: service.pauses.iter().find(|pause| pause.host == route.host).cloned(),
         service_name: service.service_name.clone(),
         users: route.unsealed().auth_secret.and_then(|name| service.users.get(&name)).cloned().unwrap_or_default(),
-        servers: backends
-            .filter_map(|backend| Some(Server { task: backend.task, address: address(backend)? }))
-            .collect(),
+        servers: servers(&service.backends),
+        unready_servers: servers(&service.unready),
     }
 }
 

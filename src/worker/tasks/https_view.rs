@@ -62,11 +62,11 @@ impl HttpsView {
 
         // This node's backends become former ones, except for those that the new routes still have.
         if let Some(before) = &before {
-            let own = backends(before).filter(|backend| backend.node == node);
+            let own = before.dialled().filter(|backend| backend.node == node);
             self.former.extend(own.map(|backend| (service, backend.clone())));
         }
         if let Some(now) = self.services.get(&service) {
-            self.former.retain(|(owner, former)| *owner != service || backends(now).all(|backend| backend != former));
+            self.former.retain(|(owner, former)| *owner != service || now.dialled().all(|backend| backend != former));
         }
         self.revision = None;
         self.has_changed |= self.config.is_some();
@@ -107,6 +107,7 @@ impl HttpsView {
         let mut records = Vec::new();
         for (service, routes) in &self.services {
             let mut routes = ServiceRoutes { outlook: Default::default(), visit_round: None, ..(**routes).clone() };
+            routes.unready.clear();
             for backends in routes.backends.values_mut() {
                 backends.retain(|backend| is_kept(backend.task));
             }
@@ -131,7 +132,7 @@ impl HttpsView {
 
     /// Returns the backends that this node dials or runs, each after the id of its service.
     pub fn backends(&self) -> impl Iterator<Item = (ObjectId, &Backend)> {
-        let present = self.services.iter().flat_map(|(id, routes)| backends(routes).map(|backend| (*id, backend)));
+        let present = self.services.iter().flat_map(|(id, routes)| routes.dialled().map(|backend| (*id, backend)));
         present.chain(self.former.iter().map(|(id, backend)| (*id, backend)))
     }
 
@@ -146,10 +147,6 @@ impl HttpsView {
         }
         self.backends().filter(|(_, backend)| backend.node == node).map(inlet).collect()
     }
-}
-
-fn backends(routes: &ServiceRoutes) -> impl Iterator<Item = &Backend> {
-    routes.backends.values().flatten()
 }
 
 #[cfg(test)]

@@ -21,7 +21,9 @@ impl Outages {
     /// Returns the tasks that get no visitors on one of their routes, as many as fit into a report.
     pub fn withheld_tasks(&self) -> BTreeMap<ObjectId, Withheld> {
         let mut tasks = BTreeMap::<ObjectId, Withheld>::new();
-        for (server, visited) in self.routes.values().flat_map(WatchedRoute::withheld) {
+        let unready = self.routes.values().flat_map(|route| &route.unready_servers);
+        let visited_unready = unready.filter(|(_, visited)| visited.outcome.is_some());
+        for (server, visited) in self.routes.values().flat_map(WatchedRoute::withheld).chain(visited_unready) {
             let task = tasks.entry(server.task).or_default();
             task.outcome = task.outcome.or(visited.outcome);
             task.has_lasted |= visited.is_past_start();

@@ -72,6 +72,9 @@ struct WatchedRoute {
     due_ms: u64,
     #[serde(skip)]
     servers: BTreeMap<Server, VisitedServer>,
+    /// The servers that are not healthy. Their visits only tell a deploy whether they are still starting.
+    #[serde(skip)]
+    unready_servers: BTreeMap<Server, VisitedServer>,
     /// The fault that the route had before its servers last changed their state. It lasts for a few seconds.
     #[serde(skip)]
     former_fault: Option<ServerFault>,
@@ -157,6 +160,7 @@ impl Outages {
 
             let answering_servers = site.servers.iter().copied().filter(|server| answering.contains(server)).collect();
             route.set_servers(answering_servers, now_ms);
+            route.set_unready_servers(&site.unready_servers, now_ms);
             // The fault of a task that has left the route says nothing about its successor.
             route.former_fault.take_if(|former| !site.servers.contains(&former.server));
             self.routes.insert(address, route);
@@ -201,6 +205,11 @@ impl Outages {
                     due_visits.insert(DueVisit { is_routine, due_ms, server, address });
                 }
             }
+            for (&server, visited) in &route.unready_servers {
+                if let Some(due_ms) = visited.due_ms.filter(|due_ms| *due_ms <= now_ms) {
+                    due_visits.insert(DueVisit { is_routine: true, due_ms, server, address });
+                }
+            }
         }
         due_visits
     }
@@ -208,6 +217,13 @@ impl Outages {
     /// Records the outcome of a visit, unless the route has changed meanwhile, and schedules the next visits.
     pub fn on_visited(&mut self, key: &VisitKey, visit: &Visit, outcome: VisitOutcome, now_ms: u64) {
         let Some(route) = self.routes.get_mut(&key.address) else { return };
+        if let Some(unready) = route.unready_servers.get_mut(&key.server) {
+            // Its time begins again with each kind of outcome, because it may have been closed for long.
+            if unready.record(outcome, key.round, now_ms) {
+                unready.added_ms = now_ms;
+            }
+            unready.due_ms = Some(now_ms + route.interval_ms);
+        }
         let Some(visited) = route.servers.get(&key.server) else { return };
         let is_overtaken = key.round != route.round && visited.round == route.round && visited.outcome.is_some();
         if route.visit != *visit || is_overtaken {
@@ -358,9 +374,14 @@ impl WatchedRoute {
 
         self.servers.retain(|server, _| servers.contains(server));
         for server in servers {
-            let unvisited =
-                VisitedServer { added_ms: now_ms, at_ms: now_ms, due_ms: Some(now_ms), ..VisitedServer::default() };
-            self.servers.entry(server).or_insert(unvisited);
+            self.servers.entry(server).or_insert(VisitedServer::new(now_ms));
+        }
+    }
+
+    fn set_unready_servers(&mut self, servers: &[Server], now_ms: u64) {
+        self.unready_servers.retain(|server, _| servers.contains(server));
+        for server in servers {
+            self.unready_servers.entry(*server).or_insert(VisitedServer::new(now_ms));
         }
     }
 
@@ -383,6 +404,11 @@ impl WatchedRoute {
 }
 
 impl VisitedServer {
+    /// Returns a server whose first visit is due.
+    fn new(now_ms: u64) -> Self {
+        Self { added_ms: now_ms, at_ms: now_ms, due_ms: Some(now_ms), ..Self::default() }
+    }
+
     /// Records a visit that has begun in `round`. Returns whether its kind of outcome differs from the last one.
     fn record(&mut self, outcome: VisitOutcome, round: Option<u64>, now_ms: u64) -> bool {
         let has_changed = self.outcome.is_some_and(|last| discriminant(&last) != discriminant(&outcome));

@@ -74,7 +74,8 @@ pub struct RoundVisit {
     pub outcome: Option<VisitOutcome>,
 }
 
-/// Says why an entry node sends a task no visitors: the task has had no good visit, and another task works.
+/// Says what the visits have found of a task that gets no visitors. Either it is not healthy, or it has had no good visit
+/// while another task works.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Withheld {

@@ -265,6 +265,9 @@ pub struct ServiceRoutes {
     pub users: BTreeMap<String, Vec<BasicUser>>,
     /// The healthy tasks that are not being stopped. The key is the port that the routes lead to.
     pub backends: BTreeMap<u16, Vec<Backend>>,
+    /// The tasks that have never been healthy, although their start period is over. They get visits, and no visitors.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unready: BTreeMap<u16, Vec<Backend>>,
     #[serde(skip_serializing_if = "Outlook::is_unchanged")]
     pub outlook: Outlook,
     #[serde(skip_serializing_if = "ProbePath::is_default")]
@@ -278,6 +281,13 @@ pub struct ServiceRoutes {
     /// The pauses of the routes' hosts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pauses: Vec<Pause>,
+}
+
+impl ServiceRoutes {
+    /// Returns all tasks that entry nodes connect to.
+    pub fn dialled(&self) -> impl Iterator<Item = &Backend> {
+        self.backends.values().chain(self.unready.values()).flatten()
+    }
 }
 
 /// The path that entry nodes request regularly, to test whether a route works. The label `skep.probe` sets it.
