@@ -38,8 +38,7 @@ fn idle_sites_that_fail_are_reported_and_a_crawler_or_a_deploy_is_not() {
         set(name, name);
     }
     host.until_eq(expected.clone(), || alerts(&receiver, "open"));
-    let said = host.skep("service update --force errors 2>&1").ok();
-    assert!(said.contains("https://errors.lan does not work"), "{said}");
+    host.skep("service update --force errors").refused_with_hint(7, &["https://errors.lan does not work"]);
     for name in FAILING {
         set(name, "works");
     }

@@ -15,7 +15,7 @@ use super::{
     up_drain,
 };
 use skep_base::types::labels::STOPPED;
-use skep_base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec};
+use skep_base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceMode, ServiceSpec};
 use skep_base::types::workload::https::route::protection::Loss;
 use skep_base::types::workload::image;
 use skep_base::types::{Code, Kind, ObjectId, Status};
@@ -480,7 +480,17 @@ impl ServiceDefinition {
 
 /// Returns the reasons to update the deployed service `old` to `new`. `directory` is the project's directory.
 fn reasons_for_update(old: &Service, new: &ServiceSpec, directory: Option<&str>) -> Vec<Change> {
-    let mut changes: Vec<_> = changed_fields(&old.spec, new).into_iter().map(Change::Field).collect();
+    let mut changes = Vec::new();
+    for field in changed_fields(&old.spec, new) {
+        changes.push(match (old.spec.mode, new.mode) {
+            (ServiceMode::Replicated { replicas: from }, ServiceMode::Replicated { replicas: to })
+                if field == "mode" =>
+            {
+                Change::Replicas(format!("replicas from {from} to {to}"))
+            }
+            _ => Change::Field(field),
+        });
+    }
     if STOPPED.of(&old.spec.annotations.labels) && !STOPPED.of(&new.annotations.labels) {
         changes.insert(0, Change::Start);
     }

@@ -38,6 +38,8 @@ pub enum Change {
     UpdateStatus(UpdateState),
     /// `stack stop` has stopped the service, and the update starts it again.
     Start,
+    /// The number of replicas changes, as the text says. In JSON it is the field `mode`.
+    Replicas(String),
 }
 
 impl Change {
@@ -48,11 +50,13 @@ impl Change {
         has_failed_update(service).then_some(Self::UpdateStatus(state))
     }
 
-    fn field(&self) -> &str {
+    /// Returns the name of the field that changes.
+    pub fn field(&self) -> &str {
         match self {
             Self::Field(name) => name,
             Self::UpdateStatus(_) => "update_status",
             Self::Start => "stopped",
+            Self::Replicas(_) => "mode",
         }
     }
 }
@@ -61,7 +65,7 @@ impl Change {
 impl Borrow<str> for Change {
     fn borrow(&self) -> &str {
         match self {
-            Self::Field(name) => name,
+            Self::Field(text) | Self::Replicas(text) => text,
             Self::Start => "starts it",
             Self::UpdateStatus(UpdateState::Paused) => "resumes the paused update",
             Self::UpdateStatus(UpdateState::RollbackPaused) => "replaces the paused rollback",

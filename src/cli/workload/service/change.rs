@@ -75,7 +75,10 @@ pub fn create(
     }
     if is_routed {
         let filter = Filter { names: vec![name], ..Filter::default() };
-        sites::announce(context, &filter, args.change.waits(), args.change.wait.quiet);
+        let routes = sites::announce(context, &filter, args.change.waits(), args.change.wait.quiet);
+        if args.change.waits() {
+            sites::check_working(&routes)?;
+        }
     }
     Ok(())
 }
@@ -101,7 +104,10 @@ pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     }
     if is_routed {
         let filter = Filter { id_prefixes: vec![written.id.to_string()], ..Filter::default() };
-        sites::announce(context, &filter, args.change.waits(), args.change.wait.quiet);
+        let routes = sites::announce(context, &filter, args.change.waits(), args.change.wait.quiet);
+        if args.change.waits() {
+            sites::check_working(&routes)?;
+        }
     }
     Ok(())
 }
@@ -239,7 +245,10 @@ pub fn rollback(
         && route::is_routed(&service.spec.annotations.labels)
     {
         let filter = Filter { id_prefixes: vec![service.id.to_string()], ..Filter::default() };
-        sites::announce(context, &filter, args.waits(), args.wait.quiet);
+        let routes = sites::announce(context, &filter, args.waits(), args.wait.quiet);
+        if args.waits() {
+            sites::check_working(&routes)?;
+        }
     }
     Ok(())
 }

@@ -10,12 +10,13 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::https::status::{Cause, Problem, RouteStatus, Scope, Severity, state};
 use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::error::{CommandError, ServiceFailure};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::heartbeat;
 use skep_deploy::command::output::{tell, tell_json, warn};
 
 /// Prints the routes of the services that `filter` selects, and returns them. If the command `has_waited` for the
-/// tasks, this also waits a little for the certificates. It never fails, because the deploy has already succeeded.
+/// tasks, this also waits a little for the certificates.
 pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool, is_quiet: bool) -> Vec<RouteStatus> {
     heartbeat::set_activity("waiting for the entry nodes and for certificates");
     let is_json = context.out.json;
@@ -44,6 +45,26 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
         list(&routes, is_json);
     }
     routes
+}
+
+/// Fails if one of the announced `routes` does not work because of its own tasks.
+pub fn check_working<'a>(routes: impl IntoIterator<Item = &'a RouteStatus>) -> Result<(), CommandError> {
+    let is_failure = |problem: &&Problem| {
+        problem.scope == Scope::Backend && problem.severity == Severity::Error && !problem.closes_login()
+    };
+    // A service without tasks is meant to have none, because the command has waited for them.
+    for route in routes.into_iter().filter(|route| route.ready_tasks > Some(0)) {
+        if let Some(problem) = route.problems.iter().find(is_failure) {
+            return Err(CommandError::ServiceFailed(ServiceFailure {
+                service: route.service.clone(),
+                reason: format!("{} does not work: {}", route.url, problem.text),
+                task: None,
+                log: Vec::new(),
+                hint: Some(format!("the change stays; {}", problem.hint)),
+            }));
+        }
+    }
+    Ok(())
 }
 
 /// Returns how long in all it is worth waiting for routes that are in this state.

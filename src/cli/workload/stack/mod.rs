@@ -128,13 +128,17 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
     })?;
     loaded.mark(&mut stack, context)?;
     let commit = git::commit_of(&loaded.project.directory);
-    rollout::deploy(context, &mut stack, &options, commit, &mut StepReport::new(args.dry_run))?;
+    let mut report = StepReport::new(args.dry_run);
+    rollout::deploy(context, &mut stack, &options, commit, &mut report)?;
 
     // Print the URLs of the stack's sites.
     if !args.dry_run && stack.specs_mut().any(|spec| route::is_routed(&spec.annotations.labels)) {
         let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
         let waits = args.detach != Some(true);
-        sites::announce(context, &filter, waits, args.wait.quiet);
+        let routes = sites::announce(context, &filter, waits, args.wait.quiet);
+        if waits {
+            sites::check_working(routes.iter().filter(|route| report.written_services.contains(&route.service)))?;
+        }
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! Prints the steps of `stack deploy`, `rollback`, `rm`, `stop`, `start` and `restart`.
 
+use std::borrow::Borrow as _;
+
 use serde_json::{Value, json};
 
 use skep_base::types::Kind;
@@ -9,7 +11,7 @@ use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::mounts;
 use skep_deploy::observer::Observer;
-use skep_deploy::stack::{DeployPlan, MountRow, Step};
+use skep_deploy::stack::{Change, DeployPlan, MountRow, Step};
 
 /// Prints a line for each step. With `--json` it prints an array of the steps at the end.
 #[derive(Default)]
@@ -18,6 +20,7 @@ pub struct StepReport {
     /// The steps so far, for `--json`.
     rows: Vec<Value>,
     mounts: Vec<MountRow>,
+    pub written_services: Vec<String>,
 }
 
 impl StepReport {
@@ -34,6 +37,9 @@ impl Observer for StepReport {
     fn step(&mut self, context: &mut CommandContext, step: &Step) -> Result<(), Failure> {
         let Step { kind, name, id, changes, replaces_tasks, .. } = step;
         let action = step.action().name();
+        if step.writes_service() {
+            self.written_services.push(name.clone());
+        }
         if context.out.json {
             let mut row = json!({
                 "action": action,
@@ -55,7 +61,10 @@ impl Observer for StepReport {
         }
         let mut line = format!("{action:6} {:7} {name}", kind.name());
         if !changes.is_empty() {
-            line += &format!(": {}", changes.join(", "));
+            // Scripts parse this line, in which a change of the replicas has always been `mode`.
+            let text =
+                |change| if matches!(change, &Change::Replicas(_)) { change.field() } else { Change::borrow(change) };
+            line += &format!(": {}", changes.iter().map(text).collect::<Vec<&str>>().join(", "));
         }
         // Only a scheduled job gets a note in parentheses about its runs. The line for other jobs keeps the format of
         // earlier releases, because scripts parse it.
