@@ -9,7 +9,7 @@ use super::migrations;
 use super::observer::Observer;
 use super::sites::SiteCheck;
 use super::untouched::{self, Untouched};
-use super::wait::{Goal, Target, WaitOptions, Waiter};
+use super::wait::{self, Goal, SharedComparison, Target, WaitOptions, Waiter};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, repeatable};
 use crate::command::escape::clean;
@@ -21,6 +21,7 @@ use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::handover::Handover;
 use skep_base::types::workload::revision::DeployOutcome;
 use skep_base::types::{Code, Kind};
+use skep_manager::verdict::{Comparison, undo};
 use skep_transport::client::Written;
 
 /// Carries out the plan of one deploy or one rollback.
@@ -33,17 +34,35 @@ pub struct PlanRun<'a> {
     pub stays_up: bool,
     /// In a rollback, the names of the services that need not be waited for. In a deploy, `None`.
     pub settled: Option<BTreeSet<String>>,
-    /// What the leader is told, for `skep up` and its rollback. The caller
-    /// sets what the plan does not show, and the run adds the sites that work before its first write.
+    /// What the leader is told, for `skep up` and its rollback. The caller sets what the plan does not show, and the
+    /// run adds the baseline.
     pub handover: Option<Handover>,
 }
 
 /// The error that has stopped a deploy or a rollback.
 pub struct RunError {
     pub error: Box<CommandError>,
-    /// True if the new specs are at fault: the swarm has rejected them, or their tasks do not run. False for other
-    /// errors, such as a lost connection. A deploy is rolled back only if this is true.
-    pub blames_specs: bool,
+    pub blame: Blame,
+}
+
+/// What an error says about the new specs.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Blame {
+    /// It says nothing, as when the connection is lost.
+    Nobody,
+    /// Something fails as it did before, and nothing has got worse.
+    Unmended,
+    /// Something has got worse, or the swarm has refused a spec. Only such a deploy is undone.
+    Worse {
+        /// The service that has failed, or whose site has.
+        service: Option<String>,
+        /// The services that an undo must leave as they are.
+        spared: BTreeSet<String>,
+    },
+}
+
+impl Blame {
+    pub const WORSE: Self = Self::Worse { service: None, spared: BTreeSet::new() };
 }
 
 impl RunError {
@@ -55,7 +74,7 @@ impl RunError {
 
 impl From<Failure> for RunError {
     fn from(failure: Failure) -> Self {
-        Self { error: Box::new(failure.into()), blames_specs: false }
+        Self { error: Box::new(failure.into()), blame: Blame::Nobody }
     }
 }
 
@@ -66,7 +85,9 @@ struct StepsTaken {
     targets: Vec<(String, Target)>,
     /// For each service name, the strongest `depends_on` condition that has already been waited for.
     reached: BTreeMap<String, Condition>,
-    has_written_service: bool,
+    /// The services that have been created, updated or removed.
+    written: BTreeSet<String>,
+    comparison: SharedComparison,
     /// The jobs that may start no retry until their own steps are reached.
     held_jobs: BTreeSet<String>,
 }
@@ -90,21 +111,62 @@ impl<'a> PlanRun<'a> {
         let job_waiter = self.waiter.clone().unwrap_or_else(|| Waiter::new(context, WaitOptions::default()));
         let held_jobs = migrations::await_jobs(context, self.lease, plan, &job_waiter)?;
         let sites = self.begin(context, plan, untouched)?;
-        let mut taken = StepsTaken { held_jobs, ..StepsTaken::default() };
+        let mut taken = StepsTaken { held_jobs, comparison: sites.comparison.clone(), ..StepsTaken::default() };
         let write_result = self.write_steps(context, plan, untouched, &mut taken);
         // The observer reports the steps that were written, even if a later step has failed.
         self.observer.applied(context)?;
-        write_result?;
 
-        self.await_services(context, &taken, untouched)?;
-        if let Err(error) = sites.finish(context, self.waiter.as_ref()) {
-            return Err(self.blame(context, error));
+        let targets = self.last_targets(&taken, untouched);
+        if let Err(mut failed) = write_result.and_then(|()| self.wait(context, &taken.comparison, &targets, true)) {
+            self.find_spared(context, &sites, &taken, Some(&targets), &mut failed.blame);
+            return Err(failed);
+        }
+        let mut judged = sites.finish(context, self.waiter.as_ref());
+        if judged.is_ok() && self.stays_up && self.waiter.is_some() {
+            judged = wait::look_again(context, &targets, &taken.comparison);
+        }
+        if let Err(error) = judged {
+            let mut failed = self.blame(context, &taken.comparison, error);
+            self.find_spared(context, &sites, &taken, None, &mut failed.blame);
+            return Err(failed);
         }
         self.report_left_alone(context, &taken, untouched);
-        Ok(())
+
+        let unmended = taken.comparison.borrow().unmended().cloned();
+        let Some(fault) = unmended else { return Ok(()) };
+        let error = CommandError::ServiceFailed(wait::with_log(context, fault));
+        Err(RunError { error: Box::new(error), blame: Blame::Unmended })
     }
 
-    /// Notes the sites as they are before the first write, and tells the leader what the run is about to do.
+    /// Adds the services that an undo must spare to `blame`. After a job that depends on the sites, so the `unfinished`
+    /// services and their sites are first waited for.
+    fn find_spared(
+        &mut self,
+        context: &mut CommandContext,
+        sites: &SiteCheck<'_>,
+        taken: &StepsTaken,
+        unfinished: Option<&[Target]>,
+        blame: &mut Blame,
+    ) {
+        let may_be_undone = !self.is_rollback() && self.handover.as_ref().is_some_and(|work| work.undo_to.is_some());
+        let Blame::Worse { spared, .. } = blame else { return };
+        if !may_be_undone {
+            return;
+        }
+        let Ok(mut facts) = sites.read(context) else { return };
+        if let Some(targets) = unfinished
+            && undo::has_run_job(&facts.stack, &taken.written)
+        {
+            taken.comparison.borrow_mut().go_on();
+            // The deploy has failed already, and the comparison notes what else does.
+            let _ = self.wait(context, &taken.comparison, targets, true);
+            let _ = sites.finish(context, self.waiter.as_ref());
+            facts = sites.read(context).unwrap_or(facts);
+        }
+        *spared = undo::spared(&taken.comparison.borrow(), &facts, &taken.written);
+    }
+
+    /// Notes the sites and services as they are before the first write, and tells the leader what the run is about to do.
     fn begin(
         &mut self,
         context: &mut CommandContext,
@@ -118,14 +180,20 @@ impl<'a> PlanRun<'a> {
         let changed = planned.union(&never_worked).cloned().collect();
         // `stack deploy` judges only its own services and their logins, as it always has.
         let lease = self.stays_up.then_some(self.lease);
-        let mut sites = SiteCheck::begin(context, lease, changed, &never_worked)?;
-        let Some(work) = &mut self.handover else { return Ok(sites) };
-
-        // A site that this deploy or an earlier one has broken must work again.
-        for (address, status) in &work.baseline.working {
-            sites.baseline.working.entry(address.clone()).or_insert(*status);
+        let sites = SiteCheck::begin(context, lease, changed, &never_worked)?;
+        let mut comparison = sites.comparison.take();
+        if self.stays_up && !comparison.changed.is_empty() {
+            untouched::note_services(context, self.lease, !self.is_rollback(), &mut comparison)?;
         }
-        work.baseline.clone_from(&sites.baseline);
+        let is_undo = self.is_rollback() && self.handover.is_some();
+        if is_undo {
+            comparison = Comparison::of_undo(comparison.before, comparison.changed);
+        }
+        let baseline = comparison.before.clone();
+        sites.comparison.replace(comparison);
+
+        let Some(work) = &mut self.handover else { return Ok(sites) };
+        work.baseline = baseline;
         work.time_limit_ms = u64::try_from(waiter.time_left().as_millis()).unwrap_or(u64::MAX);
         work.unwritten = planned;
         work.written.clone_from(&untouched.never_worked);
@@ -134,13 +202,8 @@ impl<'a> PlanRun<'a> {
         Ok(sites)
     }
 
-    /// Waits for the services after the last step has been written. It skips those that the deploy leaves alone.
-    fn await_services(
-        &mut self,
-        context: &mut CommandContext,
-        taken: &StepsTaken,
-        untouched: &Untouched,
-    ) -> Result<(), RunError> {
+    /// Returns the services to wait for after the last step. The unchanged ones are only watched, and only if they ran.
+    fn last_targets(&self, taken: &StepsTaken, untouched: &Untouched) -> Vec<Target> {
         let mut pending = Vec::new();
         for (name, target) in &taken.targets {
             if untouched.left_alone.contains_key(name) {
@@ -153,8 +216,8 @@ impl<'a> PlanRun<'a> {
         }
         // Name an updated service first. A new service may fail only because it needs one whose update has failed.
         pending.order_by_key(|target| if matches!(target.goal, Goal::OwnUpdate(_)) { 0 } else { 1 });
-        let monitors = true;
-        self.wait(context, &pending, monitors)
+        pending.extend(taken.comparison.borrow().unchanged_targets());
+        pending
     }
 
     /// Shows the services that the deploy has not changed, and warns of those that lack tasks.
@@ -176,8 +239,8 @@ impl<'a> PlanRun<'a> {
         match result {
             Ok(_) if is_detached => DeployOutcome::Detached,
             Ok(_) => DeployOutcome::Succeeded,
-            Err(error) if error.blames_specs => DeployOutcome::Failed,
-            Err(_) => DeployOutcome::Interrupted,
+            Err(RunError { blame: Blame::Nobody, .. }) => DeployOutcome::Interrupted,
+            Err(_) => DeployOutcome::Failed,
         }
     }
 
@@ -197,8 +260,9 @@ impl<'a> PlanRun<'a> {
                 Err(failure) => {
                     // Blaming the specs makes the caller roll back. That is useful only if the swarm has refused this
                     // step, and an earlier step has already changed a service.
-                    let blames_specs = is_refusal(&failure) && taken.has_written_service;
-                    return Err(RunError { error: Box::new(failure.into()), blames_specs });
+                    let is_half_done = is_refusal(&failure) && !taken.written.is_empty();
+                    let blame = if is_half_done { Blame::WORSE } else { Blame::Nobody };
+                    return Err(RunError { error: Box::new(failure.into()), blame });
                 }
             };
 
@@ -216,7 +280,7 @@ impl<'a> PlanRun<'a> {
     fn note_step(&self, step: &Step, written: Option<Written>, untouched: &Untouched, taken: &mut StepsTaken) {
         let is_unchanged = written.is_none();
         if step.kind == Kind::Service && !is_unchanged {
-            taken.has_written_service = true;
+            taken.written.insert(step.name.clone());
         }
 
         let Some(mut target) = self.target(step, written) else { return };
@@ -246,7 +310,7 @@ impl<'a> PlanRun<'a> {
             let goal = if condition == Condition::Started { Goal::Started } else { dependency.goal.clone() };
             let target = Target { service: dependency.service.clone(), goal, written: dependency.written };
 
-            if let Err(error) = self.await_dependency(context, name, target, condition, untouched) {
+            if let Err(error) = self.await_dependency(context, &taken.comparison, name, target, condition, untouched) {
                 self.warn_of_stop(context.out.json, step, name);
                 return Err(error);
             }
@@ -259,6 +323,7 @@ impl<'a> PlanRun<'a> {
     fn await_dependency(
         &mut self,
         context: &mut CommandContext,
+        comparison: &SharedComparison,
         name: &str,
         target: Target,
         condition: Condition,
@@ -268,14 +333,14 @@ impl<'a> PlanRun<'a> {
         let monitors = false;
         // A dependency that must complete, such as a migration, is waited for even if an earlier deploy started it.
         if condition == Condition::Completed {
-            return self.wait(context, &[target], monitors);
+            return self.wait(context, comparison, &[target], monitors);
         }
         // A dependency that this deploy leaves alone gets a short wait at most, which cannot fail the deploy.
         if let Some(before_deploy) = untouched.left_alone.get(name) {
             self.await_briefly_if_down(context, before_deploy, target);
             return Ok(());
         }
-        self.wait(context, &[target], monitors)
+        self.wait(context, comparison, &[target], monitors)
     }
 
     /// Gives an unchanged dependency a short time to start, if it had no running task before the deploy.
@@ -303,16 +368,22 @@ impl<'a> PlanRun<'a> {
     }
 
     /// Waits for `targets`, unless the run is detached. The error says whether the services are at fault.
-    fn wait(&mut self, context: &mut CommandContext, targets: &[Target], monitors: bool) -> Result<(), RunError> {
+    fn wait(
+        &mut self,
+        context: &mut CommandContext,
+        comparison: &SharedComparison,
+        targets: &[Target],
+        monitors: bool,
+    ) -> Result<(), RunError> {
         let Some(waiter) = &self.waiter else { return Ok(()) };
         let waiter = if self.stays_up { waiter.failing_fast(monitors) } else { waiter.judging_sites() };
-        let Err(error) = self.observer.wait(context, &waiter, targets) else { return Ok(()) };
-        Err(self.blame(context, error))
+        let Err(error) = self.observer.wait(context, &waiter.comparing(comparison), targets) else { return Ok(()) };
+        Err(self.blame(context, comparison, error))
     }
 
     /// Decides whether the new specs are at fault for the error of a wait.
-    fn blame(&self, context: &mut CommandContext, error: CommandError) -> RunError {
-        let blames_specs = match &error {
+    fn blame(&self, context: &mut CommandContext, comparison: &SharedComparison, error: CommandError) -> RunError {
+        let is_worse = match &error {
             CommandError::ServiceFailed(_) => true,
             // A timeout is blamed on the services only if the leader still answers. Otherwise it may come from an
             // outage of the managers. Renewing the lease tests whether the leader answers.
@@ -321,7 +392,9 @@ impl<'a> PlanRun<'a> {
                 is_timeout && self.lease.try_renew(context)
             }
         };
-        RunError { error: Box::new(error), blames_specs }
+        let service = comparison.borrow().worse_service().map(str::to_owned);
+        let blame = if is_worse { Blame::Worse { service, spared: BTreeSet::new() } } else { Blame::Nobody };
+        RunError { error: Box::new(error), blame }
     }
 
     /// Returns the service of `step` and the state that it must reach. Returns `None` if the step needs no waiting.

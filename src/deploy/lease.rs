@@ -1,6 +1,7 @@
 //! The client's side of a stack's lease, which keeps two commands from changing the stack at once.
 //!
-//! A thread renews the lease, and gives it back when the process gets SIGINT or SIGTERM.
+//! A thread renews the lease, and gives it back when the process gets SIGINT or SIGTERM, or when a rollback has ended
+//! the deploy.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
@@ -23,13 +24,14 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{monotonic, wall_ms};
-use skep_base::types::Code;
 use skep_base::types::workload::backup::deploy::DeployBackupProgress;
 use skep_base::types::workload::handover::{self, Handover};
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
 };
+use skep_base::types::{Code, Revision, Status};
+use skep_manager::revisions;
 use skep_transport::client::{Client, ClientError};
 
 /// The lease of one stack. The caller must always end it with [`Self::finish`], even after an error. Otherwise other
@@ -59,7 +61,16 @@ struct HeldLease {
     writing: Mutex<()>,
     /// The warning for a user who interrupts the command, once there is something to say.
     farewell: OnceLock<String>,
+    /// The command's [`CommandContext::ending`].
+    ending: Arc<OnceLock<Status>>,
     json: bool,
+}
+
+/// What a command does about a deploy that holds the lease.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rival {
+    Awaited,
+    Ended,
 }
 
 /// The result of one attempt to renew a lease.
@@ -97,16 +108,33 @@ impl Lease {
         origin: Origin,
         waiter: &Waiter,
     ) -> Result<Self, Failure> {
+        Self::begin(context, stack, purpose, origin, waiter, Rival::Awaited)
+    }
+
+    /// Takes the lease for a rollback to revision `to`. A deploy that holds it must give way, and a rollback is awaited.
+    pub fn take_over(context: &mut CommandContext, stack: &str, to: u64, waiter: &Waiter) -> Result<Self, Failure> {
+        Self::begin(context, stack, Purpose::Rollback(Some(to)), Origin::default(), waiter, Rival::Ended)
+    }
+
+    fn begin(
+        context: &mut CommandContext,
+        stack: &str,
+        purpose: Purpose,
+        origin: Origin,
+        waiter: &Waiter,
+        rival: Rival,
+    ) -> Result<Self, Failure> {
         let held = Arc::new(HeldLease {
             stack: stack.to_owned(),
             origin,
             id: OsEntropy.next_u64(),
             writing: Mutex::new(()),
             farewell: OnceLock::new(),
+            ending: context.ending.clone(),
             json: context.out.json,
         });
         heartbeat::set_activity(&format!("waiting until the stack {stack} is free"));
-        let is_granted = held.acquire(context, purpose, waiter)?;
+        let is_granted = held.acquire(context, purpose, waiter, rival)?;
         if !is_granted {
             // The command goes on without a lease, for example because the swarm is too old for leases.
             return Ok(Self::NONE);
@@ -167,6 +195,14 @@ impl Lease {
         let Some(held) = &self.held else { return Ok(None) };
         let stored = context.client.record::<StackLease>(&held.stack, false, context.timeout)?;
         Ok(stored.and_then(|stored| stored.value.backup))
+    }
+
+    /// Returns the store's revision at the last renewal. Whatever happens during the command has a later one.
+    pub fn revision(&self, context: &mut CommandContext) -> Result<Revision, ClientError> {
+        let Some(held) = &self.held else { return Ok(Revision(0)) };
+        held.send(&mut context.client, LeaseAction::Renew, context.timeout)?;
+        let stored = context.client.record::<StackLease>(&held.stack, false, context.timeout)?;
+        Ok(stored.map_or(Revision(0), |stored| stored.version))
     }
 
     /// Keeps exactly these jobs from starting a retry. An older leader ignores that.
@@ -230,8 +266,20 @@ impl Lease {
 
     /// Tells the leader that the command goes on as a rollback to revision `to`.
     pub fn roll_back(&self, context: &mut CommandContext, to: u64) -> Result<(), ClientError> {
+        self.roll_back_with(context, to, None)
+    }
+
+    /// Works like [`Self::roll_back`]. An undo passes its new `handover`, so that the leader gets both at once.
+    pub fn roll_back_with(
+        &self,
+        context: &mut CommandContext,
+        to: u64,
+        handover: Option<Handover>,
+    ) -> Result<(), ClientError> {
         let Some(held) = &self.held else { return Ok(()) };
-        held.send(&mut context.client, LeaseAction::RollBack(to), context.timeout)
+        context.check_not_ended()?;
+        let step = DeployStep { handover, ..DeployStep::new(held.id, LeaseAction::RollBack(to)) };
+        context.client.deploy_step(&held.stack, &step, context.timeout)
     }
 
     /// Gives the lease back, and tells the leader the outcome. If the request fails, the lease expires.
@@ -271,6 +319,9 @@ impl Lease {
 
 impl HeldLease {
     fn send(&self, client: &mut Client, action: LeaseAction, timeout: Duration) -> Result<(), ClientError> {
+        if let Some(status) = self.ending.get() {
+            return Err(ClientError::Refused(status.clone()));
+        }
         let mut step = DeployStep::new(self.id, action);
         step.commit.clone_from(&self.origin.commit);
         if matches!(action, LeaseAction::Begin(_)) {
@@ -298,7 +349,13 @@ impl HeldLease {
     }
 
     /// Asks the leader for the lease until it is granted. Returns false if the command is to go on without a lease.
-    fn acquire(&self, context: &mut CommandContext, purpose: Purpose, waiter: &Waiter) -> Result<bool, Failure> {
+    fn acquire(
+        &self,
+        context: &mut CommandContext,
+        purpose: Purpose,
+        waiter: &Waiter,
+        rival: Rival,
+    ) -> Result<bool, Failure> {
         let mut poll = waiter.poll();
         let mut last_warning = String::new();
         loop {
@@ -312,6 +369,12 @@ impl HeldLease {
                 }
                 Err(error) => return Err(error.into()),
             };
+            let demand = DeployStep { ends_deploy: true, ..DeployStep::new(self.id, LeaseAction::Begin(purpose)) };
+            if rival == Rival::Ended && context.client.deploy_step(&self.stack, &demand, context.timeout).is_ok() {
+                warn(context.out.json, &clean(&format!("{}; this rollback ends that deploy", busy.message)));
+                last_warning = busy.message;
+                continue;
+            }
             if last_warning != busy.message {
                 warn(context.out.json, &clean(&format!("{}; waiting until that has ended", busy.message)));
                 last_warning.clone_from(&busy.message);
@@ -357,9 +420,23 @@ impl HeldLease {
         let Some(client) = client else { return Renewal::Failed };
         match self.send(client, LeaseAction::Renew, REQUEST_TIMEOUT) {
             Ok(()) => Renewal::Confirmed,
-            Err(ClientError::Refused(status)) if status.code == Code::Aborted => Renewal::LeaseHasEnded,
+            Err(ClientError::Refused(status)) if status.code == Code::Aborted => {
+                self.give_way(client);
+                Renewal::LeaseHasEnded
+            }
             Err(_) => Renewal::Failed,
         }
+    }
+
+    /// If a rollback has ended this deploy, lets a write in progress finish, and gives the lease back.
+    fn give_way(&self, client: &mut Client) {
+        let Ok(Some(stored)) = client.record::<StackLease>(&self.stack, false, REQUEST_TIMEOUT) else { return };
+        let Some(user) = stored.value.ended_by else { return };
+        let _writing = lock(&self.writing);
+        self.ending.get_or_init(|| revisions::ended(&user));
+        // If this request fails, the lease expires.
+        let step = DeployStep::new(self.id, LeaseAction::Finish(DeployOutcome::Interrupted));
+        let _ = client.deploy_step(&self.stack, &step, REQUEST_TIMEOUT);
     }
 
     /// If a signal was caught, gives the lease back through `client`, and ends the process as the signal would have.
@@ -418,11 +495,16 @@ fn may_go_on_without_lease(purpose: Purpose, code: Code) -> bool {
     }
 }
 
-/// Polls while another command holds the lease of `stack`. Returns false if the time is up.
+/// Polls while one other command holds the lease of `stack`. Returns false if the time is up.
 fn wait_until_free(context: &mut CommandContext, stack: &str, poll: &mut Poll) -> bool {
+    let mut holder_began = None;
     while poll.pause() {
         match context.client.record::<StackLease>(stack, false, poll.read_timeout()) {
-            Ok(Some(stored)) if !stored.value.is_abandoned => {}
+            Ok(Some(stored))
+                if !stored.value.is_abandoned && holder_began.is_none_or(|began| began == stored.value.began) =>
+            {
+                holder_began = Some(stored.value.began);
+            }
             Err(error) if is_transient(&error) => {}
             // After any other error, the caller asks for the lease again, and reports the error of that request.
             Ok(_) | Err(_) => return true,

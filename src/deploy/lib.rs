@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! connect -> read the files -> build, push -> pin tags -> take the lease -> plan -> write, wait -> give the lease back
-//! `----- project -----------'  `------- images -------'        lease        rollout     apply      or first: rollback
+//! `----- project -----------'  `------- images -------'        lease        rollout     apply      or first: undo
 //! ```
 //!
 //! [`prepare::for_up`] takes the steps up to the push, and [`rollout::deploy`] takes the rest. `stack deploy` builds
@@ -31,7 +31,7 @@
 //!   its lease therefore writes nothing more.
 //! - Every path gives the lease back, also after SIGINT and SIGTERM. If the client dies, the leader ends the lease.
 //!   Before that it judges what `skep up` has written, and undoes it if it fails (`manager::finisher`).
-//! - A deploy is rolled back only if it has failed, and not if the command has merely lost its manager.
+//! - A deploy is undone only if something has got worse, and not if the command has merely lost its manager.
 //!
 //! Not here: what a Compose file means and how it differs from the swarm (`stack`), whether a deploy is good
 //! (`manager::verdict`), and flags and tables (`skep-cli`).
@@ -56,12 +56,13 @@
 //! | `unloaded` | tells of an unfinished restore, and keeps jobs off its empty databases |
 //! | `options` | the options of one deploy |
 //! | `planning` | plans a deploy, and asks before it takes something away |
-//! | `untouched` | finds the unchanged services, whose trouble does not fail a deploy |
+//! | `untouched` | finds the unchanged services, and notes how all were before a deploy |
 //! | `sites` | reads the sites before and after the writes, for the verdict |
 //! | `migrations` | waits for the one-shot jobs that a plan would cut short |
 //! | `saving` | backs up the stack's data before a deploy |
 //! | `apply` | writes the steps of a plan in order, and waits for their services |
 //! | `rollback` | returns a stack to an earlier revision |
+//! | `undo` | rolls a failed deploy back, as far as that takes no site down |
 //! | `rollout` | **one deploy**, from the lease to the outcome |
 //! | `prepare` | the steps of `skep up` before the lease |
 //! | `tools` | creates a service of an inactive profile, for `service run` |
@@ -98,6 +99,7 @@ pub mod stack;
 pub mod start_stop;
 pub mod syntax;
 pub mod tools;
+mod undo;
 pub mod unloaded;
 mod untouched;
 pub mod variables;

@@ -34,6 +34,7 @@ pub fn await_jobs(
     let mut announced = BTreeSet::new();
     let mut poll = waiter.poll();
     loop {
+        context.check_not_ended()?;
         let listed = match context.client.tasks(&filter, false, poll.read_timeout()) {
             Ok(listed) => listed,
             Err(error) if is_transient(&error) && poll.pause() => continue,

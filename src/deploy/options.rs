@@ -22,9 +22,9 @@ pub struct RolloutOptions {
     pub sends_registry_auth: bool,
     /// Says which tags are resolved to digests. With `None`, the `pull_policy` of each service decides.
     pub pull_policy: Option<PullPolicy>,
-    /// The stack's data is backed up before anything changes.
-    pub backs_up: bool,
-    /// A deploy that fails returns the stack to its last good revision.
+    /// Whether the stack's data is backed up before anything changes. With `None`, a protected stack decides by its plan.
+    pub backs_up: Option<bool>,
+    /// A deploy that fails is undone, if something has got worse.
     pub rolls_back: bool,
     /// Whether new tasks must keep running for their monitor period. If so, the first failed task ends the deploy.
     pub stays_up: bool,

@@ -1,6 +1,6 @@
 //! Deploys a stack: pins its images, takes the lease, plans, writes and waits, and rolls back after a failure.
 
-use super::apply::{self, PlanRun, RunError};
+use super::apply::{self, Blame, PlanRun, RunError};
 use super::backups::KnownGaps;
 use super::images::{credentials, resolve};
 use super::lease::{Lease, Origin};
@@ -12,7 +12,7 @@ use super::project::files::Disk;
 use super::queries::{read_history, swarm};
 use super::untouched::Untouched;
 use super::wait::{WaitOptions, Waiter};
-use super::{rollback, saving};
+use super::{saving, undo};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, repeatable};
 use crate::command::exit::Failure;
@@ -134,15 +134,19 @@ fn deploy_under_lease(
     };
     let mut deployed = plan_and_carry_out(context, &mut run, stack, options);
 
-    let outcome_for_history = match &mut deployed {
-        // The new specs are at fault, so roll back while the lease is still held.
-        Err(failed) if failed.blames_specs && options.rolls_back => {
-            let waiter = run.waiter.clone().unwrap_or_else(|| waiter.clone());
-            rollback::undo(context, &mut run, &stack.name, options.wait, &waiter, &mut failed.error)
+    let mut outcome_for_history = run.outcome(&deployed);
+    if let Err(RunError { error, blame }) = &mut deployed {
+        match blame {
+            // The undo happens while the lease is still held.
+            Blame::Worse { spared, .. } if options.rolls_back => {
+                let waiter = run.waiter.clone().unwrap_or_else(|| waiter.clone());
+                outcome_for_history = undo::run(context, &mut run, &stack.name, spared, options.wait, &waiter, error);
+            }
+            Blame::Unmended => undo::add_to_hint(error, "the deploy stays, because nothing has got worse".to_owned()),
+            Blame::Worse { .. } | Blame::Nobody => {}
         }
-        _ => run.outcome(&deployed),
-    };
-    if deployed.as_ref().is_err_and(|failed| failed.blames_specs) {
+    }
+    if deployed.as_ref().is_err_and(|failed| matches!(failed.blame, Blame::Worse { .. })) {
         saving::offer_rollback(context, &stack.name);
     }
     apply::finish_run(context, lease, outcome_for_history, &deployed);
@@ -159,7 +163,7 @@ fn plan_and_carry_out(
 ) -> Result<Option<KnownGaps>, RunError> {
     let plan = make_plan(context, stack, options, run.observer)
         .map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
-    let starts_nothing = stack.specs_mut().all(|spec| is_run_only(spec)) && !options.backs_up;
+    let starts_nothing = stack.specs_mut().all(|spec| is_run_only(spec)) && options.backs_up != Some(true);
     let has_waited = !starts_nothing
         && saving::save_if_needed(context, run.lease, &stack.name, &plan, options)
             .map_err(|failure| cannot_deploy(&stack.name, failure))?;
@@ -171,9 +175,8 @@ fn plan_and_carry_out(
     if options.stays_up && run.lease.is_held() {
         let history = read_history(context, &stack.name).map_err(repeatable)?;
         let mut work = Handover::default();
-        work.undo_to = if options.rolls_back { history.last_good() } else { None };
+        work.undo_to = if options.rolls_back { history.undo_target() } else { None };
         work.has_own_check = plan.storage.before_unknown_image.is_some();
-        work.baseline.working = history.expected_sites.into_iter().map(|address| (address, None)).collect();
         run.handover = Some(work);
     }
     carry_out(context, run, stack, plan)?;
@@ -199,7 +202,8 @@ fn carry_out(
     // `Untouched::find` needs the stack's revisions, and a swarm that is too old for leases keeps none.
     let swarm_keeps_revisions = run.lease.is_held();
     let untouched = if swarm_keeps_revisions {
-        Untouched::find(context, &stack.name, &plan).map_err(|failure| cannot_deploy(&stack.name, failure))?
+        Untouched::find(context, run.lease, &stack.name, &plan)
+            .map_err(|failure| cannot_deploy(&stack.name, failure))?
     } else {
         Untouched::default()
     };
@@ -221,7 +225,7 @@ fn check_pulled_images(context: &mut CommandContext, stack: &mut Stack, before: 
         Ok(None) => Ok(()),
         Ok(Some(refusal)) => {
             let failure = cannot_deploy(&stack.name, refusal.into());
-            Err(RunError { error: Box::new(failure.into()), blames_specs: true })
+            Err(RunError { error: Box::new(failure.into()), blame: Blame::WORSE })
         }
         // A check that could not be made does not fail a deploy whose tasks already run.
         Err(error) => {

@@ -19,8 +19,8 @@ use skep_base::types::Code;
 use skep_base::types::workload::backup::deploy::{DeployBackupProgress, LEVEL};
 use skep_transport::client::ClientError;
 
-/// Makes the backup if `--backup` asks for it, or if the plan endangers the data of a protected stack. Returns whether
-/// it has waited for a backup. A backup that fails is an error, unless the user has given `--yes`.
+/// Makes the backup if `--backup` asks for it, or if the plan endangers the data of a protected stack and there is no
+/// `--no-backup`. Returns whether it has waited for a backup. A backup that fails is an error, unless the user has given `--yes`.
 pub fn save_if_needed(
     context: &mut CommandContext,
     lease: &Lease,
@@ -28,7 +28,11 @@ pub fn save_if_needed(
     plan: &DeployPlan,
     options: &RolloutOptions,
 ) -> Result<bool, Failure> {
-    let is_needed = options.backs_up || (plan.may_migrate_data() && is_protected(context, stack)?);
+    let is_requested = options.backs_up == Some(true);
+    let is_needed = match options.backs_up {
+        Some(backs_up) => backs_up,
+        None => plan.may_migrate_data() && is_protected(context, stack)?,
+    };
     if !is_needed {
         return Ok(false);
     }
@@ -46,7 +50,7 @@ pub fn save_if_needed(
         return Ok(false);
     }
     let Some(progress) = await_backup(context, lease, options)? else {
-        if options.backs_up {
+        if is_requested {
             without_backup("this swarm makes no backups", "an admin turns them on with `skep backup enable`")?;
         }
         return Ok(false);
@@ -59,7 +63,7 @@ pub fn save_if_needed(
         let (cause, hint) = explain(context, plan, &progress).unwrap_or_else(|| (String::new(), ASK_WHY.to_owned()));
         without_backup(&format!("the backup of {} has failed{cause}", name_list(&progress.failed)), &hint)?;
     } else if progress.saved.snapshots.is_empty() {
-        if options.backs_up {
+        if is_requested {
             note(context, options, &format!("{stack} has no data to back up"));
         }
     } else {
@@ -92,6 +96,7 @@ fn await_backup(
     let began = monotonic();
     let mut answered_at = began;
     let mut activity = String::new();
+    let mut has_explained = false;
     loop {
         match lease.advance_backup(context).and_then(|()| lease.backup(context)) {
             Ok(Some(progress)) if !progress.pending.is_empty() => {
@@ -101,6 +106,10 @@ fn await_backup(
                 heartbeat::set_activity(&activity);
                 if is_first {
                     note(context, options, &activity);
+                }
+                if !has_explained && monotonic().since(began) >= EXPLANATION_DELAY {
+                    has_explained = true;
+                    warn(context.out.json, &clean(&describe_wait(&progress, options)));
                 }
             }
             Ok(ended) => return Ok(ended),
@@ -117,6 +126,17 @@ fn await_backup(
         // Each poll is a write, so a long backup is polled less often.
         std::thread::sleep((monotonic().since(began) / 10).clamp(SHORTEST_POLL, LONGEST_POLL));
     }
+}
+
+fn describe_wait(progress: &DeployBackupProgress, options: &RolloutOptions) -> String {
+    let mut text = format!(
+        "the deploy waits for the backup of {}, which may itself wait for another",
+        name_list(&progress.pending)
+    );
+    if options.backs_up.is_none() {
+        text += "; a protected stack makes it by itself, and `skep up --no-backup` skips it for a hotfix";
+    }
+    text
 }
 
 /// Returns the cause of the first failure as the end of a sentence, and its hint. A deployer may not read them.
@@ -141,6 +161,7 @@ fn note(context: &CommandContext, options: &RolloutOptions, text: &str) {
 }
 
 const ASK_WHY: &str = "`skep backup ls` tells an admin more";
+const EXPLANATION_DELAY: Duration = Duration::from_secs(10);
 const SHORTEST_POLL: Duration = Duration::from_millis(250);
 const LONGEST_POLL: Duration = Duration::from_secs(5);
 /// How long the wait outlasts an election, or the restart of a manager.

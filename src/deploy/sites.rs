@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::lease::Lease;
-use super::wait::{Waiter, steady_ms, with_log};
+use super::wait::{SharedComparison, Waiter, steady_ms, with_log};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, repeatable};
 use crate::command::exit::Failure;
@@ -14,7 +14,6 @@ use crate::stack::stack_labels;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
 use skep_base::types::labels::PROBE;
-use skep_base::types::workload::handover::Baseline;
 use skep_base::types::workload::https::route::{self, ProbePath};
 use skep_base::types::workload::https::status::{Problem, Scope, Severity, SiteVisit};
 use skep_manager::verdict::{self, Site, SiteFacts, Sites, Verdict};
@@ -23,11 +22,9 @@ use skep_transport::client::ClientError;
 /// Fails a command that has broken a site, or has left a login through which nobody can get in.
 #[derive(Default)]
 pub struct SiteCheck<'a> {
-    /// The names of the services that the command changes.
-    changed: BTreeSet<String>,
     /// The lease of the stack whose sites are compared. Without it, only the logins are.
     lease: Option<&'a Lease>,
-    pub baseline: Baseline,
+    pub comparison: SharedComparison,
 }
 
 impl<'a> SiteCheck<'a> {
@@ -43,8 +40,9 @@ impl<'a> SiteCheck<'a> {
         changed: BTreeSet<String>,
         never_worked: &BTreeSet<String>,
     ) -> Result<Self, Failure> {
-        let mut check = Self { changed, lease, ..Self::default() };
-        if check.changed.is_empty() {
+        let check = Self { lease, ..Self::default() };
+        check.comparison.borrow_mut().changed = changed;
+        if check.has_no_change() {
             return Ok(check);
         }
         let began = monotonic();
@@ -53,7 +51,7 @@ impl<'a> SiteCheck<'a> {
             let mut facts = check.read(context)?;
             infer_visits(&mut facts, Duration::MAX);
             if facts.visited().all(|(_, visit)| visit.is_fresh) || monotonic().since(began) >= BASELINE_WAIT {
-                check.baseline = verdict::baseline(&facts, never_worked);
+                check.comparison.borrow_mut().before = verdict::baseline(&facts, never_worked);
                 return Ok(check);
             }
             std::thread::sleep(POLL);
@@ -62,19 +60,18 @@ impl<'a> SiteCheck<'a> {
 
     /// Waits for the verdict on the sites. Call it once the services have converged. With a `waiter`, a site that still
     /// fails at its deadline is an error.
-    pub fn finish(self, context: &mut CommandContext, waiter: Option<&Waiter>) -> Result<(), CommandError> {
-        if self.changed.is_empty() {
+    pub fn finish(&self, context: &mut CommandContext, waiter: Option<&Waiter>) -> Result<(), CommandError> {
+        if self.has_no_change() {
             return Ok(());
         }
-        if !self.baseline.working.is_empty() {
-            self.ask_for_visits(context)?;
-        }
+        self.ask_for_visits(context)?;
         let began = monotonic();
-        let mut sites = Sites::new(steady_ms(), self.baseline.clone(), self.changed.clone());
+        let mut sites = Sites::new(steady_ms());
         loop {
             let mut facts = self.read(context)?;
             infer_visits(&mut facts, monotonic().since(began));
-            match sites.judge(steady_ms(), &facts) {
+            let verdict = sites.judge(steady_ms(), &facts, &mut self.comparison.borrow_mut());
+            match verdict {
                 Verdict::Good => break,
                 Verdict::Failed(fault) => return Err(CommandError::ServiceFailed(with_log(context, fault))),
                 Verdict::Watching => {}
@@ -85,6 +82,10 @@ impl<'a> SiteCheck<'a> {
                         && let Some(waiter) = waiter
                         && waiter.time_left().is_zero()
                     {
+                        // This is the verdict that any longer wait would end with, if the sites stayed as they are.
+                        if sites.judge(u64::MAX, &facts, &mut self.comparison.borrow_mut()) == Verdict::Good {
+                            break;
+                        }
                         return Err(waiter.timed_out("a site does not work", &obstacle).into());
                     }
                     heartbeat::set_activity(&obstacle);
@@ -98,6 +99,10 @@ impl<'a> SiteCheck<'a> {
         Ok(())
     }
 
+    fn has_no_change(&self) -> bool {
+        self.comparison.borrow().changed.is_empty()
+    }
+
     fn ask_for_visits(&self, context: &mut CommandContext) -> Result<(), Failure> {
         if let Some(lease) = self.lease {
             lease.ask_for_visits(context).map_err(repeatable)?;
@@ -106,11 +111,11 @@ impl<'a> SiteCheck<'a> {
     }
 
     /// Repeats a failing read for a while. To take it for "no routes" would pass a broken site.
-    fn read(&self, context: &mut CommandContext) -> Result<SiteFacts, Failure> {
+    pub fn read(&self, context: &mut CommandContext) -> Result<SiteFacts, Failure> {
         let began = monotonic();
         loop {
             match self.try_read(context) {
-                Ok(facts) => return Ok(facts),
+                Ok(facts) => return Ok(context.check_not_ended().map(|()| facts)?),
                 Err(_) if monotonic().since(began) < READ_WAIT => std::thread::sleep(POLL),
                 Err(error) => return Err(Failure::from(error).while_attempting(|| "cannot check the sites".to_owned())),
             }
@@ -122,7 +127,7 @@ impl<'a> SiteCheck<'a> {
         let client = &mut context.client;
         let mut facts = SiteFacts::default();
         for route in if_present(client.http_routes(&Filter::default(), false, timeout))?.unwrap_or_default() {
-            let is_changed = route.is_protected && self.changed.contains(&route.service);
+            let is_changed = route.is_protected && self.comparison.borrow().changed.contains(&route.service);
             let needs_login = is_changed || route.problems.iter().any(Problem::closes_login);
             let summary = if needs_login { if_present(client.service(&route.service, false, timeout))? } else { None };
             facts.sites.push(match summary {

@@ -95,7 +95,7 @@ fn options(stack: Option<&str>, key: &str) -> UpOptions {
             wait: WaitOptions::default(),
             sends_registry_auth: false,
             pull_policy: None,
-            backs_up: false,
+            backs_up: None,
             rolls_back: false,
             stays_up: false,
         },

@@ -1,19 +1,20 @@
-//! Finds the services that a deploy does not change. If such a service is failing, the deploy warns but still succeeds.
-//! Otherwise one broken service would block every deploy, just when a fix is most urgent.
+//! Finds the services that a deploy does not change, and notes how all services were before it.
 //!
-//! An unchanged service whose spec has never worked is still waited for. Otherwise a failed deploy would succeed when
-//! it is repeated.
+//! An unchanged service whose spec has never worked counts as changed. Otherwise a failed deploy would succeed when it is
+//! repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::lease::Lease;
 use super::queries::{read_history, services_of};
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
 use crate::command::output::warn;
 use crate::stack::{Action, Change, DeployPlan, Step};
 use skep_base::types::workload::revision::{DeployOutcome, StackHistory};
-use skep_base::types::workload::{Convergence, ServiceSummary, TaskFilter};
+use skep_base::types::workload::{Convergence, ServiceSummary};
 use skep_base::types::{Kind, Revision};
+use skep_manager::verdict::{Comparison, ServiceFacts};
 
 /// The services of a plan that the files have not changed. The keys of both maps are their names.
 #[derive(Default)]
@@ -27,9 +28,10 @@ pub struct Untouched {
 
 impl Untouched {
     /// Finds the services that `plan` does not change, and divides them by whether their specs have ever worked.
-    pub fn find(context: &mut CommandContext, stack: &str, plan: &DeployPlan) -> Result<Self, Failure> {
+    pub fn find(context: &mut CommandContext, lease: &Lease, stack: &str, plan: &DeployPlan) -> Result<Self, Failure> {
         let services_that_worked = services_whose_spec_has_worked(&read_history(context, stack)?);
 
+        let before_deploy = lease.revision(context)?;
         let mut untouched = Self::default();
         for summary in services_of(context, Some(stack))? {
             let name = summary.service.spec.annotations.name.clone();
@@ -41,7 +43,7 @@ impl Untouched {
                 }
             } else if step.action() == Action::Keep {
                 // This service is waited for, but its earlier failures do not count against the deploy.
-                untouched.never_worked.insert(name, last_change_of(context, &summary)?);
+                untouched.never_worked.insert(name, before_deploy);
             }
         }
         Ok(untouched)
@@ -59,8 +61,8 @@ fn may_leave_alone(plan: &DeployPlan, step: &Step, summary: &ServiceSummary) -> 
     if !is_only_restarted(step) || summary.service.spec.mode.is_job() {
         return false;
     }
-    // Every deploy restarts a service that the swarm has stopped retrying. Another failure of that service must not
-    // roll back the changes to other services.
+    // Every deploy restarts a service that the swarm has stopped retrying. That is no change of the service, and
+    // its next failure must not fail the changes to other services.
     let swarm_has_stopped_retrying = matches!(summary.tasks, Convergence::Failed { .. });
     swarm_has_stopped_retrying && changes_any_service(plan)
 }
@@ -74,11 +76,21 @@ fn service_steps(plan: &DeployPlan) -> impl Iterator<Item = &Step> {
     plan.steps.iter().filter(|step| step.kind == Kind::Service)
 }
 
-/// Returns the revision of the store at which the service or one of its tasks last changed.
-fn last_change_of(context: &mut CommandContext, summary: &ServiceSummary) -> Result<Revision, Failure> {
-    let filter = TaskFilter::of_service(summary.service.id.to_string());
-    let task_versions = context.client.tasks_as(&filter, false, context.timeout, |listed| listed.task.meta.version)?;
-    Ok(task_versions.into_iter().fold(summary.service.meta.version, Revision::max))
+/// Notes which services of the lease's stack fail. With `watches_unchanged`, it also notes those that run and do not change.
+pub fn note_services(
+    context: &mut CommandContext,
+    lease: &Lease,
+    watches_unchanged: bool,
+    comparison: &mut Comparison,
+) -> Result<(), Failure> {
+    let Some(stack) = lease.stack() else { return Ok(()) };
+    let before_deploy = lease.revision(context)?;
+    for summary in services_of(context, Some(stack))? {
+        let readiness = context.client.readiness(&summary.service.id.to_string(), context.timeout)?;
+        let facts = ServiceFacts { summary, readiness: readiness.unwrap_or_default(), tasks: Vec::new() };
+        comparison.note_service(&facts, watches_unchanged.then_some(before_deploy));
+    }
+    Ok(())
 }
 
 /// Warns if a service that the deploy has left alone runs fewer tasks than it should.

@@ -73,7 +73,7 @@ fn a_wait_that_succeeds_still_warns_of_a_port_that_is_not_served() {
     let cluster = Cluster::start(1, 0);
     let taken = TcpListener::bind((cluster.host("m1"), 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
-    cluster.run(&format!("service create --name web -p {port}:80 host sleep 1000")).ok();
+    cluster.run(&format!("service create -d --name web -p {port}:80 host sleep 1000")).ok();
     let reason = format!("node m1 cannot serve port {port}/tcp");
     eventually("why names the port", || cluster.run("service why web").ok().contains(&reason).then_some(()));
     let waited = cluster.run("service wait -q web");

@@ -132,11 +132,11 @@ fn a_new_port_that_another_program_has_fails_the_deploy() {
     project.check("up", 7, "was rolled back");
     assert_eq!(page(), "first");
 
-    // Docker's command only warns, and a port that was closed before does not block a fix.
+    // A port that was closed before is no success either, but it does not undo a fix.
     write("second", &["8080:80", "8081:80"]);
-    project.check("stack deploy --compose", 0, "cannot serve port 8081/tcp");
+    project.check("stack deploy --compose", 7, "no node can serve its port 8081/tcp");
     write("third", &["8080:80", "8081:80"]);
-    project.check("up", 0, "cannot serve port 8081/tcp");
+    project.check("up", 7, "the deploy stays");
     assert_eq!(page(), "third");
 }
 
@@ -177,7 +177,7 @@ fn a_deploy_answers_only_for_the_services_that_it_has_changed() {
     project.check("up", 7, "no node of the swarm can run its tasks: 1 lacks node.role==worker");
     write("sleep 2; false", "node.role==manager");
     project.check("up --no-rollback", 7, "shop_mail");
-    project.check("up", 7, "was rolled back");
+    project.check("up", 7, "the deploy stays");
 }
 
 #[test]
@@ -216,10 +216,13 @@ fn a_version_that_breaks_the_site_of_an_unchanged_proxy_is_undone_also_after_a_k
     host.sh("V=3 skep up; echo errors >/run/site/1").ok();
     host.sh_within(PATIENCE, "set +e; skep rollback --to 1; [ $? = 7 ]").ok();
 
-    // A deploy is not blamed for a site that was down without one, and ends by saying that it still is.
+    // A deploy is not undone for a site that was down before it, and is no success either.
     host.sh_within(PATIENCE, "V=3 skep up; echo errors >/run/site/mode").ok();
-    let said = host.sh_within(PATIENCE, "V=2 skep up 2>&1").ok();
-    assert!(said.lines().last().unwrap().contains("https://shop.lan does not work"), "{said}");
+    let said = host.sh_within(PATIENCE, "set +e; V=2 skep up 2>&1; [ $? = 7 ]").ok();
+    assert!(
+        said.contains("https://shop.lan failed before, and still fails") && said.contains("the deploy stays"),
+        "{said}"
+    );
 }
 
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);

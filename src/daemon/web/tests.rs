@@ -202,6 +202,7 @@ fn a_stack_shows_its_last_deploy_without_the_author_and_no_backup_that_it_lacks(
         author: "ci".to_owned(),
         outcome,
         restores: None,
+        spared: Default::default(),
         has_recovered: false,
         is_still_failing: false,
         changes: Vec::new(),

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::args::{Common, WriteArgs};
@@ -15,7 +16,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Admin, Answer, Call, Filter, QueryKind, Write};
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::wire::WorkloadWrite;
-use skep_base::types::{Code, Kind, NodeId, Object};
+use skep_base::types::{Code, Kind, NodeId, Object, Status};
 use skep_manager::backup::standby;
 use skep_transport::client::{Client, ClientError, SshTarget, Written};
 
@@ -35,9 +36,16 @@ pub struct CommandContext {
     pub data_dir: Option<PathBuf>,
     /// The firewall of the machine that the command runs on, which need not be the manager's.
     pub firewall: Option<&'static dyn LocalFirewall>,
+    /// Why the command must end. The thread that renews a lease sets it when a rollback ends the deploy.
+    pub ending: Arc<OnceLock<Status>>,
 }
 
 impl CommandContext {
+    /// Fails if another command has ended this one. Each long wait calls this.
+    pub fn check_not_ended(&self) -> Result<(), ClientError> {
+        self.ending.get().map_or(Ok(()), |status| Err(ClientError::Refused(status.clone())))
+    }
+
     /// Connects to the control socket that the flags name, or to a manager of the context. With `--stale`, it warns
     /// if that manager has no leader, because the output of any command could then pass for the present state.
     pub fn open(common: &Common, out: Output) -> Result<Self, Failure> {
@@ -61,6 +69,7 @@ impl CommandContext {
             is_limited: common.is_limited,
             socket,
             firewall: common.firewall,
+            ending: Arc::default(),
             data_dir: if selected.is_none() { data_dir(common).ok() } else { None },
             selected,
         };

@@ -1,5 +1,7 @@
 //! Reads what the plan of a rollback needs from the swarm, and passes it to `rollback_plan`.
 
+use std::collections::BTreeSet;
+
 use super::images::volumes;
 use super::node::Warnings;
 use super::plan::Existing;
@@ -33,11 +35,35 @@ impl Swarm<'_> {
         restored: Vec<String>,
         warnings: &mut Warnings,
     ) -> Result<Rollback, ClientError> {
+        let present = SwarmSnapshot { restored_data: restored, ..self.read_present(history, to)? };
+        self.plan_from(history, to, present, warnings)
+    }
+
+    /// Plans a rollback that leaves the services `spared` as they are.
+    pub fn plan_rollback_sparing(
+        &mut self,
+        history: &StackHistory,
+        to: u64,
+        spared: &BTreeSet<String>,
+        warnings: &mut Warnings,
+    ) -> Result<Rollback, ClientError> {
+        let mut present = SwarmSnapshot { spared: spared.clone(), ..self.read_present(history, to)? };
+        if !spared.is_empty() && present.secrets.is_empty() && present.configs.is_empty() {
+            self.read_secrets_and_configs(&mut present)?;
+        }
+        self.plan_from(history, to, present, warnings)
+    }
+
+    fn plan_from(
+        &mut self,
+        history: &StackHistory,
+        to: u64,
+        mut present: SwarmSnapshot,
+        warnings: &mut Warnings,
+    ) -> Result<Rollback, ClientError> {
         let timeout = self.timeout;
         let specs = self.read_revision_specs(history, to)?;
-        let mut present = self.read_present(history, to)?;
-        present.restored_data = restored;
-        if history.last_good() == Some(to) {
+        if [history.last_good(), history.current()].contains(&Some(to)) {
             self.find_unneeded_volumes(&history.stack, &specs, &mut present)?;
         }
 
@@ -101,7 +127,7 @@ impl Swarm<'_> {
         Ok(())
     }
 
-    /// Finds the volumes that only the images of a failed deploy need. `specs` are those of the last good revision.
+    /// Finds the volumes that only the images of a failed deploy need. `specs` are those of the revision before it.
     fn find_unneeded_volumes(
         &mut self,
         stack: &str,

@@ -22,7 +22,7 @@ use crate::command::tasks::last_lines;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
 use skep_base::types::{Code, ObjectId};
-use skep_manager::verdict::{Criterion, Fault, Rules, ServiceFacts, Services, Verdict};
+use skep_manager::verdict::{self, Comparison, Criterion, Fault, Rules, ServiceFacts, Services, Verdict};
 use skep_transport::client::{Client, ClientError};
 
 /// How a command waits.
@@ -44,7 +44,12 @@ pub struct Waiter {
     rules: Rules,
     /// The board that shows the progress. With `None`, each wait shows its own progress.
     board: Option<Rc<RefCell<Board>>>,
+    /// What the services are compared with. With `None`, each failure of a service is an error.
+    comparison: Option<SharedComparison>,
 }
+
+/// The comparison that all waits of one deploy or rollback add to.
+pub type SharedComparison = Rc<RefCell<Comparison>>;
 
 impl Waiter {
     /// Returns a waiter whose time begins now. Its limit is `--timeout` if that was given, and otherwise 15 minutes.
@@ -57,6 +62,7 @@ impl Waiter {
             is_quiet: options.is_quiet || context.out.json,
             rules: Rules { criterion: Criterion::Tasks, fails_fast: options.fails_fast, monitors: true },
             board: None,
+            comparison: None,
         }
     }
 
@@ -70,6 +76,11 @@ impl Waiter {
     /// exits while another service is still starting. `monitors` says whether the tasks must keep running for a while.
     pub fn failing_fast(&self, monitors: bool) -> Self {
         Self { rules: Rules { monitors, ..Rules::UP }, ..self.clone() }
+    }
+
+    /// Returns a waiter with the same deadline, which goes on if a service fails as it did before.
+    pub fn comparing(&self, comparison: &SharedComparison) -> Self {
+        Self { comparison: Some(comparison.clone()), ..self.clone() }
     }
 
     /// Returns a waiter whose deadline is at most `limit` from now.
@@ -98,6 +109,7 @@ impl Waiter {
             targets,
             rules: self.rules,
             services: Services::new(self.rules),
+            comparison: self.comparison.clone().unwrap_or_default(),
             facts: Vec::new(),
             reports: Vec::new(),
             progress: self.progress(),
@@ -107,7 +119,9 @@ impl Waiter {
         let mut forecast = Forecast::default();
         loop {
             let began = monotonic();
-            let awaited = match wait.judge(context, poll.read_timeout())? {
+            let verdict = wait.judge(context, poll.read_timeout())?;
+            context.check_not_ended().map_err(Failure::from)?;
+            let awaited = match verdict {
                 Verdict::Failed(fault) => return Err(CommandError::ServiceFailed(with_log(context, fault))),
                 Verdict::Good => break,
                 Verdict::Watching => None,
@@ -127,6 +141,10 @@ impl Waiter {
             }
             let Some((service, obstacle)) = awaited else { break };
             wait.warn_of_reasons(context, Duration::ZERO);
+            let is_worse = wait.services.time_out(&mut wait.comparison.borrow_mut());
+            if !is_worse && wait.comparison.borrow().is_lost(&service) {
+                break;
+            }
             return Err(self.not_converged(&service, &obstacle).into());
         }
         wait.warn_of_reasons(context, Duration::ZERO);
@@ -157,6 +175,7 @@ struct Wait<'a> {
     targets: &'a [Target],
     rules: Rules,
     services: Services,
+    comparison: SharedComparison,
     /// The facts of the last complete read. Like `reports`, this is empty before the first.
     facts: Vec<ServiceFacts>,
     reports: Vec<Report>,
@@ -186,12 +205,15 @@ impl Wait<'_> {
             self.reports = self.facts.iter().map(|facts| Report::new(facts.summary.service.clone())).collect();
         }
 
-        let verdict = self.services.judge(steady_ms(), self.targets, &self.facts);
+        let verdict = self.services.judge(steady_ms(), self.targets, &self.facts, &mut self.comparison.borrow_mut());
         if matches!(verdict, Verdict::Failed(_)) {
             return Ok(verdict);
         }
         let mut awaited = None;
         for (index, standing) in self.services.standings().enumerate() {
+            if standing.is_silent {
+                continue;
+            }
             let facts = &self.facts[index];
             let goal = &self.targets[index].goal;
             self.reports[index].warn_of_failures(context, &mut self.progress, standing);
@@ -215,13 +237,30 @@ impl Wait<'_> {
     /// Reports the reasons why the services have not converged, once they have lasted for `delay`.
     fn warn_of_reasons(&mut self, context: &mut CommandContext, delay: Duration) {
         let began = monotonic();
-        for (report, facts) in self.reports.iter_mut().zip(&self.facts) {
-            report.warn_of_reasons(context, &mut self.progress, facts, delay);
+        for ((report, facts), standing) in self.reports.iter_mut().zip(&self.facts).zip(self.services.standings()) {
+            if !standing.is_silent {
+                report.warn_of_reasons(context, &mut self.progress, facts, delay);
+            }
         }
         // Frequent explanations of large services would slow the manager down.
         let took = monotonic().since(began);
         let pause = (CHECK_PAUSE_FACTOR * took).clamp(SHORTEST_CHECK_PAUSE, LONGEST_CHECK_PAUSE);
         self.next_reasons_at = monotonic() + pause.max(took);
+    }
+}
+
+/// Fails if a task of the `targets` has failed since they were waited for. A failed read fails nothing.
+pub fn look_again(
+    context: &mut CommandContext,
+    targets: &[Target],
+    comparison: &SharedComparison,
+) -> Result<(), CommandError> {
+    let reads = targets.iter().map(|target| read(&mut context.client, target, Criterion::Up, context.timeout));
+    let Ok(facts) = reads.collect::<Result<Vec<_>, _>>() else { return Ok(()) };
+    let verdict = verdict::last_look(targets, &facts, &mut comparison.borrow_mut());
+    match verdict {
+        Verdict::Failed(fault) => Err(CommandError::ServiceFailed(with_log(context, fault))),
+        _ => Ok(()),
     }
 }
 

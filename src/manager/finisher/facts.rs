@@ -1,33 +1,36 @@
 //! Reads from the leader's store what a command reads through its connection.
 
+use std::collections::BTreeSet;
+
 use super::Look;
 use crate::control::workload::task_summary;
 use crate::https::judge;
 use crate::orchestrator::{progress, readiness};
 use crate::revisions::rollback::SwarmSnapshot;
 use crate::revisions::services;
-use crate::verdict::{Goal, ServiceFacts, Site, SiteFacts, Target};
+use crate::verdict::{Comparison, Goal, ServiceFacts, Site, SiteFacts, Target};
 use skep_base::types::object::Service;
 use skep_base::types::workload::network::HOST_NETWORK_ID;
 use skep_base::types::{Kind, Object, Selector};
 
-/// Returns the written services that are judged, and the facts about each.
-pub(super) fn of_services(look: &Look<'_>) -> (Vec<Target>, Vec<ServiceFacts>) {
+/// Returns the services that are judged, and the facts about each.
+pub(super) fn of_services(look: &Look<'_>, comparison: &Comparison) -> (Vec<Target>, Vec<ServiceFacts>) {
+    let unchanged = comparison.unchanged_targets();
     let mut targets = Vec::new();
     let mut facts = Vec::new();
     for service in services(look.state, &look.lease.stack) {
         let name = &service.spec.annotations.name;
-        let Some(&written) = look.work().written.get(name) else { continue };
-        if look.work().left_alone.contains(name) {
-            continue;
+        let written = look.work().written.get(name).filter(|_| !look.work().left_alone.contains(name));
+        let target = match written {
+            // A deploy does not wait for a scheduled job.
+            Some(_) if service.spec.runs_only_on_schedule() => None,
+            Some(&written) => Some(Target { service: name.clone(), goal: Goal::Update, written: Some(written) }),
+            None => unchanged.iter().find(|target| target.service == *name).cloned(),
+        };
+        if let Some(target) = target {
+            targets.push(target);
+            facts.push(of_service(look, service));
         }
-        // A rollback runs no job, and a deploy does not wait for a scheduled one.
-        let is_rollback = look.lease.purpose.restores().is_some();
-        if service.spec.runs_only_on_schedule() || (is_rollback && service.spec.mode.is_job()) {
-            continue;
-        }
-        targets.push(Target { service: name.clone(), goal: Goal::Update, written: Some(written) });
-        facts.push(of_service(look, service));
     }
     (targets, facts)
 }
@@ -56,9 +59,9 @@ pub(super) fn of_sites(look: &Look<'_>) -> SiteFacts {
 }
 
 /// Returns what the plan of a rollback needs. The services of other stacks are left to the checks of each write.
-pub(super) fn of_swarm(look: &Look<'_>) -> SwarmSnapshot {
+pub(super) fn of_swarm(look: &Look<'_>, spared: &BTreeSet<String>) -> SwarmSnapshot {
     let state = look.state;
-    let mut present = SwarmSnapshot::default();
+    let mut present = SwarmSnapshot { spared: spared.clone(), ..SwarmSnapshot::default() };
     for service in services(state, &look.lease.stack) {
         present.services.push(progress::summary(look.clock.wall_ms(), state, service));
         present.tasks.extend(state.tasks(Selector::Service(service.id)).cloned());

@@ -13,12 +13,12 @@
 mod facts;
 mod undo;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use self::undo::Undo;
 use crate::backup::standby;
 use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::verdict::{Rules, Services, Sites, Verdict};
+use crate::verdict::{self, Comparison, Rules, Services, Sites, Verdict};
 use crate::{records, revisions};
 use skep_base::types::record::{Record as _, StoredRecord};
 use skep_base::types::workload::handover::{Handover, StoredHandover};
@@ -93,6 +93,10 @@ impl Look<'_> {
         &self.handover.work
     }
 
+    fn written(&self) -> BTreeSet<String> {
+        self.work().written.keys().cloned().collect()
+    }
+
     /// Returns the operations that store the lease after `edit`.
     fn edit_lease(&self, edit: impl FnOnce(&mut StackLease)) -> Vec<Operation> {
         let mut lease = self.lease.clone();
@@ -112,6 +116,9 @@ struct Run {
     of: (u64, Purpose),
     deadline_ms: u64,
     stage: Stage,
+    comparison: Comparison,
+    /// The service at which the deploy has failed, while the verdict goes on to find what the undo must spare.
+    failed_at: Option<String>,
 }
 
 enum Stage {
@@ -128,7 +135,13 @@ enum Stage {
 impl Run {
     fn new(look: &Look<'_>) -> Self {
         let purpose = look.lease.purpose;
+        let baseline = look.work().baseline.clone();
         Self {
+            comparison: match purpose.restores() {
+                Some(_) => Comparison::of_undo(baseline, look.written()),
+                None => Comparison::new(baseline, look.written()),
+            },
+            failed_at: None,
             of: (look.lease.id, purpose),
             deadline_ms: look.clock.now_ms().saturating_add(look.work().time_limit_ms),
             stage: purpose.restores().map_or(Stage::Services(Services::new(Rules::UP)), Stage::Restoring),
@@ -149,14 +162,27 @@ impl Run {
                 Err(why) => return look.give_up(DeployOutcome::Failed, format!("its rollback has stopped: {why}")),
             },
             Stage::Services(services) => {
-                let (targets, facts) = facts::of_services(look);
-                services.judge(now_ms, &targets, &facts)
+                let (targets, facts) = facts::of_services(look, &self.comparison);
+                match services.judge(now_ms, &targets, &facts, &mut self.comparison) {
+                    Verdict::Waiting { service, .. } if is_overdue => {
+                        let is_worse = services.time_out(&mut self.comparison);
+                        return if is_worse { self.fail(look, service) } else { self.advance(look) };
+                    }
+                    verdict => verdict,
+                }
             }
             Stage::Visits(former_round) if *former_round == look.lease.visit_round => {
                 return look.edit_lease(|lease| lease.visit_round = look.state.revision().0);
             }
             Stage::Visits(_) => Verdict::Good,
-            Stage::Sites(sites) => sites.judge(now_ms, &facts::of_sites(look)),
+            // The sites have their own limits, so a deploy that has converged at the last moment is not undone.
+            Stage::Sites(sites) => match sites.judge(now_ms, &facts::of_sites(look), &mut self.comparison) {
+                Verdict::Good => {
+                    let (targets, facts) = facts::of_services(look, &self.comparison);
+                    verdict::last_look(&targets, &facts, &mut self.comparison)
+                }
+                verdict => verdict,
+            },
             Stage::Failed(service, undo) => {
                 return undo.begin(look, is_overdue).unwrap_or_else(|why| {
                     let why = format!("it has failed at {service}, and was not rolled back: {why}");
@@ -167,43 +193,61 @@ impl Run {
         match verdict {
             Verdict::Good => self.advance(look),
             Verdict::Failed(fault) => self.fail(look, fault.service),
-            // The sites have their own limits, so a deploy that has converged at the last moment is not undone.
-            Verdict::Waiting { service, .. } if is_overdue && !matches!(self.stage, Stage::Sites(_)) => {
-                self.fail(look, service)
-            }
             Verdict::Waiting { .. } | Verdict::Watching => Vec::new(),
         }
     }
 
     /// Goes on after a stage has ended well.
     fn advance(&mut self, look: &Look<'_>) -> Vec<Operation> {
-        let work = look.work();
         self.stage = match self.stage {
-            Stage::Restoring(_) => Stage::Services(Services::new(Rules::UP)),
-            Stage::Services(_) => Stage::Visits(look.lease.visit_round),
-            Stage::Visits(_) => {
-                let changed = work.written.keys().cloned().collect();
-                Stage::Sites(Sites::new(look.clock.now_ms(), work.baseline.clone(), changed))
+            Stage::Restoring(_) => {
+                self.comparison.changed = look.written();
+                Stage::Services(Services::new(Rules::UP))
             }
-            Stage::Sites(_) | Stage::Failed(..) => return conclude(look),
+            Stage::Services(_) => Stage::Visits(look.lease.visit_round),
+            Stage::Visits(_) => Stage::Sites(Sites::new(look.clock.now_ms())),
+            Stage::Sites(_) | Stage::Failed(..) => match self.failed_at.clone() {
+                Some(service) => return self.fail(look, service),
+                None => return conclude(look, &self.comparison),
+            },
         };
         self.step(look)
     }
 
+    /// Goes on after `service`, or one of its sites, has got worse.
     fn fail(&mut self, look: &Look<'_>, service: String) -> Vec<Operation> {
-        if look.lease.purpose.restores().is_some() {
-            return look.give_up(DeployOutcome::Failed, format!("{service} still fails after the rollback"));
+        if look.lease.is_taking_back() {
+            return revisions::end_failed(look.state, look.lease);
         }
-        self.stage = Stage::Failed(service, Undo::default());
+        if look.lease.purpose.restores().is_some() {
+            return undo::take_back(look, &service).unwrap_or_else(|why| {
+                look.give_up(DeployOutcome::Failed, format!("its rollback has broken a site of {service}: {why}"))
+            });
+        }
+        let sites = facts::of_sites(look);
+        let culprit = self.failed_at.get_or_insert(service).clone();
+        let has_run_job = verdict::undo::has_run_job(&sites.stack, &look.written());
+        if has_run_job && matches!(self.stage, Stage::Services(_)) && !self.comparison.is_lenient() {
+            self.comparison.go_on();
+            self.stage = Stage::Services(Services::new(Rules::UP));
+        } else {
+            let spared = verdict::undo::spared(&self.comparison, &sites, &look.written());
+            self.stage = Stage::Failed(culprit, Undo::sparing(spared));
+        }
         self.step(look)
     }
 }
 
-/// Returns the operations that end the lease after a good verdict.
-fn conclude(look: &Look<'_>) -> Vec<Operation> {
+/// Returns the operations that end the lease once nothing has got worse.
+fn conclude(look: &Look<'_>, comparison: &Comparison) -> Vec<Operation> {
     let work = look.work();
     let is_deploy = look.lease.purpose == Purpose::Deploy;
-    if is_deploy && let Some(service) = work.unwritten.first() {
+    if look.lease.is_taking_back() {
+        revisions::end_failed(look.state, look.lease)
+    } else if let Some(fault) = comparison.unmended() {
+        let after = if is_deploy { "the deploy, which stays" } else { "the rollback" };
+        look.give_up(DeployOutcome::Failed, format!("{} still fails after {after}", fault.service))
+    } else if is_deploy && let Some(service) = work.unwritten.first() {
         look.give_up(DeployOutcome::Interrupted, format!("it has not reached {service}"))
     } else if is_deploy && work.has_own_check {
         look.give_up(DeployOutcome::Interrupted, "the volumes of its new images were not checked".to_owned())

@@ -1,4 +1,4 @@
-//! Returns a stack to its last good revision, one write at a time.
+//! Returns a stack to the revision that ran before its deploy, one write at a time.
 //!
 //! The plan is made anew at each look, so it holds only what is left. An error is a clause for people, which says why
 //! the leader goes no further.
@@ -12,7 +12,7 @@ use crate::records;
 use crate::revisions::rollback::{Restore, RollbackPlan, SwarmSnapshot};
 use crate::revisions::{self, migrations, services};
 use crate::users::authentication;
-use crate::verdict::{Rules, Services, Verdict};
+use crate::verdict::{self, Comparison, Rules, Services};
 use skep_base::types::access::Principal;
 use skep_base::types::labels::DEPENDS_ON;
 use skep_base::types::object::{Service, ServiceSpec};
@@ -22,18 +22,22 @@ use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, ObjectId, Operation, Status};
 
 /// The wait between the failure of a deploy and the first write of its undo.
-#[derive(Default)]
 pub(super) struct Undo {
+    spared: BTreeSet<String>,
     /// The tasks that may have been migrating their data at the first look. A service in a crash loop always has a new
     /// task that is starting, so waiting for later tasks too would never end.
     migrating: Option<BTreeSet<ObjectId>>,
 }
 
 impl Undo {
+    pub const fn sparing(spared: BTreeSet<String>) -> Self {
+        Self { spared, migrating: None }
+    }
+
     /// Returns the operations that turn the lease into a rollback, or none while a migration is awaited.
     pub fn begin(&mut self, look: &Look<'_>, is_overdue: bool) -> Result<Vec<Operation>, String> {
         let to = look.work().undo_to.ok_or("no earlier revision has run, or the command had --no-rollback")?;
-        let present = facts::of_swarm(look);
+        let present = facts::of_swarm(look, &self.spared);
         let plan = plan(look, to, &present)?;
         check_harmless(look, &plan, &present)?;
 
@@ -60,13 +64,32 @@ impl Undo {
         if let Some(delay) = delays.into_iter().find(|delay| awaited.contains(&delay.task)) {
             return if is_overdue || delay.is_overdue { Err(delay.text) } else { Ok(Vec::new()) };
         }
-        revisions::begin_rollback(look.state, look.lease, to, look.clock.wall_ms()).map_err(|status| status.message)
+        begin_rollback(look, to, self.spared.clone())
     }
+}
+
+/// Returns the operations that begin to take the undo back, because it has broken a site of `service`.
+pub(super) fn take_back(look: &Look<'_>, service: &str) -> Result<Vec<Operation>, String> {
+    let history = records::get::<StackHistory>(look.state, &look.lease.stack).unwrap_or_default();
+    let failed_deploy = history.current().ok_or("the revision of the deploy was not kept")?;
+    begin_rollback(look, failed_deploy, verdict::undo::stay_undone(service, &facts::of_sites(look).stack))
+}
+
+/// Returns the operations that turn the lease into a rollback, which is compared with the sites as they are now.
+fn begin_rollback(look: &Look<'_>, to: u64, spared: BTreeSet<String>) -> Result<Vec<Operation>, String> {
+    let mut lease = look.lease.clone();
+    if let Some(handover) = &mut lease.handover {
+        handover.work.is_taking_back = look.lease.purpose.restores().is_some();
+        handover.work.spared = spared;
+        handover.work.left_alone.clear();
+        handover.work.baseline = verdict::baseline(&facts::of_sites(look), &BTreeSet::new());
+    }
+    revisions::begin_rollback(look.state, &lease, to, look.clock.wall_ms()).map_err(|status| status.message)
 }
 
 /// Returns the operations of the next write, which are empty while that must wait. Returns `None` if no write is left.
 pub(super) fn restore_next(look: &Look<'_>, to: u64, is_overdue: bool) -> Result<Option<Vec<Operation>>, String> {
-    let present = facts::of_swarm(look);
+    let present = facts::of_swarm(look, &look.work().spared);
     let plan = plan(look, to, &present)?;
     let is_left = |restore: &&Restore<'_>| restore.is_write() && !look.work().written.contains_key(restore.name());
     let left: Vec<_> = plan.restores.iter().filter(is_left).collect();
@@ -77,7 +100,7 @@ pub(super) fn restore_next(look: &Look<'_>, to: u64, is_overdue: bool) -> Result
         return Err("the time was up".to_owned());
     }
 
-    let starting = starting_services(look)?;
+    let starting = starting_services(look);
     let mut candidates: Vec<_> = plan.removed_first.iter().map(|service| removal(service)).collect();
     if candidates.is_empty() {
         for restore in &left {
@@ -137,7 +160,9 @@ fn check_harmless(look: &Look<'_>, plan: &RollbackPlan<'_>, present: &SwarmSnaps
     let mut writes: Vec<_> = plan.restores.iter().filter(|restore| restore.is_write()).map(restoration).collect();
     writes.extend(plan.removed_first.iter().chain(&plan.removed_last).map(|service| removal(service)));
     if writes.is_empty() {
-        return Err("it has changed no spec".to_owned());
+        let why =
+            if present.spared.is_empty() { "it has changed no spec" } else { "a job has run, and the sites work" };
+        return Err(why.to_owned());
     }
     for (name, write) in writes {
         let refusal = attempt(look, write).err().map(|status| status.code);
@@ -160,15 +185,14 @@ fn moves_protected_route(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> boo
     })
 }
 
-/// Returns the restored services that have not converged yet.
-fn starting_services(look: &Look<'_>) -> Result<BTreeSet<String>, String> {
-    let (targets, facts) = facts::of_services(look);
+/// Returns the restored services that have neither converged nor failed yet.
+fn starting_services(look: &Look<'_>) -> BTreeSet<String> {
+    let mut comparison = Comparison::of_undo(look.work().baseline.clone(), BTreeSet::new());
+    let (targets, facts) = facts::of_services(look, &comparison);
     let mut judged = Services::new(Rules::UP);
-    if let Verdict::Failed(fault) = judged.judge(look.clock.now_ms(), &targets, &facts) {
-        return Err(format!("{} has failed", fault.service));
-    }
+    judged.judge(look.clock.now_ms(), &targets, &facts, &mut comparison);
     let starting = targets.into_iter().zip(judged.standings()).filter(|(_, standing)| standing.obstacle.is_some());
-    Ok(starting.map(|(target, _)| target.service).collect())
+    starting.map(|(target, _)| target.service).collect()
 }
 
 /// Returns the operations of `write`, as if the deploy's author asked for it now.

@@ -19,6 +19,7 @@ pub(super) fn is_never_healthy(task: &Task) -> bool {
 }
 
 /// Whether the task writes to pinned data and has never been ready. Without a health check, only its route can tell.
+/// A task whose route answers as a program that has started is not migrating, even if it fails its health check.
 pub(super) fn may_be_migrating(view: &View<'_>, task: &Task) -> bool {
     let Some(container) = task.spec.container() else { return false };
     if !task.is_wanted() || view.is_unreachable(task) || !KEEPS_UNHEALTHY.of(&task.service_annotations.labels) {
@@ -30,7 +31,7 @@ pub(super) fn may_be_migrating(view: &View<'_>, task: &Task) -> bool {
         is_new && view.probes().unanswered(task, &[]).is_some_and(|it| it.result != ProbeResult::BadResponse)
     };
     let is_starting = is_never_healthy(task) || task.is_serving() && !container.has_health_check() && is_unopened();
-    is_starting && has_writable_claim(view, task)
+    is_starting && view.probes().started_answer(task).is_none() && has_writable_claim(view, task)
 }
 
 /// Whether the task has exited while another service of its deploy was starting, and gets another try.
@@ -43,7 +44,8 @@ pub(super) fn has_exited_early(view: &View<'_>, entry: &Entry<'_>) -> bool {
         return false;
     }
     let Some(began) = deploy_began(view, stack) else { return false };
-    if restart::successor(view, entry).is_err() || view.is_overdue(task, view.began_ms(entry)) {
+    // A task from before the deploy may lose its connection to a service that the deploy replaces.
+    if restart::successor(view, entry).is_err() || view.is_overdue(task, view.began_ms(entry).max(began.0)) {
         return false;
     }
     let is_of_deploy = |other: &&Service| {

@@ -10,10 +10,11 @@ use super::isolation;
 use super::record::Cause;
 use super::view::{Entry, View};
 use crate::controller::Changed;
-use crate::{https, records};
+use crate::{https, records, settings};
 use skep_base::types::object::{Node, Service, Task};
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::entry::{EntryReport, ProbeResult, Probes};
+use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::visit::{VisitOutcome, Withheld, suggests_start};
 use skep_base::types::workload::readiness::LEVEL;
@@ -25,6 +26,8 @@ use skep_consensus::store::State;
 pub(super) struct RouteProbes<'a> {
     ports: BTreeSet<u16>,
     entry_nodes: Vec<EntryNode<'a>>,
+    /// Whether all hosts of the routes are paused. A task may then answer 503 on purpose.
+    is_paused: bool,
 }
 
 /// An entry node gets no answer from a task.
@@ -65,7 +68,9 @@ impl<'a> RouteProbes<'a> {
                 is_up_to_date: report.applied >= service.meta.version,
             })
         };
-        Self { ports, entry_nodes: records::list(state).filter_map(entry_node).collect() }
+        let routes = route::of(&service.spec.annotations.labels);
+        let is_paused = routes.iter().all(|route| records::get::<Pause>(state, &route.host).is_some());
+        Self { ports, entry_nodes: records::list(state).filter_map(entry_node).collect(), is_paused }
     }
 
     pub fn has_routes(&self) -> bool {
@@ -79,6 +84,12 @@ impl<'a> RouteProbes<'a> {
             ports.is_some_and(|ports| ports.values().any(|result| *result == ProbeResult::Answered))
         };
         self.entry_nodes.iter().filter(reaches).take(MAX_REQUIRED).map(|it| it.node.id).collect()
+    }
+
+    /// Returns the visit of a task that gets no visitors, if its answer shows that its program has finished its start.
+    pub fn started_answer(&self, task: &Task) -> Option<Withheld> {
+        let mut visits = self.entry_nodes.iter().filter_map(|it| it.withheld_tasks.get(&task.id).copied());
+        visits.find(|visit| !suggests_start(visit.outcome.and_then(VisitOutcome::status)))
     }
 
     /// The worst result that keeps the task from counting as answered. All entry nodes in `required` must reach it.
@@ -99,6 +110,9 @@ impl<'a> RouteProbes<'a> {
         let mut visit = Withheld::default();
         if result == ProbeResult::Answered {
             visit = *entry_node.withheld_tasks.get(&task.id)?;
+            if self.is_paused && visit.outcome == Some(VisitOutcome::ServerError(503)) {
+                return None;
+            }
             result = if visit.outcome.is_some() { ProbeResult::Silent } else { ProbeResult::Pending };
         }
         Some(Unanswered { result, entry_node: entry_node.node.description.hostname.clone(), port, visit })
@@ -106,20 +120,25 @@ impl<'a> RouteProbes<'a> {
 }
 
 impl Unanswered {
-    /// How long a running task may stay like this. Without a health check nothing says that it has finished its start.
+    /// How long a running task may stay like this.
     pub fn limit_ms(&self, view: &View<'_>, task: &Task) -> u64 {
         let deadline_ms = view.settings.update_deadline_ms;
-        let has_check = task.spec.container().is_some_and(|it| it.has_health_check());
+        let start_period_ms = settings::start_period_ms(&task.spec).map(|period_ms| period_ms.max(REFUSAL_MS));
         if let Some(outcome) = self.visit.outcome {
-            let may_be_starting = !has_check && suggests_start(outcome.status());
-            return if self.visit.has_lasted && !may_be_starting { deadline_ms.min(REFUSAL_MS) } else { deadline_ms };
+            return match (suggests_start(outcome.status()), self.visit.has_lasted) {
+                (true, _) => start_period_ms.unwrap_or(deadline_ms),
+                (false, true) => deadline_ms.min(REFUSAL_MS),
+                (false, false) => deadline_ms,
+            };
         }
+        // Without a health check, nothing says that the task has finished its start.
+        let has_check = task.spec.container().is_some_and(|it| it.has_health_check());
         match self.result {
             // A short deadline must not fail a task for an entry node that is about to be marked down.
             ProbeResult::Pending | ProbeResult::Answered => deadline_ms.max(LOST_NODE_MS),
             ProbeResult::BadResponse => deadline_ms.min(REFUSAL_MS),
             _ if !has_check => deadline_ms,
-            ProbeResult::Refused | ProbeResult::Silent => deadline_ms.min(REFUSAL_MS),
+            ProbeResult::Refused | ProbeResult::Silent => deadline_ms.min(start_period_ms.unwrap_or(REFUSAL_MS)),
             ProbeResult::Unreachable => deadline_ms.min(LOST_NODE_MS),
         }
     }
@@ -172,7 +191,7 @@ pub(super) fn awaited(view: &View<'_>, entry: &Entry<'_>) -> Option<Unanswered> 
 pub(super) fn may_change(state: &State, change: Changed<'_>) -> bool {
     match change {
         Changed::Record { old, new } => {
-            new.or(old).is_some_and(|it| it.is::<EntryReport>() || it.is::<HttpsSettings>())
+            new.or(old).is_some_and(|it| it.is::<EntryReport>() || it.is::<HttpsSettings>() || it.is::<Pause>())
         }
         Changed::Node { old: Some(node), .. } => records::get::<EntryReport>(state, &node.id.to_string()).is_some(),
         _ => false,

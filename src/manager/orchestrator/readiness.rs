@@ -4,17 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::first_start;
-use super::view::View;
+use super::view::{Slot, View};
+use super::{first_start, progress, restart};
 use crate::allocator::port_name;
 use crate::https::{judge, mounted};
 use crate::scheduler::{Needs, NodeLoad, Obstacle, host_ports};
 use crate::{records, settings, volumes};
 use skep_base::types::Selector;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{Node, NodeState, Service, Task, TaskState};
+use skep_base::types::object::{Node, NodeState, PortConfig, Service, Task, TaskState};
 use skep_base::types::workload::https::entry::ProbeResult;
 use skep_base::types::workload::https::mounted::is_mounted;
+use skep_base::types::workload::https::visit::VisitOutcome;
 use skep_base::types::workload::readiness::{Delay, Outage, Readiness};
 use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::volumes::STACK_LABEL;
@@ -28,17 +29,24 @@ pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
     let migrating = tasks.iter().filter(|task| first_start::may_be_migrating(&view, task));
     let stack = service.spec.annotations.labels.get(STACK_LABEL);
     let lease = stack.and_then(|stack| records::get::<StackLease>(state, stack));
+    let lacks_task = tasks.is_empty() || tasks.iter().any(|task| !task.is_serving());
+    let is_crash_looping = view.slots().values().any(|slot| is_crash_looping(&view, slot));
+    let new_ports: Vec<&PortConfig> = settings::new_ports(service).collect();
+    let former_ports = settings::ports(&service.spec).iter().filter(|port| !new_ports.contains(port));
     Readiness {
+        is_crash_looping,
+        erring: starting.clone().filter(|task| is_erring(&view, task)).map(|task| task.id).take(MAX_LISTED).collect(),
         outages: match lease {
-            Some(lease) if view.probes().has_routes() => outages(state, &lease),
+            Some(lease) if view.probes().has_routes() || lacks_task || is_crash_looping => outages(state, &lease),
             _ => Vec::new(),
         },
         unanswered: unanswered(&view, &tasks),
         never_healthy: starting.map(|task| never_healthy(&view, task)).max_by_key(|delay| delay.is_overdue),
         without_certificate: without_certificate(&view, &tasks),
         unplaceable: unplaceable(&view, &tasks),
-        closed_port: closed_port(state, service),
-        migrating: migrating.take(MAX_MIGRATING).map(|task| migration(&view, task)).collect(),
+        closed_port: closed_port(state, new_ports.iter().copied()),
+        closed_former_port: closed_port(state, former_ports),
+        migrating: migrating.take(MAX_LISTED).map(|task| migration(&view, task)).collect(),
     }
 }
 
@@ -100,6 +108,25 @@ fn unanswered(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
     }
     let text = if is_overdue { failure.text_with_remedy() } else { failure.text() };
     Some(delay(view, task, &text, is_overdue))
+}
+
+/// Whether the slot's task follows one that has ended by itself, and has not yet outlived it by the monitor period.
+fn is_crash_looping(view: &View<'_>, slot: &Slot<'_>) -> bool {
+    let [.., ended, newest] = &slot.entries[..] else { return false };
+    let is_restart = restart::ended_by_itself(ended) && ended.task.spec == newest.task.spec;
+    if !is_restart || view.service.spec.mode.is_job() || !progress::is_counted(view, slot) {
+        return false;
+    }
+    let started_ms = ended.task.meta.created_at.0.saturating_add(ended.record.delay_ms);
+    let lifetime_ms = restart::ended_ms(view, ended).saturating_sub(started_ms);
+    // The end of a task that has run for long is an accident, and no loop.
+    let monitor_ms = view.update_config().monitor_ms.unwrap_or(0);
+    lifetime_ms < LONGEST_LOOP_MS && !view.has_run_for(newest.task, lifetime_ms + monitor_ms)
+}
+
+fn is_erring(view: &View<'_>, task: &Task) -> bool {
+    let answer = view.probes().started_answer(task);
+    answer.is_some_and(|visit| visit.has_lasted && matches!(visit.outcome, Some(VisitOutcome::ServerError(_))))
 }
 
 fn never_healthy(view: &View<'_>, task: &Task) -> Delay {
@@ -179,10 +206,10 @@ fn unplaceable(view: &View<'_>, tasks: &[&Task]) -> Option<String> {
     Some(format!("no node of the swarm can run its tasks: {}", reasons.join(", ")))
 }
 
-/// A port that the service had before is left out. The change is not to blame for it, and a rollback would not open it.
-fn closed_port(state: &State, service: &Service) -> Option<String> {
+/// Describes the first of the `ports` that no node can serve.
+fn closed_port<'a>(state: &State, ports: impl Iterator<Item = &'a PortConfig>) -> Option<String> {
     let ready_nodes = || state.nodes().filter(|node| node.status.state == NodeState::Ready);
-    for port in settings::new_ports(service).map(port_name) {
+    for port in ports.map(port_name) {
         if let Some(error) = ready_nodes().next()?.description.port_error(&port)
             && ready_nodes().all(|node| node.description.port_error(&port).is_some())
             && !ready_nodes().any(|node| has_task_at_port(state, node, &port))
@@ -199,5 +226,6 @@ fn has_task_at_port(state: &State, node: &Node, port: &str) -> bool {
     unended.flat_map(host_ports).any(|held| port_name(held) == port)
 }
 
+const LONGEST_LOOP_MS: u64 = 120_000;
 const STRAGGLER_MS: u64 = 3000;
-const MAX_MIGRATING: usize = 100;
+const MAX_LISTED: usize = 100;

@@ -13,6 +13,14 @@ use skep_consensus::store::State;
 
 /// Returns the operations for a lease whose command was interrupted or has vanished.
 pub(super) fn abandon(state: &State, mut lease: StackLease) -> Vec<Operation> {
+    if let Some(user) = &lease.ended_by {
+        return end_unfinished(
+            state,
+            &lease,
+            DeployOutcome::Interrupted,
+            format!("{user} has ended it for a rollback"),
+        );
+    }
     if let Some(DisplacedWork { purpose, author, handover }) = lease.displaced.take() {
         lease = StackLease { purpose, author, handover, commit: None, inputs: None, ..lease };
         lease.held_jobs.clear();
@@ -29,7 +37,11 @@ pub(super) fn abandon(state: &State, mut lease: StackLease) -> Vec<Operation> {
 }
 
 /// Returns the operations for a command that has failed. A deploy that was meant to be undone may be half done.
-pub(super) fn end_failed(state: &State, lease: &StackLease) -> Vec<Operation> {
+pub(crate) fn end_failed(state: &State, lease: &StackLease) -> Vec<Operation> {
+    if lease.is_taking_back() {
+        let why = "it has failed, and its rollback was taken back, because a site did not work with it".to_owned();
+        return end_unfinished(state, lease, DeployOutcome::Failed, why);
+    }
     if let Some(handover) = &lease.handover
         && handover.work.undo_to.is_some()
         && let Some(service) = handover.work.unwritten.first()

@@ -63,10 +63,13 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome, 
         updated.unfinished = None;
         deploys::resolve(&mut updated, lease.purpose);
     }
-    if updated.revisions.last().is_some_and(StackRevision::is_good) {
-        updated.expected_sites.clear();
-    } else if let Some(handover) = &lease.handover {
-        updated.expected_sites = handover.work.baseline.working.keys().cloned().collect();
+    updated.expected_sites.clear();
+    // A rollback that has asked for no visits has failed before anything was judged.
+    if outcome == DeployOutcome::Failed
+        && lease.visit_round > 0
+        && let Some(restored) = lease.purpose.restores()
+    {
+        mark_as_failing(&mut updated, restored);
     }
 
     let mut operations = store_specs(state, &updated, &services_by_name);
@@ -75,6 +78,21 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome, 
         operations.extend(records::put_admitted(state, &updated));
     }
     operations
+}
+
+/// Returns the operations that record that a rollback to revision `number` has failed.
+pub(super) fn note_failure(state: &State, stack: &str, number: u64) -> Vec<Operation> {
+    let Some(mut history) = records::get::<StackHistory>(state, stack) else { return Vec::new() };
+    mark_as_failing(&mut history, number);
+    records::put_admitted(state, &history)
+}
+
+/// Keeps later rollbacks from choosing a revision that has worked once, and fails today.
+fn mark_as_failing(history: &mut StackHistory, number: u64) {
+    if let Some(revision) = history.revisions.iter_mut().find(|revision| revision.number == number) {
+        revision.is_still_failing |= revision.is_good();
+        revision.has_recovered = false;
+    }
 }
 
 /// Returns a copy of the `stored` history whose newest revision matches the stack's services. Returns `None` if that
@@ -142,6 +160,7 @@ fn next_revision(
         author: String::new(),
         outcome,
         restores: None,
+        spared: BTreeSet::new(),
         has_recovered: false,
         is_still_failing: false,
         changes,
@@ -157,6 +176,9 @@ fn next_revision(
     }
     revision.author = lease.author.clone();
     revision.restores = lease.purpose.restores();
+    if let Some(handover) = &lease.handover {
+        revision.spared.clone_from(&handover.work.spared);
+    }
     // A rollback gets the commit of the revision that it restores.
     revision.commit = match revision.restores {
         Some(to) => stored.revision(to).and_then(|restored| restored.commit.clone()),
@@ -266,11 +288,9 @@ fn update_outcome(state: &State, lease: &StackLease, newest: &mut StackRevision,
     }
 
     // The command has seen the services of the revision run.
-    let was_made_without_deploy = newest.outcome == DeployOutcome::Found;
-    if was_made_without_deploy {
-        // The revision keeps its outcome, which tells the user that it came from a command such as `service update`.
-        newest.is_still_failing = false;
-    } else {
+    newest.is_still_failing = false;
+    // The outcome `Found` stays, and tells the user that the revision came from a command such as `service update`.
+    if newest.outcome != DeployOutcome::Found {
         newest.outcome = DeployOutcome::Succeeded;
         // Only a revision that has not succeeded is shown as recovered.
         newest.has_recovered = false;
@@ -278,14 +298,10 @@ fn update_outcome(state: &State, lease: &StackLease, newest: &mut StackRevision,
 }
 
 /// Returns whether all services of the stack have converged, are in no crash loop, and serve their routes and new ports.
-/// No login that the stack has or checks may be closed, and no site that used to work may fail.
+/// No login that the stack has or checks may be closed, and no site may fail.
 fn is_stack_healthy(state: &State, lease: &StackLease) -> bool {
-    let history = records::get::<StackHistory>(state, &lease.stack).unwrap_or_default();
     let mut routes = services(state, &lease.stack).flat_map(https::judge::routes(state, lease.began.0));
-    let has_broken_site = routes.any(|route| {
-        history.expected_sites.contains(&route.address) && route.visit.is_some_and(|visit| visit.failure.is_some())
-    });
-    if has_broken_site {
+    if routes.any(|route| route.visit.is_some_and(|visit| visit.failure.is_some())) {
         return false;
     }
     let do_services_work = services(state, &lease.stack).all(|service| {
@@ -360,7 +376,8 @@ pub(super) fn release_images(state: &State, stored: &StackHistory) -> Vec<Operat
 /// Returns the revisions that are never dropped:
 ///
 /// - the newest revision;
-/// - the newest good revision, to which a failed deploy is rolled back;
+/// - the one before it, to which a failed deploy is rolled back;
+/// - the newest good revision;
 /// - the newest revision with the outcome `Succeeded` (a good revision may also be one that nobody waited for);
 /// - the revision whose data was saved before the deploys that have failed since;
 /// - the revision `restored`, which a rollback returns to.
@@ -368,8 +385,11 @@ fn spared_revisions(history: &StackHistory, restored: Option<u64>) -> Vec<u64> {
     let newest = history.revisions.last();
     let newest_good = history.revisions.iter().rfind(|revision| revision.is_good());
     let newest_succeeded = history.revisions.iter().rfind(|revision| revision.outcome == DeployOutcome::Succeeded);
-    let mut spared_numbers: Vec<u64> =
-        [newest, newest_good, newest_succeeded].into_iter().flatten().map(|revision| revision.number).collect();
+    let mut spared_numbers: Vec<u64> = [newest, history.revisions.iter().nth_back(1), newest_good, newest_succeeded]
+        .into_iter()
+        .flatten()
+        .map(|revision| revision.number)
+        .collect();
     spared_numbers.extend(history.backup_before_failures().map(|backup| backup.revision));
     if let Some(restored_number) = restored {
         spared_numbers.push(restored_number);

@@ -6,6 +6,9 @@
 //! lease that nobody renews expires, and its deploy is recorded as interrupted (`leases`). If the command has left a
 //! handover, the lease passes to the leader instead (`handover`, and `manager::finisher`).
 //!
+//! A rollback can end the lease of a deploy. Its request marks the lease, which the deploy then gives back, or which expires.
+//! That request succeeds without taking the lease, so the rollback asks again.
+//!
 //! Commands and the leader share the plan of a rollback (`rollback`, `risks`), and the rule for `migrations`.
 //!
 //! Invariants: the specs and the author of a revision come from the leader's store, and never from a client. So nobody
@@ -22,6 +25,7 @@ pub mod rollback;
 mod room;
 mod rules;
 
+pub(crate) use handover::end_failed;
 pub use handover::{mark_written, note_write};
 pub use leases::StackLeaseReaper;
 pub use risks::changes_image_on_data;
@@ -47,12 +51,18 @@ use skep_consensus::store::State;
 /// Returns the operations that carry out one request about a stack's lease. `step` is a [`DeployStep`] as JSON.
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
     record::check_protocol(state.feature_level())?;
-    let DeployStep { lease: id, action, commit, inputs, handover, held_jobs } = parse_step(step)?;
+    let DeployStep { lease: id, action, commit, inputs, handover, held_jobs, ends_deploy } = parse_step(step)?;
     let mut lease = match (records::get::<StackLease>(state, stack), action) {
         // This command holds the lease.
         (Some(stored), _) if stored.id == id && !stored.is_abandoned => stored,
         // This command asks for the lease, which another command holds.
-        (Some(stored), LeaseAction::Begin(_)) if !stored.is_abandoned => return Err(held_by(&stored)),
+        (Some(stored), LeaseAction::Begin(purpose)) if !stored.is_abandoned => {
+            let is_rollback = matches!(purpose, Purpose::Rollback(_));
+            if ends_deploy && is_rollback && stored.purpose == Purpose::Deploy && stored.ended_by.is_none() {
+                return records::put(state, &StackLease { ended_by: Some(author(state, by)), ..stored });
+            }
+            return Err(held_by(&stored));
+        }
         // This command asks for the lease, which is free or abandoned.
         (abandoned, LeaseAction::Begin(purpose)) => {
             let lease = StackLease {
@@ -69,6 +79,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
                 held_jobs: BTreeSet::new(),
                 handover: None,
                 is_abandoned: false,
+                ended_by: None,
                 backup: None,
                 displaced: abandoned.clone().map(|StackLease { purpose, author, handover, .. }| DisplacedWork {
                     purpose,
@@ -82,6 +93,18 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         _ => return Err(expired()),
     };
 
+    if let Some(user) = &lease.ended_by {
+        return match action {
+            LeaseAction::Finish(_) | LeaseAction::FinishRefused => Ok(handover::abandon(state, lease)),
+            _ => Err(ended(user)),
+        };
+    }
+    // An older manager could become the leader, and would not keep the handover up to date.
+    if let Some(work) = handover
+        && state.feature_level() >= HANDOVER_LEVEL
+    {
+        lease.handover = Some(StoredHandover { work, author: by, is_superseded: false });
+    }
     match action {
         // A `Begin` for a lease that the command already holds is a retry, and renews the lease.
         LeaseAction::Begin(_) | LeaseAction::Renew => {}
@@ -91,19 +114,13 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         LeaseAction::RollBack(to) => return begin_rollback(state, &lease, to, now_ms),
         LeaseAction::FinishRefused if lease.displaced.is_some() => return Ok(handover::abandon(state, lease)),
         LeaseAction::Finish(DeployOutcome::Interrupted) => return Ok(handover::abandon(state, lease)),
-        LeaseAction::Finish(DeployOutcome::Failed) => return Ok(handover::end_failed(state, &lease)),
+        LeaseAction::Finish(DeployOutcome::Failed) => return Ok(end_failed(state, &lease)),
         LeaseAction::Finish(outcome) => return Ok(end(state, &lease, outcome)),
         LeaseAction::FinishRefused => return Ok(end(state, &lease, DeployOutcome::Interrupted)),
     }
     lease.renewals += 1;
     if let Some(held_jobs) = held_jobs {
         lease.held_jobs = held_jobs;
-    }
-    // An older manager could become the leader, and would not keep the handover up to date.
-    if let Some(work) = handover
-        && state.feature_level() >= HANDOVER_LEVEL
-    {
-        lease.handover = Some(StoredHandover { work, author: by, is_superseded: false });
     }
     records::put(state, &lease)
 }
@@ -169,6 +186,8 @@ pub(crate) fn begin_rollback(
     // A deploy that turns into a rollback has failed, and gets a revision of its own first.
     if old_lease.purpose == Purpose::Deploy {
         operations.extend(history::record(state, old_lease, DeployOutcome::Failed, Sequel::Rollback));
+    } else if let Some(undone_to) = old_lease.purpose.restores().filter(|_| old_lease.is_taking_back()) {
+        operations.extend(history::note_failure(state, &old_lease.stack, undone_to));
     }
     Ok(operations)
 }
@@ -260,6 +279,12 @@ fn held_by(StackLease { stack, author, purpose, began, .. }: &StackLease) -> Sta
     let since = Timestamp(began.0 / 1000 * 1000);
     Status::new(Code::Aborted, format!("{author} has been {} {stack} since {since}", purpose.activity()))
         .with_hint(format!("end that command; if it was killed, the stack is free within {} s", LEASE_MS / 1000))
+}
+
+/// Returns the refusal for a deploy that must give way to the rollback of `user`.
+pub fn ended(user: &str) -> Status {
+    Status::new(Code::Aborted, format!("{user} has ended this deploy with a rollback"))
+        .with_hint("`skep stack history` shows what runs now")
 }
 
 /// Returns the refusal for a command whose lease has ended.

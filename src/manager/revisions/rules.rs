@@ -30,6 +30,7 @@ impl Rules for StackLease {
             displaced: _,
             backup,
             is_abandoned,
+            ended_by,
         } = self;
         Self {
             stack,
@@ -47,6 +48,7 @@ impl Rules for StackLease {
             displaced: None,
             backup,
             is_abandoned,
+            ended_by,
         }
     }
 }

@@ -148,6 +148,27 @@ pub fn new_ports(service: &Service) -> impl Iterator<Item = &PortConfig> {
     ports(&service.spec).iter().filter(|port| !former_ports.contains(port))
 }
 
+/// Returns how long a new task and its site may take to start: until the end of the spec's start period and retries, or
+/// else its update deadline.
+pub fn start_limit_ms(spec: &ServiceSpec) -> u64 {
+    start_period_ms(&spec.task).unwrap_or_else(|| UPDATE_DEADLINE.of(&spec.annotations.labels))
+}
+
+/// Returns the start period of the spec's health check with the retries that follow it, if the spec has a start period.
+pub fn start_period_ms(spec: &TaskSpec) -> Option<u64> {
+    let container = spec.container().filter(|container| container.has_health_check())?;
+    let start_period_ms = container.healthcheck.as_ref()?.start_period_ms;
+    (start_period_ms > 0).then(|| start_period_ms.saturating_add(retries_ms(spec)))
+}
+
+/// Returns the time that the retries of the spec's health check take. The defaults are Docker's.
+pub fn retries_ms(spec: &TaskSpec) -> u64 {
+    let check = spec.container().and_then(|container| container.healthcheck.as_ref());
+    let interval_ms = check.map(|check| check.interval_ms).filter(|ms| *ms > 0).unwrap_or(30_000);
+    let retries = check.map(|check| check.retries).filter(|count| *count > 0).unwrap_or(3);
+    interval_ms.saturating_mul(retries.into())
+}
+
 /// Whether two specs differ at most in order, in defaults that are spelled out, and in registry credentials.
 pub fn has_same_effect(left: &ServiceSpec, right: &ServiceSpec) -> bool {
     let effect = |spec: &ServiceSpec| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::orchestrator::update;
-use crate::scheduler;
+use crate::{scheduler, settings};
 use skep_base::types::labels::KEEPS_UNHEALTHY;
 use skep_base::types::object::{Service, TaskState, UpdateState};
 use skep_base::types::workload::https::{mounted, route};
@@ -34,7 +34,7 @@ pub enum Goal {
 pub enum Criterion {
     /// The tasks run.
     Tasks,
-    /// The tasks also answer their routes, and their first start ends within the update deadline.
+    /// The tasks also answer their routes, a node serves each new port, and their first start ends within the update deadline.
     Site,
     /// In addition, the swarm has a node that could run the tasks. If it has none, `skep up` and a stack's rollback
     /// fail at once instead of waiting for such a node to join.
@@ -81,7 +81,10 @@ impl Criterion {
         let labels = &service.spec.annotations.labels;
         match self {
             Self::Tasks => false,
-            Self::Site => route::is_routed(labels) || mounted::is_mounted(labels) || KEEPS_UNHEALTHY.of(labels),
+            Self::Site => {
+                let has_ports = !settings::ports(&service.spec).is_empty();
+                has_ports || route::is_routed(labels) || mounted::is_mounted(labels) || KEEPS_UNHEALTHY.of(labels)
+            }
             Self::Up => true,
         }
     }
@@ -194,7 +197,7 @@ fn was_rolled_back(service: &Service, version: Revision) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::{Rules, Services, Target, Verdict};
+    use crate::verdict::{Comparison, Rules, Services, Target, Verdict};
     use skep_base::types::object::ServiceMode;
 
     fn facts(tasks: Convergence, readiness: Readiness) -> ServiceFacts {
@@ -218,15 +221,15 @@ mod tests {
         let mut facts = [facts(Convergence::Converging { obstacle: String::new() }, Readiness::default())];
         facts[0].summary.service.spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         let mut services = Services::new(Rules::UP);
-        assert!(matches!(services.judge(0, &targets, &facts), Verdict::Waiting { .. }));
+        assert!(matches!(services.judge(0, &targets, &facts, &mut Comparison::default()), Verdict::Waiting { .. }));
 
         facts[0].summary.tasks = Convergence::Converged;
         facts[0].summary.service.spec.annotations.labels.insert("skep.stopped".to_owned(), "true".to_owned());
-        assert!(matches!(services.judge(1, &targets, &facts), Verdict::Failed(_)));
+        assert!(matches!(services.judge(1, &targets, &facts, &mut Comparison::default()), Verdict::Failed(_)));
     }
 
     #[test]
-    fn a_closed_port_fails_up_only_if_it_stays_closed_once_the_tasks_run() {
+    fn a_closed_port_fails_a_change_only_if_it_stays_closed_once_the_tasks_run() {
         let targets = [Target { service: String::new(), goal: Goal::Tasks, written: None }];
         let closed = Readiness { closed_port: Some("in use".to_owned()), ..Readiness::default() };
         let starting = [facts(Convergence::Converging { obstacle: String::new() }, closed.clone())];
@@ -234,14 +237,20 @@ mod tests {
         let served = [facts(Convergence::Converged, Readiness::default())];
 
         let mut services = Services::new(Rules::UP);
-        assert!(matches!(services.judge(0, &targets, &starting), Verdict::Waiting { .. }));
-        assert!(matches!(services.judge(60_000, &targets, &running), Verdict::Waiting { .. }));
-        assert_eq!(services.judge(74_000, &targets, &served), Verdict::Good);
-        assert!(matches!(services.judge(75_000, &targets, &running), Verdict::Waiting { .. }));
-        assert!(matches!(services.judge(90_000, &targets, &running), Verdict::Failed(_)));
+        assert!(matches!(services.judge(0, &targets, &starting, &mut Comparison::default()), Verdict::Waiting { .. }));
+        assert!(matches!(
+            services.judge(60_000, &targets, &running, &mut Comparison::default()),
+            Verdict::Waiting { .. }
+        ));
+        assert_eq!(services.judge(74_000, &targets, &served, &mut Comparison::default()), Verdict::Good);
+        assert!(matches!(
+            services.judge(75_000, &targets, &running, &mut Comparison::default()),
+            Verdict::Waiting { .. }
+        ));
+        assert!(matches!(services.judge(90_000, &targets, &running, &mut Comparison::default()), Verdict::Failed(_)));
 
-        let mut services = Services::new(Rules { criterion: Criterion::Site, ..Rules::UP });
-        assert_eq!(services.judge(0, &targets, &running), Verdict::Good);
+        let mut services = Services::new(Rules { criterion: Criterion::Tasks, ..Rules::UP });
+        assert_eq!(services.judge(0, &targets, &running, &mut Comparison::default()), Verdict::Good);
     }
 
     #[test]
@@ -251,8 +260,11 @@ mod tests {
         let targets = [Target { service: String::new(), goal: Goal::Tasks, written: None }];
         for (criterion, gives_up) in [(Criterion::Site, false), (Criterion::Up, true)] {
             let mut services = Services::new(Rules { criterion, ..Rules::UP });
-            assert!(matches!(services.judge(0, &targets, &facts), Verdict::Waiting { .. }));
-            assert_eq!(matches!(services.judge(1000, &targets, &facts), Verdict::Failed(_)), gives_up);
+            assert!(matches!(services.judge(0, &targets, &facts, &mut Comparison::default()), Verdict::Waiting { .. }));
+            assert_eq!(
+                matches!(services.judge(1000, &targets, &facts, &mut Comparison::default()), Verdict::Failed(_)),
+                gives_up
+            );
         }
     }
 }

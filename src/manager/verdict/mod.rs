@@ -4,24 +4,29 @@
 //! final. A command reads the facts through its connection. Once the command has died, the leader reads them from its
 //! store (`finisher`). Both therefore judge alike, and the simulator can run the verdict.
 //!
-//! A deploy is judged in two stages. [`Services`] waits until the new tasks run and keep running. [`Sites`] then compares
-//! what visitors get with what they got before.
+//! A deploy is judged in two stages. [`Services`] waits until the new tasks run and keep running, and [`Sites`] then looks
+//! at what visitors get. Both pass each failure to one [`Comparison`], which knows what has failed before. Only what has
+//! got worse fails the verdict, and `undo` says how far that is undone.
 //!
 //! Not here: when the orchestrator gives an update up (`orchestrator::update`), how a site is visited (`worker::https`),
 //! and the time limit of the whole command.
 
+mod comparison;
 mod goal;
 mod services;
 mod sites;
+pub mod undo;
 
+pub use comparison::Comparison;
 pub use goal::{Criterion, Goal, ServiceFacts, left_unplaced};
-pub use services::{Rules, Services, Standing, Target, task_fault};
+pub use services::{Rules, Services, Standing, Target, last_look, task_fault};
 pub use sites::{Site, SiteFacts, Sites, baseline};
 
 use skep_base::types::ObjectId;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
+    /// Nothing has got worse. [`Comparison::unmended`] says whether something fails as it did before.
     Good,
     /// Nothing is wrong, and the change is watched for a while longer. It counts as good if the time is up.
     Watching,

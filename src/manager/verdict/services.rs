@@ -1,13 +1,16 @@
 //! Judges the services of one command over time: each must reach its goal, and its new tasks must keep running.
+//! A service that the command does not change must only go on running.
 
 use std::collections::BTreeSet;
 
+use super::comparison::Before;
 use super::goal::{self, Criterion, Goal, ServiceFacts};
-use super::{Fault, Verdict};
+use super::{Comparison, Fault, Verdict};
 use crate::orchestrator::record::Record;
 use crate::settings;
 use skep_base::types::labels::{KEEPS_UNHEALTHY, STOPPED};
 use skep_base::types::object::{Service, ServiceMode, Task, TaskState};
+use skep_base::types::workload::https::visit::LASTING_MS;
 use skep_base::types::workload::readiness::Readiness;
 use skep_base::types::workload::{Convergence, TaskSummary};
 use skep_base::types::{ObjectId, Revision};
@@ -38,7 +41,7 @@ impl Rules {
 
     /// Returns whether a new port that no node can open fails the change. The wait for a dependency leaves that to the last wait.
     fn judges_ports(self) -> bool {
-        self.criterion == Criterion::Up && self.monitors
+        self.criterion >= Criterion::Site && self.monitors
     }
 
     /// Returns whether a slow first start is tolerated, and so is an exit while another service is starting.
@@ -62,6 +65,8 @@ pub struct Standing {
     pub failures: Vec<TaskSummary>,
     /// A task that has exited while another service was starting, and gets another try.
     pub early_exit: Option<TaskSummary>,
+    /// Whether there is nothing to tell the user, because the service is unchanged and runs, or is no longer waited for.
+    pub is_silent: bool,
 }
 
 impl Services {
@@ -70,15 +75,34 @@ impl Services {
     }
 
     /// Gives the verdict. `facts` has an entry for each of the `targets`, which are the same in each call.
-    pub fn judge(&mut self, now_ms: u64, targets: &[Target], facts: &[ServiceFacts]) -> Verdict {
+    pub fn judge(
+        &mut self,
+        now_ms: u64,
+        targets: &[Target],
+        facts: &[ServiceFacts],
+        comparison: &mut Comparison,
+    ) -> Verdict {
         if self.watches.is_empty() {
-            self.watches = targets.iter().zip(facts).map(|(target, facts)| Watch::new(target, facts)).collect();
+            let watch = |(target, facts)| Watch::new(now_ms, target, facts, comparison);
+            self.watches = targets.iter().zip(facts).map(watch).collect();
         }
         let have_all_arrived = self.watches.iter().all(|watch| watch.has_arrived);
         let mut verdict = Verdict::Good;
         for (watch, facts) in self.watches.iter_mut().zip(facts) {
-            match watch.judge(now_ms, facts, self.rules, have_all_arrived) {
-                Verdict::Failed(fault) => return Verdict::Failed(fault),
+            if watch.is_given_up {
+                continue;
+            }
+            let own_verdict = watch.judge(now_ms, facts, self.rules, have_all_arrived, comparison);
+            let is_in_trouble = matches!(own_verdict, Verdict::Failed(_) | Verdict::Waiting { .. });
+            if watch.is_unchanged && is_in_trouble && comparison.new_outage(&facts.readiness.outages).is_some() {
+                watch.give_up();
+                continue;
+            }
+            match own_verdict {
+                Verdict::Failed(fault) => match comparison.weigh_service(fault) {
+                    Verdict::Good => watch.give_up(),
+                    failed => return failed,
+                },
                 Verdict::Good => {}
                 _ if matches!(verdict, Verdict::Waiting { .. }) => {}
                 unfinished => verdict = unfinished,
@@ -87,9 +111,30 @@ impl Services {
         verdict
     }
 
+    /// Fails the services that have not reached their goals when the time is up. Returns whether one has got worse.
+    pub fn time_out(&mut self, comparison: &mut Comparison) -> bool {
+        let mut is_worse = false;
+        for watch in &mut self.watches {
+            let Some(obstacle) = watch.standing.obstacle.take() else { continue };
+            let service = watch.service.spec.annotations.name.clone();
+            let separator = if obstacle.is_empty() { "" } else { ": " };
+            let reason = format!("the time is up{separator}{obstacle}");
+            is_worse |= comparison.weigh_service(Fault { service, reason, task: None, hint: None }) != Verdict::Good;
+        }
+        is_worse
+    }
+
     /// Returns the standing of each target at the last verdict.
     pub fn standings(&self) -> impl Iterator<Item = &Standing> {
         self.watches.iter().map(|watch| &watch.standing)
+    }
+}
+
+/// Looks at the services once more after the sites, which may have taken a while. It fails if a task has failed meanwhile.
+pub fn last_look(targets: &[Target], facts: &[ServiceFacts], comparison: &mut Comparison) -> Verdict {
+    match Services::new(Rules::UP).judge(0, targets, facts, comparison) {
+        Verdict::Failed(fault) => Verdict::Failed(fault),
+        _ => Verdict::Good,
     }
 }
 
@@ -101,8 +146,17 @@ struct Watch {
     counts_after: Revision,
     /// The failed tasks that have been seen, whether they count or not.
     seen_failures: BTreeSet<ObjectId>,
+    /// The failed tasks that another service's start has excused.
+    excused_failures: BTreeSet<ObjectId>,
+    /// The longest life of those tasks. The next task must outlive that by the monitor period.
+    excused_lifetime_ms: u64,
+    began_ms: u64,
+    /// Whether the service ran before the command, which does not change it.
+    is_unchanged: bool,
+    is_given_up: bool,
     /// Whether the service has ever reached its goal.
     has_arrived: bool,
+    unhealthy_since_ms: Option<u64>,
     phase: Phase,
     unplaceable_since_ms: Option<u64>,
     port_closed_since_ms: Option<u64>,
@@ -123,30 +177,58 @@ enum Phase {
 }
 
 impl Watch {
-    fn new(target: &Target, facts: &ServiceFacts) -> Self {
+    fn new(now_ms: u64, target: &Target, facts: &ServiceFacts, comparison: &Comparison) -> Self {
         // Without a write, only the tasks that fail after this first read count.
         let failed = facts.tasks.iter().filter(|listed| has_failed(&listed.task));
         let newest_failure = failed.map(|listed| listed.task.meta.version).max();
-        Self {
+        let spec = &facts.summary.service.spec;
+        let is_unchanged = comparison.before.unchanged_services.contains_key(&spec.annotations.name);
+        let mut watch = Self {
             target: target.clone(),
             service: facts.summary.service.clone(),
             counts_after: target.written.or(newest_failure).unwrap_or(Revision(0)),
             seen_failures: BTreeSet::new(),
-            has_arrived: false,
-            phase: Phase::Converging,
+            excused_failures: BTreeSet::new(),
+            excused_lifetime_ms: 0,
+            began_ms: now_ms,
+            is_unchanged,
+            is_given_up: false,
+            has_arrived: is_unchanged,
+            unhealthy_since_ms: None,
+            phase: if is_unchanged { Phase::Arrived { until_ms: 0 } } else { Phase::Converging },
             unplaceable_since_ms: None,
             port_closed_since_ms: None,
             standing: Standing::default(),
+        };
+        // An undo has its own wait for the jobs that it would cut short.
+        let is_skipped = comparison.is_lenient() && (spec.mode.is_job() || is_unchanged);
+        if is_skipped || comparison.is_lost(&spec.annotations.name) {
+            watch.give_up();
         }
+        watch
     }
 
-    fn judge(&mut self, now_ms: u64, facts: &ServiceFacts, rules: Rules, have_all_arrived: bool) -> Verdict {
+    fn give_up(&mut self) {
+        self.is_given_up = true;
+        self.has_arrived = true;
+        self.standing = Standing { is_silent: true, ..Standing::default() };
+    }
+
+    fn judge(
+        &mut self,
+        now_ms: u64,
+        facts: &ServiceFacts,
+        rules: Rules,
+        have_all_arrived: bool,
+        comparison: &mut Comparison,
+    ) -> Verdict {
         let known_failures = self.seen_failures.len();
-        self.note_failures(facts, rules);
+        let has_undecided_failure = self.note_failures(now_ms, facts, rules);
+        self.standing.is_silent = self.is_unchanged && self.seen_failures.is_empty();
         let service = self.service.spec.annotations.name.clone();
         // A service that has arrived is judged again only by `skep up`, and only if that has written it.
-        let is_judged =
-            self.phase == Phase::Converging || (rules.criterion == Criterion::Up && self.target.written.is_some());
+        let is_written = self.target.written.is_some() && !self.is_unchanged;
+        let is_judged = self.phase == Phase::Converging || (rules.criterion == Criterion::Up && is_written);
         self.standing.obstacle = match self.convergence(now_ms, facts, rules) {
             Convergence::Failed { reason, task } if is_judged => {
                 return Verdict::Failed(Fault { service, reason, task, hint: None });
@@ -166,50 +248,96 @@ impl Watch {
             self.has_arrived = true;
             self.phase = self.phase_on_arrival(now_ms, facts, rules, have_all_arrived);
         }
-        if rules.judges_ports()
-            && let Some(reason) = facts.readiness.closed_port.clone()
-        {
-            if now_ms < *self.port_closed_since_ms.get_or_insert(now_ms) + PORT_PATIENCE_MS {
-                return Verdict::Waiting { service, obstacle: reason };
-            }
-            let hint = Some("free the port, or publish another".to_owned());
-            return Verdict::Failed(Fault { service, reason, task: None, hint });
-        }
-        self.port_closed_since_ms = None;
-
+        let remaining = if self.is_unchanged {
+            self.judge_health(now_ms, facts, have_all_arrived)
+        } else {
+            self.judge_ports(now_ms, facts, rules, comparison)
+        };
         match self.phase {
+            _ if remaining != Verdict::Good => remaining,
+            _ if has_undecided_failure => Verdict::Watching,
             Phase::Arrived { until_ms } | Phase::LastTry { until_ms } if until_ms <= now_ms => Verdict::Good,
             _ => Verdict::Watching,
         }
     }
 
-    /// Sorts the failed tasks into `standing`. After a new failure, the service must reach its goal again.
-    fn note_failures(&mut self, facts: &ServiceFacts, rules: Rules) {
+    /// Fails a service with a new port that stays closed. A port that was closed before has not got worse.
+    fn judge_ports(&mut self, now_ms: u64, facts: &ServiceFacts, rules: Rules, comparison: &mut Comparison) -> Verdict {
+        let readiness = &facts.readiness;
+        let is_deployed = rules.criterion == Criterion::Up && self.target.written.is_some();
+        let former_port = readiness.closed_former_port.as_ref().filter(|_| is_deployed);
+        let Some(reason) = readiness.closed_port.as_ref().or(former_port).filter(|_| rules.judges_ports()) else {
+            self.port_closed_since_ms = None;
+            return Verdict::Good;
+        };
+        let service = self.service.spec.annotations.name.clone();
+        if now_ms < *self.port_closed_since_ms.get_or_insert(now_ms) + PORT_PATIENCE_MS {
+            return Verdict::Waiting { service, obstacle: reason.clone() };
+        }
+        let hint = Some("free the port, or publish another".to_owned());
+        let fault = Fault { service, reason: reason.clone(), task: None, hint };
+        if readiness.closed_port.is_some() { Verdict::Failed(fault) } else { comparison.weigh(fault, Before::Failing) }
+    }
+
+    /// Fails an unchanged service that stays unhealthy for the retries of its check, after the changed ones have arrived.
+    fn judge_health(&mut self, now_ms: u64, facts: &ServiceFacts, have_all_arrived: bool) -> Verdict {
+        let is_unhealthy = |listed: &&TaskSummary| listed.task.is_wanted() && listed.task.is_left_unhealthy();
+        let unhealthy = facts.tasks.iter().find(is_unhealthy).filter(|_| is_down(facts) && have_all_arrived);
+        let Some(unhealthy) = unhealthy else {
+            self.unhealthy_since_ms = None;
+            return Verdict::Good;
+        };
+        let fault = task_fault(unhealthy);
+        let patience_ms = settings::retries_ms(&unhealthy.task.spec).max(LASTING_MS);
+        if now_ms < self.unhealthy_since_ms.get_or_insert(now_ms).saturating_add(patience_ms) {
+            return Verdict::Waiting { service: fault.service, obstacle: fault.reason };
+        }
+        Verdict::Failed(fault)
+    }
+
+    /// Sorts the failed tasks into `standing`. After a new failure, the service must reach its goal again. Returns whether
+    /// the leader has yet to decide if a failure is excused.
+    fn note_failures(&mut self, now_ms: u64, facts: &ServiceFacts, rules: Rules) -> bool {
         self.standing = Standing::default();
         let may_exit_early =
             rules.is_patient() && self.service.spec.annotations.labels.contains_key(KEEPS_UNHEALTHY.key);
+        let mut has_undecided = false;
         for listed in &facts.tasks {
             let task = &listed.task;
             if !has_failed(task) || !is_own_failure(&self.service, self.counts_after, task) {
                 continue;
             }
+            let is_new = self.seen_failures.insert(task.id);
+            let is_last_try = matches!(self.phase, Phase::LastTry { .. });
             // The leader decides whether an exit was early when it retires the task.
             let is_undecided = may_exit_early && task.is_wanted();
-            let is_early = may_exit_early && Record::of(task).has_exited_early();
-            if is_early {
-                self.standing.early_exit = Some(listed.clone());
-            } else if !is_undecided {
-                self.standing.failures.push(listed.clone());
-            }
-
-            let is_new = self.seen_failures.insert(task.id);
-            let has_another_try = match self.phase {
-                Phase::LastTry { .. } => is_early && is_down(facts),
-                _ => is_new && (self.target.written.is_some() || is_undecided),
-            };
-            if has_another_try {
+            if is_new && !is_last_try && (self.target.written.is_some() || is_undecided) {
                 self.phase = Phase::Converging;
             }
+            if may_exit_early && Record::of(task).has_exited_early() {
+                self.standing.early_exit = Some(listed.clone());
+                self.excuse(now_ms, task);
+            } else if is_undecided {
+                has_undecided = true;
+            } else {
+                self.standing.failures.push(listed.clone());
+            }
+        }
+        has_undecided
+    }
+
+    /// Gives the service another try after `task` has exited early.
+    fn excuse(&mut self, now_ms: u64, task: &Task) {
+        if !self.excused_failures.insert(task.id) {
+            return;
+        }
+        self.phase = Phase::Converging;
+        let started_ms = task.meta.created_at.0.saturating_add(Record::of(task).delay_ms);
+        let lifetime_ms = task.status.applied_at.unwrap_or_default().0.saturating_sub(started_ms);
+        // A task from before the deploy may have run for weeks, which its successor need not match.
+        let is_from_before = self.is_unchanged && lifetime_ms > now_ms.saturating_sub(self.began_ms);
+        if !is_from_before {
+            self.excused_lifetime_ms = self.excused_lifetime_ms.max(lifetime_ms);
         }
     }
 
@@ -245,7 +373,7 @@ impl Watch {
         {
             return Some(task_fault(newest));
         }
-        if !rules.fails_fast {
+        if !rules.fails_fast || self.is_unchanged {
             return None;
         }
 
@@ -268,12 +396,15 @@ impl Watch {
         // An update includes the monitor period.
         let was_updated = self.target.written.is_some_and(|version| service.meta.version > version)
             && service.update_status.is_some();
-        let is_unproven = !was_updated && !service.spec.mode.is_job() && facts.summary.running > 0;
+        let is_server = !service.spec.mode.is_job() && facts.summary.running > 0;
+        let is_unproven = is_server && !was_updated;
         let reported_ms = if is_written { now_ms + port_reports_ms(service, rules) } else { now_ms };
         let until_ms = reported_ms.max(now_ms + settings::update_config(service.spec.update).monitor_ms.unwrap_or(0));
 
-        // A task in a crash loop runs for a moment after each restart.
-        if is_unproven && is_written && !self.seen_failures.is_empty() {
+        // A task in a crash loop runs for a while after each restart.
+        let was_excused = rules.monitors && !self.excused_failures.is_empty() && is_server;
+        if was_excused || (is_unproven && is_written && !self.seen_failures.is_empty()) {
+            let until_ms = if was_excused { until_ms + self.excused_lifetime_ms } else { until_ms };
             return if have_all_arrived { Phase::LastTry { until_ms } } else { Phase::Converging };
         }
         if is_unproven && rules.fails_fast && rules.monitors && (is_written || rules.criterion != Criterion::Up) {
@@ -288,7 +419,7 @@ fn port_reports_ms(service: &Service, rules: Rules) -> u64 {
     if settings::ports(&service.spec).is_empty() {
         return 0;
     }
-    let is_judged = rules.judges_ports() && settings::new_ports(service).next().is_some();
+    let is_judged = rules.criterion == Criterion::Up && rules.monitors && settings::new_ports(service).next().is_some();
     if is_judged { PORT_VERDICT_MS } else { PORT_WARNING_MS }
 }
 
@@ -321,10 +452,10 @@ const fn is_down(facts: &ServiceFacts) -> bool {
 /// Returns whether a task that fails its health check is only slow to start. Its start period limits that, unless the
 /// task may be migrating data. An older manager reports no readiness, so every starting task then gets more time.
 fn may_keep_starting(task: &Task, readiness: &Readiness) -> bool {
-    let health_check = task.spec.container().and_then(|container| container.healthcheck.as_ref());
-    let has_start_period = health_check.is_some_and(|check| check.start_period_ms != 0);
+    let has_start_period = settings::start_period_ms(&task.spec).is_some();
     let may_be_migrating = readiness.migrating.iter().any(|migration| migration.task == task.id);
     task.status.state == TaskState::Starting
+        && !readiness.erring.contains(&task.id)
         && (!has_start_period || may_be_migrating || readiness.never_healthy.is_none())
 }
 

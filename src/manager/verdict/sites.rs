@@ -1,18 +1,19 @@
-//! Compares the sites before and after a change, once its services have converged.
+//! Judges the sites of a stack once its services have converged, whichever service was changed.
 //!
-//! A site of the stack that worked must work again, whichever service was changed. And no route may be left with a login
-//! that admits nobody, which a visit to the route's own tasks cannot show.
+//! No route may be left with a login that admits nobody either, which a visit to the route's own tasks cannot show.
 
 use std::collections::BTreeSet;
 
-use super::{Fault, Verdict};
-use crate::settings::{Settings, dependencies};
+use super::comparison::Before;
+use super::{Comparison, Fault, Verdict};
+use crate::settings::{self, dependencies};
 use skep_base::types::duration::short_duration;
+use skep_base::types::labels::PROBE;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::handover::{Baseline, FormerLogin};
 use skep_base::types::workload::https::route::{self, Login};
 use skep_base::types::workload::https::status::{Problem, RouteStatus, SiteVisit};
-use skep_base::types::workload::https::visit::suggests_start;
+use skep_base::types::workload::https::visit::{LASTING_MS, suggests_start};
 use skep_base::types::workload::readiness::Outage;
 
 /// What is known of the sites at one moment.
@@ -50,6 +51,12 @@ impl SiteFacts {
         let is_own = |site: &&Site| self.stack.iter().any(|spec| spec.annotations.name == site.route.service);
         self.sites.iter().filter(is_own).filter_map(|site| Some((&site.route, site.route.visit.as_ref()?)))
     }
+
+    /// Returns the label `skep.probe` of a route's service.
+    pub(super) fn probe_of(&self, route: &RouteStatus) -> Option<&String> {
+        let spec = self.stack.iter().find(|spec| spec.annotations.name == route.service)?;
+        spec.annotations.labels.get(PROBE.key)
+    }
 }
 
 /// Notes the sites before a command's first write. The logins of the services that have `never_worked` count as new,
@@ -57,8 +64,15 @@ impl SiteFacts {
 pub fn baseline(facts: &SiteFacts, never_worked: &BTreeSet<String>) -> Baseline {
     let mut baseline = Baseline::default();
     baseline.outages.extend(facts.outages.iter().map(|outage| outage.service));
-    for (route, visit) in facts.visited().filter(|(_, visit)| visit.failure.is_none()) {
-        baseline.working.insert(route.address.clone(), visit.status);
+    for (route, visit) in facts.visited() {
+        if visit.failure.is_none() {
+            baseline.working.insert(route.address.clone(), visit.status);
+        } else {
+            baseline.failing_sites.insert(route.address.clone());
+        }
+        if let Some(probe) = facts.probe_of(route) {
+            baseline.probes.insert(route.address.clone(), probe.clone());
+        }
     }
     for site in &facts.sites {
         let Some(login) = site.login.clone() else { continue };
@@ -72,27 +86,29 @@ pub fn baseline(facts: &SiteFacts, never_worked: &BTreeSet<String>) -> Baseline 
 
 /// What the verdict remembers of the sites from one read to the next.
 pub struct Sites {
-    /// A site leaves `before.working` once it has been judged.
-    before: Baseline,
-    changed: BTreeSet<String>,
     began_ms: u64,
+    /// The addresses of the sites that have their verdict.
+    judged: BTreeSet<String>,
     /// What the user should know although it fails nothing.
     pub warnings: Vec<String>,
 }
 
 impl Sites {
-    /// Begins the comparison. The services `changed` have converged, and a new round of visits has been asked for.
-    pub const fn new(now_ms: u64, before: Baseline, changed: BTreeSet<String>) -> Self {
-        Self { before, changed, began_ms: now_ms, warnings: Vec::new() }
+    /// Begins to judge. The changed services have converged, and a new round of visits has been asked for.
+    pub const fn new(now_ms: u64) -> Self {
+        Self { began_ms: now_ms, judged: BTreeSet::new(), warnings: Vec::new() }
     }
 
-    pub fn judge(&mut self, now_ms: u64, facts: &SiteFacts) -> Verdict {
+    pub fn judge(&mut self, now_ms: u64, facts: &SiteFacts, comparison: &mut Comparison) -> Verdict {
         let waited_ms = now_ms.saturating_sub(self.began_ms);
-        let mut verdicts: Vec<_> = facts.sites.iter().map(|site| self.judge_login(waited_ms, site)).collect();
+        let mut verdicts: Vec<_> = facts.sites.iter().map(|site| judge_login(waited_ms, site, comparison)).collect();
         for (route, visit) in facts.visited() {
-            let verdict = self.judge_visit(waited_ms, route, visit, facts);
+            if self.judged.contains(&route.address) {
+                continue;
+            }
+            let verdict = self.judge_visit(waited_ms, route, visit, facts, comparison);
             if verdict == Verdict::Good {
-                self.before.working.remove(&route.address);
+                self.judged.insert(route.address.clone());
             }
             verdicts.push(verdict);
         }
@@ -105,98 +121,116 @@ impl Sites {
         gravest.unwrap_or(Verdict::Good)
     }
 
-    fn judge_visit(&mut self, waited_ms: u64, route: &RouteStatus, visit: &SiteVisit, facts: &SiteFacts) -> Verdict {
-        let Some(&former_status) = self.before.working.get(&route.address) else { return Verdict::Good };
+    fn judge_visit(
+        &mut self,
+        waited_ms: u64,
+        route: &RouteStatus,
+        visit: &SiteVisit,
+        facts: &SiteFacts,
+        comparison: &mut Comparison,
+    ) -> Verdict {
         let url = &route.url;
         let service = route.service.clone();
-        if !visit.is_fresh && waited_ms < PATIENCE_MS {
+        let probe = facts.probe_of(route);
+        let before = comparison.site_before(&route.address, probe);
+        let changed = changed_services_behind(route, facts, comparison);
+        let is_in_maintenance = route.is_paused() && visit.status == Some(503);
+        if is_in_maintenance || (before == Before::Failing && changed.is_empty()) {
+            return Verdict::Good;
+        }
+        if !visit.is_fresh && waited_ms < LASTING_MS {
             return Verdict::Waiting { service, obstacle: format!("waiting for a visit to {url}") };
         }
-        let Some(failure) = &visit.failure else {
+        let Some(failure) = comparison.site_failure(&route.address, probe, visit) else {
             if !visit.is_fresh {
                 self.warnings
                     .push(format!("no entry node has visited {url} since the change; see `skep https status`"));
-            } else if matches!((former_status, visit.status), (Some(200..300), Some(404))) {
-                self.warnings.push(format!("{url} showed a page before this deploy, and now answers 404"));
             }
             return Verdict::Good;
         };
 
-        let reason = format!("{url} worked before, and now fails: {failure}");
-        if waited_ms < PATIENCE_MS {
+        let reason = match before {
+            Before::Working => format!("{url} worked before, and now fails: {failure}"),
+            Before::Failing => format!("{url} failed before, and still fails: {failure}"),
+            Before::Unknown => format!("{url} does not work: {failure}"),
+        };
+        let is_hopeless = comparison.is_lost(&service);
+        if waited_ms < LASTING_MS && !is_hopeless {
             return Verdict::Waiting { service, obstacle: reason };
         }
-        if let Some(outage) = facts.outages.iter().find(|outage| !self.before.outages.contains(&outage.service)) {
+        if let Some(outage) = comparison.new_outage(&facts.outages) {
             self.warnings.push(format!("{reason}; the deploy is not blamed, because {}", outage.text));
             return Verdict::Good;
         }
-        if let Some((starter, deadline_ms)) = self.slow_starter(route, visit, facts)
-            && waited_ms < deadline_ms
+        if suggests_start(visit.status)
+            && !is_hopeless
+            && let Some((starter, limit_ms)) = slowest_starter(&changed, comparison)
+            && waited_ms < limit_ms
         {
-            let deadline = short_duration(deadline_ms);
-            let obstacle = format!("{reason}; {starter} has no health check, and so has {deadline} to start");
+            let obstacle = format!("{reason}; {starter} has {} to start", short_duration(limit_ms));
             return Verdict::Waiting { service, obstacle };
         }
-        let changed = self.changed.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let all_changed = comparison.changed.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         let hint = format!(
-            "see `skep service logs` of what has changed ({changed}); if that answer is intended, \
+            "see `skep service logs` of what has changed ({all_changed}); if that answer is intended, \
              set the label skep.probe of {service} to another path, or to off"
         );
-        Verdict::Failed(Fault { service, reason, task: None, hint: Some(hint) })
+        comparison.weigh(Fault { service, reason, task: None, hint: Some(hint) }, before)
     }
+}
 
-    /// Returns a changed service behind the site that may still be starting, with its deadline. Only a health check
-    /// tells when a start is over.
-    fn slow_starter<'a>(&self, route: &RouteStatus, visit: &SiteVisit, facts: &'a SiteFacts) -> Option<(&'a str, u64)> {
-        if !suggests_start(visit.status) {
-            return None;
-        }
-        let needed = dependencies::of(&route.service, &facts.stack);
-        let may_be_starting = |spec: &&ServiceSpec| {
-            let name = &spec.annotations.name;
-            // Without `depends_on`, any service of the stack may be behind the site.
-            let is_behind_site = needed.is_empty() || needed.contains(name) || *name == route.service;
-            let has_check = spec.task.container().is_some_and(|container| container.has_health_check());
-            is_behind_site && self.changed.contains(name) && !has_check && !spec.mode.is_job()
+/// Returns the changed services that a site may need. A site whose own service fails, and is unchanged, has none.
+fn changed_services_behind<'a>(
+    route: &RouteStatus,
+    facts: &'a SiteFacts,
+    comparison: &Comparison,
+) -> Vec<&'a ServiceSpec> {
+    if comparison.before.failing_services.contains(&route.service) && !comparison.changed.contains(&route.service) {
+        return Vec::new();
+    }
+    let needed = dependencies::behind_sites_of(&route.service, &facts.stack);
+    let is_changed = |name: &String| needed.contains(name) && comparison.changed.contains(name);
+    facts.stack.iter().filter(|spec| is_changed(&spec.annotations.name)).collect()
+}
+
+/// Returns the one of the `changed` services that has the most time to start, with that time.
+fn slowest_starter<'a>(changed: &[&'a ServiceSpec], comparison: &Comparison) -> Option<(&'a str, u64)> {
+    let starters = changed.iter().filter(|spec| !spec.mode.is_job() && !comparison.is_lost(&spec.annotations.name));
+    let limits = starters.map(|spec| (spec.annotations.name.as_str(), settings::start_limit_ms(spec)));
+    limits.max_by_key(|(_, limit_ms)| *limit_ms)
+}
+
+fn judge_login(waited_ms: u64, site: &Site, comparison: &mut Comparison) -> Verdict {
+    let route = &site.route;
+    let changes_route = has_name(&comparison.changed, &route.service);
+    if let Some(login) = &site.login
+        && let Some(problem) = site.closed_login()
+    {
+        let before = comparison.before.logins.get(&route.address).filter(|former| former.login == *login);
+        let (is_to_blame, patience_ms) = if has_name(&comparison.changed, &login.service) {
+            (before.is_none_or(|former| !former.is_closed), LASTING_MS)
+        } else {
+            // If the route's login is as it was, the login service has failed by itself.
+            (changes_route && before.is_none(), NEW_LOGIN_MS)
         };
-        let starters = facts.stack.iter().filter(may_be_starting);
-        let deadlines = starters.map(|spec| (spec.annotations.name.as_str(), Settings::of(spec).update_deadline_ms));
-        deadlines.max_by_key(|(_, deadline_ms)| *deadline_ms)
-    }
-
-    fn judge_login(&self, waited_ms: u64, site: &Site) -> Verdict {
-        let route = &site.route;
-        let changes_route = has_name(&self.changed, &route.service);
-        if let Some(login) = &site.login
-            && let Some(problem) = site.closed_login()
-        {
-            let before = self.before.logins.get(&route.address).filter(|former| former.login == *login);
-            let (is_to_blame, patience_ms) = if has_name(&self.changed, &login.service) {
-                (before.is_none_or(|former| !former.is_closed), PATIENCE_MS)
-            } else {
-                // If the route's login is as it was, the login service has failed by itself.
-                (changes_route && before.is_none(), NEW_LOGIN_MS)
-            };
-            let service = route.service.clone();
-            let reason = format!("nobody can get into {}: {}", route.address, problem.text);
-            if is_to_blame && waited_ms < patience_ms {
-                return Verdict::Waiting { service, obstacle: reason };
-            } else if is_to_blame {
-                return Verdict::Failed(Fault { service, reason, task: None, hint: Some(problem.hint.clone()) });
-            }
+        let service = route.service.clone();
+        let reason = format!("nobody can get into {}: {}", route.address, problem.text);
+        if is_to_blame && waited_ms < patience_ms {
+            return Verdict::Waiting { service, obstacle: reason };
+        } else if is_to_blame {
+            let fault = Fault { service, reason, task: None, hint: Some(problem.hint.clone()) };
+            return comparison.weigh(fault, Before::Unknown);
         }
-        let awaits_test = route.is_unchecked && waited_ms < FIRST_TEST_MS;
-        let awaits_route = changes_route && !route.is_applied && waited_ms < APPLY_MS;
-        if route.is_protected && (awaits_test || awaits_route) { Verdict::Watching } else { Verdict::Good }
     }
+    let awaits_test = route.is_unchecked && waited_ms < FIRST_TEST_MS;
+    let awaits_route = changes_route && !route.is_applied && waited_ms < APPLY_MS;
+    if route.is_protected && (awaits_test || awaits_route) { Verdict::Watching } else { Verdict::Good }
 }
 
 fn has_name(services: &BTreeSet<String>, name: &str) -> bool {
     services.iter().any(|service| service.eq_ignore_ascii_case(name))
 }
 
-/// How long a site or a new login service may fail, for example while a proxy still has the address of an old task.
-const PATIENCE_MS: u64 = 30_000;
 /// For this long, a fault may come from an entry node's report about the route's former login.
 const NEW_LOGIN_MS: u64 = 10_000;
 /// The longest wait for the first test requests of a route. A failure of its login takes three of them to confirm.
@@ -208,6 +242,7 @@ const APPLY_MS: u64 = 1000;
 mod tests {
     use super::*;
     use skep_base::types::ObjectId;
+    use skep_base::types::object::{ContainerSpec, HealthConfig, Runtime};
     use skep_base::types::workload::https::status::{Cause, Scope, Severity};
 
     /// Returns a stack of `proxy` and `app` without health checks, whose site answers `status`.
@@ -242,9 +277,11 @@ mod tests {
 
     /// Describes the final verdict on a change of the service `changed`.
     fn check(changed: &str, before: &SiteFacts, after: &SiteFacts) -> String {
-        let mut sites = Sites::new(0, baseline(before, &BTreeSet::new()), [changed.to_owned()].into());
+        let mut comparison = Comparison::new(baseline(before, &BTreeSet::new()), [changed.to_owned()].into());
+        let mut sites = Sites::new(0);
         for seconds in 0..1000 {
-            match sites.judge(1000 * seconds, after) {
+            match sites.judge(1000 * seconds, after, &mut comparison) {
+                Verdict::Good if comparison.unmended().is_some() => return format!("unmended at {seconds}"),
                 Verdict::Good if sites.warnings.is_empty() => return format!("good at {seconds}"),
                 Verdict::Good => return format!("warned at {seconds}"),
                 Verdict::Failed(_) => return format!("failed at {seconds}"),
@@ -255,23 +292,50 @@ mod tests {
     }
 
     #[test]
-    fn only_a_site_that_worked_can_fail_a_deploy() {
-        for (before, after, expected) in [
-            (200, 200, "good at 0"),
-            (404, 404, "good at 0"),
-            (500, 500, "good at 0"),
-            (200, 404, "warned at 0"),
-            (200, 500, "failed at 30"),
-            (404, 500, "failed at 30"),
-        ] {
-            assert_eq!(check("app", &answering(before), &answering(after)), expected, "{before} {after}");
+    fn a_site_has_got_worse_if_it_stops_working_or_turns_from_a_page_to_a_refusal() {
+        let statuses = [200, 302, 400, 401, 403, 404, 429, 500];
+        for before in statuses {
+            for after in statuses {
+                let expected = match (before, after) {
+                    (500, 500) => "unmended at 30",
+                    (_, 500) | (200 | 302, 400 | 403 | 404 | 429) => "failed at 30",
+                    _ => "good at 0",
+                };
+                assert_eq!(check("app", &answering(before), &answering(after)), expected, "{before} {after}");
+            }
         }
     }
 
     #[test]
-    fn a_changed_service_without_a_health_check_has_its_deadline_to_start() {
+    fn a_new_site_and_one_with_another_probe_must_only_work() {
+        let with_probe = |status| {
+            let mut facts = answering(status);
+            facts.stack[0].annotations.labels.insert(PROBE.key.to_owned(), "/api".to_owned());
+            facts
+        };
+        for (after, expected) in [(404, "good at 0"), (500, "failed at 30")] {
+            assert_eq!(check("app", &SiteFacts::default(), &answering(after)), expected);
+            assert_eq!(check("proxy", &answering(200), &with_probe(after)), expected);
+        }
+        assert_eq!(check("app", &with_probe(200), &with_probe(404)), "failed at 30");
+    }
+
+    #[test]
+    fn a_site_that_failed_is_not_judged_if_nothing_behind_it_changes() {
+        assert_eq!(check("blog", &answering(500), &answering(500)), "good at 0");
+    }
+
+    #[test]
+    fn a_site_that_may_be_starting_has_the_start_period_and_retries_or_else_the_deadline() {
         assert_eq!(check("app", &answering(200), &answering(502)), "failed at 600");
         assert_eq!(check("removed", &answering(200), &answering(502)), "failed at 30");
+
+        let test = vec!["CMD".to_owned(), "true".to_owned()];
+        let check_config = HealthConfig { test, start_period_ms: 45_000, interval_ms: 2000, ..HealthConfig::default() };
+        let container = ContainerSpec { healthcheck: Some(check_config), ..ContainerSpec::default() };
+        let mut warming_up = answering(503);
+        warming_up.stack[1].task.runtime = Runtime::Container(container.into());
+        assert_eq!(check("app", &answering(200), &warming_up), "failed at 51");
     }
 
     #[test]
@@ -309,7 +373,7 @@ mod tests {
     fn a_repeated_deploy_is_blamed_again() {
         let closed = with_login("/wrong", true);
         let names = BTreeSet::from(["proxy".to_owned()]);
-        let mut sites = Sites::new(0, baseline(&closed, &names), names);
-        assert!(matches!(sites.judge(NEW_LOGIN_MS, &closed), Verdict::Failed(_)));
+        let mut comparison = Comparison::new(baseline(&closed, &names), names);
+        assert!(matches!(Sites::new(0).judge(NEW_LOGIN_MS, &closed, &mut comparison), Verdict::Failed(_)));
     }
 }

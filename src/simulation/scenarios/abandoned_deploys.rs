@@ -21,7 +21,8 @@ fn in_shop(spec: Spec) -> Spec {
 
 /// Returns the application behind the proxy. The proxy answers 502 while the version `deaf` runs.
 fn app(version: &str) -> Spec {
-    in_shop(Spec::replicated("app", 1)).runs(Program::Healthy { after_ms: 500 }).env(&format!("V={version}"))
+    let spec = in_shop(Spec::replicated("app", 1)).label("skep.update.deadline", "90s");
+    spec.runs(Program::Healthy { after_ms: 500 }).env(&format!("V={version}"))
 }
 
 fn migration(after_ms: u64, code: i32) -> Spec {
@@ -268,5 +269,55 @@ fn only_a_service_of_another_stack_that_was_there_before_explains_a_failing_site
             world.create(&foreign);
         }
         assert_eq!(finish(&mut world), expected);
+    }
+}
+
+#[test]
+fn an_unchanged_service_that_the_deploy_breaks_has_got_worse() {
+    for (is_broken, expected) in [(false, Succeeded), (true, Failed)] {
+        let mut world = shop();
+        let life_ms = if is_broken { 4000 } else { 3_600_000 };
+        world.create(&in_shop(Spec::replicated("worker", 1)).runs(Program::Exit { after_ms: life_ms, code: 1 }));
+        run(&mut world, 1000);
+        send(&mut world, &DeployStep::new(2, LeaseAction::Begin(Purpose::Deploy)));
+        let mut work = Handover { undo_to: Some(2), time_limit_ms: 120_000, ..Handover::default() };
+        work.unwritten.insert("app".to_owned());
+        work.baseline.unchanged_services.insert("worker".to_owned(), world.state().revision());
+        send(&mut world, &DeployStep { handover: Some(work), ..DeployStep::new(2, LeaseAction::Renew) });
+        world.update(&app("2"));
+        assert_eq!(finish(&mut world)[1], expected);
+        assert_eq!(served(&world), [if is_broken { "V=1" } else { "V=2" }]);
+    }
+}
+
+#[test]
+fn a_rollback_ends_a_deploy_and_no_other_rollback() {
+    let demand =
+        |id| DeployStep { ends_deploy: true, ..DeployStep::new(id, LeaseAction::Begin(Purpose::Rollback(Some(1)))) };
+    let try_send = |world: &mut World, step: &DeployStep| {
+        let step = serde_json::json!(step).to_string();
+        world.try_write(WorkloadWrite::Deploy { stack: "shop".to_owned(), step })
+    };
+    for gives_way in [true, false] {
+        let mut world = shop();
+        killed_deploy(&mut world, &["app"], &[app("deaf")]);
+        send(&mut world, &demand(3));
+        for action in [LeaseAction::Renew, LeaseAction::RollBack(1)] {
+            let refusal = try_send(&mut world, &DeployStep::new(2, action)).unwrap_err();
+            assert!(refusal.message.contains("has ended this deploy"), "{refusal}");
+        }
+        run(&mut world, 8000);
+        assert!(try_send(&mut world, &demand(3)).is_err(), "a write of the deploy may be under way");
+        if gives_way {
+            send(&mut world, &DeployStep::new(2, LeaseAction::Finish(Succeeded)));
+        } else {
+            run(&mut world, 3000);
+        }
+        // The leader undoes nothing, and the deploy is no revision to return to.
+        assert_eq!(lease(&world), None);
+        send(&mut world, &demand(3));
+        assert_eq!(records::get::<StackHistory>(&world.state(), "shop").unwrap().last_good(), Some(1));
+        assert!(try_send(&mut world, &demand(4)).is_err());
+        send(&mut world, &DeployStep::new(3, LeaseAction::Renew));
     }
 }

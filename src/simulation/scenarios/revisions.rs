@@ -301,3 +301,19 @@ fn a_refused_deploy_leaves_the_time_of_its_build_and_no_revision() {
     assert_eq!(history(&world).built_at.unwrap().0, world.wall_ms());
     assert_eq!(outcomes(&world), [(1, Succeeded)]);
 }
+
+#[test]
+fn a_rollback_skips_a_scaling_and_a_revision_that_has_failed_a_rollback() {
+    let mut world = shop();
+    deploy(&mut world, Succeeded, |world| world.update(&service("web", 2)));
+    deploy(&mut world, Succeeded, |world| world.update(&service("web", 3)));
+    world.scale("db", 2);
+    step(&mut world, 1, Begin(Purpose::Rollback(Some(2)))).unwrap();
+    assert_eq!((outcomes(&world)[3], history(&world).previous()), ((4, Found), Some(2)));
+
+    step(&mut world, 1, LeaseAction::Visit).unwrap();
+    world.update(&service("web", 2));
+    step(&mut world, 1, Finish(Failed)).unwrap();
+    assert!(!history(&world).revision(2).unwrap().is_good());
+    assert_eq!(history(&world).previous(), Some(4));
+}

@@ -18,13 +18,19 @@ pub const LEVEL: u32 = 7;
 pub struct Handover {
     /// The revision to which a failed deploy returns. With `None` it stays as it is.
     pub undo_to: Option<u64>,
+    /// The services that the undo leaves as they are.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub spared: BTreeSet<String>,
+    /// Whether the undo has broken a site, and the stack now returns to the failed deploy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_taking_back: bool,
     /// How long the services may take. A leader counts this from the moment at which it takes the deploy over.
     pub time_limit_ms: u64,
     /// The services that are still to be created, updated or removed.
     pub unwritten: BTreeSet<String>,
     /// The services that are judged, each with the store's revision after which its failures count.
     pub written: BTreeMap<String, Revision>,
-    /// The services whose specs have worked and do not change. They are not judged, even if the deploy restarts them.
+    /// The services whose specs have worked and do not change. They are not waited for, even if the deploy restarts them.
     pub left_alone: BTreeSet<String>,
     /// Whether the command must still check something that the leader cannot, so that only it can report success.
     pub has_own_check: bool,
@@ -41,12 +47,24 @@ pub struct StoredHandover {
     pub is_superseded: bool,
 }
 
-/// The sites as they were before a command's first write.
+/// The sites and services as they were before a command's first write. What is not listed is new, or was stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Baseline {
     /// The addresses of the stack's sites that worked, each with the status of its page if that is known.
     pub working: BTreeMap<String, Option<u16>>,
+    /// The addresses of the stack's sites that failed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing_sites: BTreeSet<String>,
+    /// The label `skep.probe` of each site that had one. A visit to another path cannot be compared.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub probes: BTreeMap<String, String>,
+    /// The services that ran and do not change, each with the store's revision after which its failures count.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unchanged_services: BTreeMap<String, Revision>,
+    /// The services that were down, in a crash loop, or in an update that had failed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing_services: BTreeSet<String>,
     /// The logins that were closed or belonged to a service that the command changes, by the address of their route.
     pub logins: BTreeMap<String, FormerLogin>,
     /// The services around the stack that were down already. They explain no new failure of a site.

@@ -34,12 +34,15 @@ pub struct DeployStep {
     /// What the deploy was read from. The leader reads it only when the lease begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<DeployInputs>,
-    /// With a renewal, this asks the leader to finish the command's work if the command dies.
+    /// With a renewal or a rollback, this asks the leader to finish the command's work if the command dies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<Handover>,
     /// With a renewal, this replaces [`StackLease::held_jobs`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_jobs: Option<BTreeSet<String>>,
+    /// With the beginning of a rollback, this tells a running deploy to give way. A leader before 0.7.0 ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_deploy: bool,
 }
 
 /// A client's report that it has refused a change which the user's role does not allow. It is sent in place of a
@@ -143,6 +146,9 @@ pub struct StackLease {
     /// Whether the command has gone, and the leader is finishing its work. Another command may take such a lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_abandoned: bool,
+    /// The user whose rollback has ended this deploy. The lease can then only be given back, and otherwise expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_by: Option<String>,
     /// The abandoned work that this command has displaced. The leader goes on with it if the command changes nothing.
     /// It is `None` in the answer to a read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -177,8 +183,7 @@ pub struct StackHistory {
     /// What a deploy has left for a person. It is cleared when a deploy or a rollback succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Unfinished>,
-    /// The sites that worked before the deploys which have failed since the last success. The stack has not recovered
-    /// until they work again.
+    /// Only version 0.6.0 lists sites here, which a deploy must mend. Later leaders empty the list.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected_sites: BTreeSet<String>,
     /// The time at which the last deploy began that had pushed its own images, even if it was then refused.
@@ -199,9 +204,13 @@ pub struct StackRevision {
     pub outcome: DeployOutcome,
     /// The revision that was restored, if a rollback has made this one.
     pub restores: Option<u64>,
+    /// The services that the undo of a failed deploy has left as they were deployed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub spared: BTreeSet<String>,
     /// Whether a later command has found all services running, although this revision had failed or was interrupted.
     pub has_recovered: bool,
-    /// Whether this revision was made by other means on top of a failed one, and its services did not run either.
+    /// Whether the revision was seen to fail although its outcome is no failure: it was made by other means on top of a
+    /// failed one, or a rollback to it has failed.
     pub is_still_failing: bool,
     /// How the services differ from those of the previous revision.
     pub changes: Vec<ServiceChange>,
@@ -260,7 +269,7 @@ pub struct RevisionSpec {
 
 impl DeployStep {
     pub const fn new(lease: u64, action: LeaseAction) -> Self {
-        Self { lease, action, commit: None, inputs: None, handover: None, held_jobs: None }
+        Self { lease, action, commit: None, inputs: None, handover: None, held_jobs: None, ends_deploy: false }
     }
 }
 
@@ -292,6 +301,13 @@ impl Purpose {
     /// Returns the revision that a rollback restores, once it is chosen.
     pub const fn restores(self) -> Option<u64> {
         if let Self::Rollback(to) = self { to } else { None }
+    }
+}
+
+impl StackLease {
+    /// Returns whether the lease is that of an undo which has broken a site, and returns to the failed deploy.
+    pub fn is_taking_back(&self) -> bool {
+        self.handover.as_ref().is_some_and(|handover| handover.work.is_taking_back)
     }
 }
 
@@ -335,31 +351,43 @@ impl StackHistory {
         self.specs.iter().flat_map(|kept| &kept.data).copied().collect()
     }
 
-    /// Returns the revision that a failed deploy rolls back to, which is the newest good one. Returns `None` if there
-    /// is none, or if it has no services.
+    /// Returns the newest good revision. Returns `None` if there is none, or if it has no services.
     pub fn last_good(&self) -> Option<u64> {
         let number = self.revisions.iter().rfind(|revision| revision.is_good())?.number;
         self.has_services(number).then_some(number)
     }
 
+    /// Returns the revision to which a running deploy is undone: the one that ran just before it, good or not. A stack that
+    /// has never worked has none, and stays as it is for inspection.
+    pub fn undo_target(&self) -> Option<u64> {
+        self.last_good().and(self.current())
+    }
+
+    /// Returns the newest revision, unless it has no services.
+    pub fn current(&self) -> Option<u64> {
+        let number = self.revisions.last()?.number;
+        self.has_services(number).then_some(number)
+    }
+
     /// Returns the revision that `skep stack rollback` restores by default. A second rollback goes further back than
-    /// the first, and a rollback that has not finished is repeated.
+    /// the first, and a rollback that was interrupted is repeated.
     pub fn previous(&self) -> Option<u64> {
         let newest = self.revisions.last()?;
         if !newest.is_good()
-            && let Some(unfinished) = newest.restores
-            && self.revision(unfinished).is_some()
+            && let Some(to) = newest.restores
         {
-            return Some(unfinished);
+            let is_repeated = newest.outcome == DeployOutcome::Interrupted && self.revision(to).is_some();
+            return if is_repeated { Some(to) } else { self.good_before(newest.number) };
         }
 
-        // This follows the rollbacks back to the revision that first had the present specs.
+        // This goes back to the revision that first had the present version.
         let mut origin = newest.number;
-        for _ in 0..MAX_REVISIONS {
-            let Some(restored) = self.revision(origin).and_then(|revision| revision.restores) else { break };
-            origin = restored;
+        while let Some(earlier) = self.revision(origin).and_then(StackRevision::same_version_as) {
+            origin = earlier;
         }
-        self.good_before(origin)
+        // If the stack has had only one version, its scaling is all that can be undone.
+        let is_scaled = newest.is_only_scaling();
+        self.good_before(origin).or_else(|| self.good_before(newest.number).filter(|_| is_scaled))
     }
 
     /// Returns the newest good revision before `number` that has services.
@@ -379,6 +407,18 @@ impl StackRevision {
     pub const fn is_good(&self) -> bool {
         let has_failed = matches!(self.outcome, DeployOutcome::Failed | DeployOutcome::Interrupted);
         self.has_recovered || !(has_failed || self.is_still_failing)
+    }
+
+    /// Returns an earlier revision with the same version of the stack. A change of the replicas makes no new version.
+    fn same_version_as(&self) -> Option<u64> {
+        if self.is_only_scaling() {
+            return self.number.checked_sub(1);
+        }
+        self.restores.filter(|to| self.spared.is_empty() && *to < self.number)
+    }
+
+    fn is_only_scaling(&self) -> bool {
+        self.outcome == DeployOutcome::Found && self.changes.iter().all(|change| change.fields == ["mode"])
     }
 }
 

@@ -223,7 +223,7 @@ impl DeployArgs {
             wait: self.wait.options(),
             sends_registry_auth: self.with_registry_auth,
             pull_policy: self.resolve_image.as_deref().map(pull_policy),
-            backs_up: false,
+            backs_up: None,
             rolls_back: false,
             stays_up: false,
         }

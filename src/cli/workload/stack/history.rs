@@ -64,6 +64,7 @@ fn running_document(lease: &StackLease) -> Value {
         "recovered": false,
         "good": false,
         "rollback_to": lease.purpose.restores(),
+        "spared": [],
         "commit": lease.commit.as_ref().map(|commit| &commit.id),
         "dirty": lease.commit.as_ref().map(|commit| commit.is_dirty),
         "changes": [],
@@ -94,6 +95,7 @@ fn document(history: &StackHistory, revision: &StackRevision) -> Value {
         "recovered": revision.has_recovered,
         "good": revision.is_good(),
         "rollback_to": revision.restores,
+        "spared": revision.spared,
         "commit": revision.commit.as_ref().map(|commit| &commit.id),
         "dirty": revision.commit.as_ref().map(|commit| commit.is_dirty),
         "changes": revision.changes,
@@ -113,7 +115,9 @@ fn row(history: &StackHistory, revision: &StackRevision) -> Value {
     };
     let mut changes = Vec::new();
     if let Some(to) = revision.restores {
-        changes.push(format!("rollback to {to}"));
+        let spared = skep_deploy::stack::name_list(&revision.spared);
+        let exception = if spared.is_empty() { String::new() } else { format!(", except {spared}") };
+        changes.push(format!("rollback to {to}{exception}"));
     }
     for change in revision.changes.iter().take(MAX_NAMED_SERVICES) {
         let spec = history.specs_of(revision.number).find(|spec| spec.service == change.service);

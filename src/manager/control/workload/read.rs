@@ -266,7 +266,7 @@ fn service_summary(state: &State, now_ms: u64, service: &Service) -> ServiceSumm
     summary
 }
 
-pub(crate) fn task_summary(state: &State, task: &Task) -> TaskSummary {
+pub fn task_summary(state: &State, task: &Task) -> TaskSummary {
     let name = short_name(task);
     let node_name = node_name(state, task.node_id);
     let sequence = Record::of(task).sequence;

@@ -50,6 +50,7 @@ fn each_later_deploy_is_sent_once_also_after_a_failure_and_by_a_new_leader() {
             author: "ci".to_owned(),
             outcome,
             restores,
+            spared: Default::default(),
             has_recovered: false,
             is_still_failing: false,
             changes: Vec::new(),

@@ -49,6 +49,9 @@ pub struct UpArgs {
     /// Back up the stack's data first, for `skep rollback --with-data`; if that fails, only --yes deploys
     #[arg(long)]
     backup: bool,
+    /// Skip the backup that a protected stack makes before a migration, as for a hotfix
+    #[arg(long, conflicts_with = "backup")]
+    no_backup: bool,
     /// Leave a deploy that has failed as it is
     #[arg(long)]
     no_rollback: bool,
@@ -153,7 +156,7 @@ impl UpArgs {
                 wait: WaitOptions { is_quiet: self.quiet, fails_fast: false },
                 sends_registry_auth: self.with_registry_auth,
                 pull_policy: when_to_pull.map(pull_policy),
-                backs_up: self.backup,
+                backs_up: (self.backup || self.no_backup).then_some(self.backup),
                 rolls_back: !self.no_rollback,
                 stays_up: true,
             },
