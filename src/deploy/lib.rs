@@ -55,6 +55,7 @@
 //! | `backups` | warns of what a deploy means for the backups |
 //! | `unloaded` | tells of an unfinished restore, and keeps jobs off its empty databases |
 //! | `options` | the options of one deploy |
+//! | `reversals` | warns when a deploy reverses a stop, a scaling or a rollback |
 //! | `planning` | plans a deploy, and asks before it takes something away |
 //! | `untouched` | finds the unchanged services, and notes how all were before a deploy |
 //! | `sites` | reads the sites before and after the writes, for the verdict |
@@ -91,6 +92,7 @@ pub mod prepare;
 pub mod project;
 pub mod queries;
 pub mod removal;
+mod reversals;
 pub mod rollback;
 pub mod rollout;
 mod saving;

@@ -3,7 +3,7 @@
 use super::observer::{Observer, with_warnings};
 use super::options::RolloutOptions;
 use super::queries::{read_history, swarm};
-use super::{backups, git, mounts, unloaded};
+use super::{backups, git, mounts, reversals, unloaded};
 use crate::command::context::CommandContext;
 use crate::command::escape::clean;
 use crate::command::output::{tell, warn};
@@ -58,6 +58,11 @@ pub fn make_plan(
     mounts::review(json, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
     plan.awaits_dump = unloaded::review(context, &stack.name, &plan, &history).map_err(ClientError::Refused)?;
     backups::warn_of_empty_volumes(context, &stack.name, &plan);
+    let has_rollback = history.revisions.iter().any(|revision| revision.restores.is_some());
+    let commit = stack.inputs.as_ref().filter(|_| has_rollback).and_then(|inputs| git::commit_of(&inputs.directory));
+    for warning in reversals::warnings(&plan, &history, commit.as_ref()) {
+        warn(json, &clean(&warning));
+    }
     confirm_losses(context, stack, &plan, &history, options)?;
     warn_of_unpinned_volumes(json, &plan);
     warn_of_firewall(context, stack, &plan);
@@ -85,6 +90,9 @@ fn describe_inputs(inputs: &ProjectInputs, plan: &DeployPlan) -> String {
     let mut line = format!("read {}", name_list(inputs.recorded.compose_files.iter().chain(&inputs.env_files)));
     if !inputs.shadowed.is_empty() {
         line += &format!("; `skep env` overrides {} of .env", name_list(&inputs.shadowed));
+    }
+    if !inputs.overridden.is_empty() {
+        line += &format!("; the shell overrides {} of `skep env`", name_list(&inputs.overridden));
     }
     let changed = plan.changed_variables();
     if !changed.is_empty() {
