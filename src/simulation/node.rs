@@ -414,7 +414,9 @@ impl Process {
         let first = match Program::of(&task) {
             Program::Serve { .. } | Program::Exit { .. } | Program::Degrades { .. } => TaskState::Running,
             Program::Missing => TaskState::Rejected,
-            Program::Healthy { .. } | Program::Unhealthy { .. } | Program::Hang => TaskState::Starting,
+            Program::Healthy { .. } | Program::Unhealthy { .. } | Program::NeverHealthy { .. } | Program::Hang => {
+                TaskState::Starting
+            }
         };
         let status = TaskStatus { state: TaskState::Accepted, ..TaskStatus::default() };
         Self {
@@ -435,7 +437,7 @@ impl Process {
         let ports = self.task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
         let ports = ports.map(|port| PortConfig { published_port: 20_000, ..port.clone() }).collect();
         self.has_finished = state == TaskState::Complete && !self.is_stopping;
-        let has_degraded = state == TaskState::Running && self.status.state == state;
+        let has_degraded = matches!(state, TaskState::Starting | TaskState::Running) && self.status.state == state;
         let error = if state >= TaskState::Failed || has_degraded { "it is broken" } else { "" }.to_owned();
         let message = if self.has_finished {
             sentences::FINISHED
@@ -459,6 +461,9 @@ impl Process {
             (TaskState::Running, _) if has_degraded => Some((now_ms + 60_000, TaskState::Failed)),
             (TaskState::Running, Program::Degrades { after_ms }) => Some((now_ms + after_ms, TaskState::Running)),
             (TaskState::Starting, Program::Healthy { after_ms }) => Some((now_ms + after_ms, TaskState::Running)),
+            (TaskState::Starting, Program::NeverHealthy { after_ms }) if !has_degraded => {
+                Some((now_ms + after_ms, state))
+            }
             (TaskState::Starting, Program::Unhealthy { after_ms }) => Some((now_ms + after_ms, TaskState::Failed)),
             _ => None,
         };

@@ -27,6 +27,10 @@ pub enum Program {
     Degrades {
         after_ms: u64,
     },
+    /// Fails its health check after this time without ever having passed it, and is left running.
+    NeverHealthy {
+        after_ms: u64,
+    },
     /// Never ends its start period.
     Hang,
 }

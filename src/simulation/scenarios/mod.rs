@@ -16,6 +16,7 @@ mod clocks;
 mod compose;
 mod control;
 mod deployers;
+mod deploys;
 mod docker_socket;
 mod early_successors;
 mod encryption;

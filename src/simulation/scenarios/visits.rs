@@ -12,6 +12,7 @@ use skep_base::types::workload::revision::{DeployOutcome, DeployStep, LeaseActio
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{NodeId, ObjectId};
 use skep_manager::https::judge;
+use skep_manager::orchestrator::readiness;
 use skep_manager::records::{self, requests};
 
 /// Makes each connected entry node report what a real one would, if each task answered its visits with `status`.
@@ -57,6 +58,11 @@ fn add_service(
             report.probes.get_or_insert_default().entry(task).or_default().insert(port, ProbeResult::Answered);
             if best.is_good() && !outcome.is_good() {
                 report.withheld_tasks.insert(task, Withheld { outcome: Some(outcome), has_lasted });
+            }
+        }
+        for backend in service.unready.get(&port).into_iter().flatten() {
+            if let Some((outcome, has_lasted)) = visit(backend.task) {
+                report.withheld_tasks.insert(backend.task, Withheld { outcome: Some(outcome), has_lasted });
             }
         }
         if let Some(round) = service.visit_round {
@@ -149,5 +155,22 @@ fn an_old_task_that_works_is_not_stopped_for_one_that_answers_with_errors() {
         if end == UpdateState::Paused {
             assert!(failure(world.summary("a").update).contains("answers 500"));
         }
+    }
+}
+
+#[test]
+fn an_unhealthy_task_with_data_may_be_migrating_until_its_route_answers_as_a_program_that_has_started() {
+    for (status, is_migrating) in [(200, false), (404, false), (500, false), (502, true), (503, true)] {
+        let mut world = swarm_with_entry_nodes();
+        let spec = site().label("skep.unhealthy", "keep").label("skep.volumes", "pin").volume("data");
+        world.create(&spec.runs(Program::NeverHealthy { after_ms: 10_000 }));
+        let migrating = |world: &World| {
+            !readiness::of(world.wall_ms(), &world.state(), &world.summary("a").service).migrating.is_empty()
+        };
+        run(&mut world, 8000, |_| status);
+        assert!(migrating(&world), "its start period is not over");
+        run(&mut world, 8000, |_| status);
+        assert_eq!(migrating(&world), is_migrating, "{status}");
+        assert!(world.node(1).entry.as_ref().unwrap().services[0].backends[&80].is_empty(), "it gets no visitors");
     }
 }
