@@ -146,6 +146,7 @@ fn explanations(action: Action) -> Vec<Explanation> {
             let (Change::Code(quirk) | Change::DatabaseImageAndCode(quirk)) = change else { return Vec::new() };
             let broken = match quirk {
                 Quirk::None | Quirk::MigratesSlowly => return Vec::new(),
+                Quirk::BreaksFormerWeb => tasks_of("api"),
                 Quirk::MigrationFails => Explanation { kinds: &["job-failed"], service: "migrate" },
                 Quirk::Crashes(service) | Quirk::ListensElsewhere(service) | Quirk::AnswersErrors(service) => {
                     tasks_of(service)
@@ -157,7 +158,8 @@ fn explanations(action: Action) -> Vec<Explanation> {
         Action::KillDeploy(Quirk::None, _) => vec![any(&["update-failed"])],
         Action::KillDeploy(quirk, _) => explanations(Action::Deploy(Change::Code(quirk))),
         Action::FailInvoices => vec![Explanation { kinds: &["job-failed"], service: "invoices" }],
-        Action::BreakAfterRollback => vec![any(&["update-failed"]), tasks_of("api")],
+        Action::RollBackDuringDeploy => vec![any(&["update-failed"]), tasks_of("web")],
+        Action::BreakAfterRollback | Action::BreakFormerCode => vec![any(&["update-failed"]), tasks_of("api")],
         Action::Preview(Quirk::Crashes(_)) => {
             // The visitor does not watch the site of a preview.
             let of_preview = Explanation { kinds: &["site-down", "replicas-missing", "crash-loop"], service: "web" };

@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::judges::{Finding, GRACE, Verdict, judge_exit, judge_hint, require, within};
 use super::model::now_s;
 use super::play::Life;
-use super::project::{MOVED_VOLUME, Version};
-use super::steps::{Actor, Role};
+use super::project::{MOVED_VOLUME, Quirk, Version};
+use super::steps::{Actor, Change, Role};
 use crate::command::Ended;
 
 impl Life<'_> {
@@ -50,6 +50,7 @@ impl Life<'_> {
             self.roll_back_by_hint(actor, &ended)?;
         } else {
             require(is_undone, "a failed deploy is undone", ended.stderr)?;
+            self.roll_back_spared(actor, version)?;
         }
         self.model.note_undone_deploy();
         self.judge_site("after a failed deploy the former version answers", GRACE)
@@ -74,10 +75,79 @@ impl Life<'_> {
             return self.deploy(actor, version, "up");
         }
         const RULE: &str = "a broken deploy is undone although its command has died";
-        self.model.note_undone_deploy();
-        self.judge_site(RULE, UNATTENDED)?;
+        self.await_answers("web", self.model.live, RULE, UNATTENDED)?;
         self.await_alert("update-failed", "shop")?;
+        self.roll_back_spared(actor, version)?;
+        self.model.note_undone_deploy();
         self.judge_site(RULE, GRACE)
+    }
+
+    /// After a migration, the undo of the `failed` version spares the site that works with it. Its owner rolls that back.
+    fn roll_back_spared(&mut self, actor: Actor, failed: Version) -> Verdict {
+        let broken = failed.quirk.broken_service().unwrap();
+        let [(web_url, new_answer), (api_url, _), ..] = failed.answers();
+        let mut is_spared = false;
+        for (service, url) in [("web", web_url), ("api", api_url)] {
+            if service == broken {
+                self.await_answers(service, self.model.live, "what a deploy has broken is undone", GRACE)?;
+            } else {
+                is_spared |= self.entries[0].post(url).is_ok_and(|answer| answer == new_answer);
+            }
+        }
+        if is_spared {
+            let ended = self.confirm(actor, &format!("stack rollback {TIMEOUT} shop"))?;
+            judge_exit(&ended, &[0], "what an undo has spared can be rolled back by hand")?;
+            self.model.note_extra_revision();
+        }
+        Ok(())
+    }
+
+    pub fn break_former_code(&mut self, actor: Actor, number: usize) -> Verdict {
+        const RULE: &str = "an undo takes no working site down";
+        let breaking = Change::Code(Quirk::BreaksFormerWeb).apply(self.model.live, number);
+        let ended = self.up(actor, breaking, "up");
+        judge_exit(&ended, &[SERVICE_FAILED], "a broken version fails its deploy before the time is up")?;
+        self.await_answers("web", breaking, RULE, GRACE)?;
+        self.await_answers("api", self.model.live, "what a deploy has broken is undone", GRACE)?;
+        let page = self.entries[0].post("web.internal/");
+        require(page.is_ok(), RULE, format!("{page:?}"))?;
+
+        // The migration of the fix lets the former code work again.
+        let fix = Version { quirk: Quirk::None, ..breaking };
+        judge_exit(&self.up(actor, fix, "up"), &[0], "a good deploy succeeds")?;
+        let result: Value = serde_json::from_str(&ended.stdout).unwrap_or_default();
+        let ended = self.confirm(actor, &format!("stack rollback --to {} {TIMEOUT} shop", result["rollback_to"]))?;
+        judge_exit(&ended, &[0], "a rollback to a good version succeeds")?;
+        self.model.note_extra_revision();
+        self.model.note_extra_revision();
+        self.model.note_undone_deploy();
+        self.judge_site("a rollback brings back the version that it names", GRACE)
+    }
+
+    pub fn roll_back_during_deploy(&mut self, actor: Actor, number: usize) -> Verdict {
+        let version = Change::Code(Quirk::AnswersErrors("web")).apply(self.model.live, number);
+        self.check_out(actor, version);
+        let [(url, _), ..] = version.answers();
+        let ended = self.world.skep_until(actor, &format!("up {TIMEOUT}"), "0", || {
+            within(UNATTENDED, "a broken version gets visitors", || match self.entries[0].post(url) {
+                Err(error) if error.to_string().contains("500") => Ok(()),
+                other => Err(format!("{url} gives {other:?}")),
+            })?;
+            self.confirm(actor, &format!("stack rollback {TIMEOUT} shop"))
+        })?;
+        judge_exit(&ended, &[0], "a rollback wins over a running deploy")?;
+        self.model.note_undone_deploy();
+        self.judge_site("a rollback during a deploy returns to the version before it", GRACE)
+    }
+
+    /// Waits until the site of one service answers with `version`.
+    fn await_answers(&self, service: &str, version: Version, rule: &'static str, patience: Duration) -> Verdict {
+        let [web, api, ..] = version.answers();
+        let (url, expected) = if service == "web" { web } else { api };
+        within(patience, rule, || match self.entries[0].post(url) {
+            Ok(answer) if answer == expected => Ok(()),
+            other => Err(format!("{url} gives {other:?}, and not {expected:?}")),
+        })
     }
 
     /// Git ignores `.env`, so a fresh checkout has none.

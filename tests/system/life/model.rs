@@ -68,6 +68,10 @@ impl Model {
         self.revision += 2;
     }
 
+    pub const fn note_extra_revision(&mut self) {
+        self.revision += 1;
+    }
+
     pub fn note_rollback(&mut self) {
         (self.live, _) = self.earlier.pop().unwrap();
         self.revision += 1;

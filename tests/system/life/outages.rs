@@ -35,7 +35,8 @@ impl Life<'_> {
     }
 
     pub fn break_after_rollback(&mut self, actor: Actor, number: usize) -> Verdict {
-        self.deploy(actor, Change::Code(Quirk::Crashes("api")).apply(self.model.live, number), "up")?;
+        // Without the migration the undo is whole, and so no person ends its alert.
+        self.deploy(actor, Change::Code(Quirk::Crashes("api")).apply(self.model.live, number), "up --only api")?;
         self.await_alert("update-failed", "shop")?;
         self.break_server("api", Fault::Exits)
     }

@@ -105,7 +105,9 @@ impl Life<'_> {
             Action::KillDeploy(quirk, signal) => {
                 self.kill_deploy(actor, Change::Code(quirk).apply(live, number), signal)
             }
+            Action::BreakFormerCode => self.break_former_code(actor, number),
             Action::RollBack => self.roll_back(actor),
+            Action::RollBackDuringDeploy => self.roll_back_during_deploy(actor, number),
             Action::RemoveAndDeploy => self.remove_and_deploy(actor),
             Action::Restart => self.restart(actor),
             Action::RestartWithDocker => self.restart_with_docker(),

@@ -22,6 +22,8 @@ pub enum Quirk {
     /// `web` converts its uploads for longer than its health check allows, and then works.
     MigratesSlowly,
     MigrationFails,
+    /// The former `web` fails on the migrated database, and the new `api` crashes.
+    BreaksFormerWeb,
     Crashes(&'static str),
     /// The service passes its health check, but its route cannot reach it.
     ListensElsewhere(&'static str),
@@ -34,6 +36,7 @@ impl Quirk {
         match self {
             Self::None | Self::MigratesSlowly => None,
             Self::MigrationFails => Some("migrate"),
+            Self::BreaksFormerWeb => Some("api"),
             Self::Crashes(service) | Self::ListensElsewhere(service) | Self::AnswersErrors(service) => Some(service),
         }
     }
@@ -53,6 +56,7 @@ impl Version {
             Quirk::None => "none".to_owned(),
             Quirk::MigratesSlowly => "web-migrates-slowly".to_owned(),
             Quirk::MigrationFails => "migration-fails".to_owned(),
+            Quirk::BreaksFormerWeb => "breaks-former-web".to_owned(),
             Quirk::Crashes(service) => format!("{service}-crashes"),
             Quirk::ListensElsewhere(service) => format!("{service}-listens-elsewhere"),
             Quirk::AnswersErrors(service) => format!("{service}-answers-errors"),

@@ -50,7 +50,8 @@ impl Life<'_> {
             Action::KillContainer(service) | Action::Break(service, _) | Action::LoseMajority(service) => {
                 broken(&[service])
             }
-            Action::HideUploads => broken(&["web"]),
+            // The former `web` fails from the migration until it is replaced.
+            Action::HideUploads | Action::BreakFormerCode | Action::RollBackDuringDeploy => broken(&["web"]),
             Action::BreakAfterRollback => broken(&["api"]),
             Action::TakePort(_) => broken(&["web", "api"]),
             Action::CutLink => broken(&self.services_beside("db")?),

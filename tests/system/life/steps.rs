@@ -42,7 +42,11 @@ pub enum Action {
     DeployWithoutEnvFile,
     /// Deploys code with this quirk, and sends the command this signal halfway.
     KillDeploy(Quirk, &'static str),
+    /// Deploys a migration that the former `web` does not survive, with an `api` that crashes. Then mends both.
+    BreakFormerCode,
     RollBack,
+    /// Rolls back while a deploy that has broken `web` is still being judged.
+    RollBackDuringDeploy,
     RemoveAndDeploy,
     Restart,
     RestartWithDocker,
@@ -188,7 +192,8 @@ pub const DEFAULT_COUNT: usize = 40;
 
 const ACTIONS: &[(u64, Action)] = &[
     (3, Action::Deploy(Change::Nothing)),
-    (5, Action::Deploy(Change::Code(Quirk::None))),
+    (4, Action::Deploy(Change::Code(Quirk::None))),
+    (1, Action::BreakFormerCode),
     (2, Action::Deploy(Change::Code(Quirk::MigratesSlowly))),
     (1, Action::Deploy(Change::Code(Quirk::MigrationFails))),
     (1, Action::Deploy(Change::Code(Quirk::Crashes("web")))),
@@ -210,7 +215,8 @@ const ACTIONS: &[(u64, Action)] = &[
     (1, Action::KillDeploy(Quirk::None, "KILL")),
     (2, Action::KillDeploy(Quirk::Crashes("web"), "KILL")),
     (1, Action::KillDeploy(Quirk::AnswersErrors("web"), "TERM")),
-    (6, Action::RollBack),
+    (5, Action::RollBack),
+    (1, Action::RollBackDuringDeploy),
     (2, Action::RemoveAndDeploy),
     (2, Action::Restart),
     (2, Action::RestartWithDocker),

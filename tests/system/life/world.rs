@@ -176,12 +176,16 @@ impl World {
         self.run(&self.laptop, &skep_command(actor, line))
     }
 
-    /// As [`Self::skep`], but the command gets `signal` as soon as `wait` has returned.
+    /// As [`Self::skep`], but the command gets `signal` as soon as `wait` has returned. The signal 0 lets it end by itself.
     pub fn skep_until<T>(&self, actor: Actor, line: &str, signal: &str, wait: impl FnOnce() -> T) -> T {
         let start = format!("{} >~/killed.log 2>&1 </dev/null & echo $!", skep_command(actor, line));
         let pid = self.run(&self.laptop, &start).ok();
         let result = wait();
-        self.run(&self.laptop, &format!("kill -s {signal} {pid}; tail --pid {pid} -n +1 -f killed.log")).ok();
+        self.run(
+            &self.laptop,
+            &format!("kill -s {signal} {pid} || [ {signal} = 0 ]; tail --pid {pid} -n +1 -f killed.log"),
+        )
+        .ok();
         result
     }
 
