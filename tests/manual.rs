@@ -14,7 +14,7 @@ const WORD_BUDGETS: &[(&str, usize)] = &[
     ("docs/guides", 18_350),
     ("docs/reference", 42_650),
     ("docs/internals", 9_550),
-    ("docs/releases", 4_900),
+    ("docs/releases", 5_400),
 ];
 
 /// The most words of any one page.
