@@ -138,7 +138,7 @@ impl<'a> PlanRun<'a> {
         Err(RunError { error: Box::new(error), blame: Blame::Unmended })
     }
 
-    /// Adds the services that an undo must spare to `blame`. After a job that depends on the sites, so the `unfinished`
+    /// Adds the services that an undo must spare to `blame`. If that depends on the sites, the `unfinished`
     /// services and their sites are first waited for.
     fn find_spared(
         &mut self,
@@ -155,7 +155,7 @@ impl<'a> PlanRun<'a> {
         }
         let Ok(mut facts) = sites.read(context) else { return };
         if let Some(targets) = unfinished
-            && undo::has_run_job(&facts.stack, &taken.written)
+            && undo::may_spare(&taken.comparison.borrow(), &facts.stack, &taken.written)
         {
             taken.comparison.borrow_mut().go_on();
             // The deploy has failed already, and the comparison notes what else does.

@@ -226,8 +226,8 @@ impl Run {
         }
         let sites = facts::of_sites(look);
         let culprit = self.failed_at.get_or_insert(service).clone();
-        let has_run_job = verdict::undo::has_run_job(&sites.stack, &look.written());
-        if has_run_job && matches!(self.stage, Stage::Services(_)) && !self.comparison.is_lenient() {
+        let may_spare = verdict::undo::may_spare(&self.comparison, &sites.stack, &look.written());
+        if may_spare && matches!(self.stage, Stage::Services(_)) && !self.comparison.is_lenient() {
             self.comparison.go_on();
             self.stage = Stage::Services(Services::new(Rules::UP));
         } else {

@@ -5,7 +5,7 @@
 
 use super::restart;
 use super::view::{Entry, View};
-use crate::{records, scheduler, volumes};
+use crate::{records, scheduler, settings, volumes};
 use skep_base::types::labels::{DEPENDS_ON, KEEPS_UNHEALTHY, SCHEDULE};
 use skep_base::types::object::{Runtime, Service, Task, TaskState};
 use skep_base::types::workload::https::entry::ProbeResult;
@@ -98,6 +98,10 @@ fn was_starting(view: &View<'_>, other: &Service, began: Timestamp, at_ms: u64) 
         TaskState::Complete => at_ms < view.clock.entered_ms(task),
         // A replica that fits nowhere is not about to start, unless it only waits for its volume.
         _ if scheduler::is_due(task) && !task.status.error.is_empty() => has_writable_claim(view, task),
+        // A task that has used up its start period is broken, unless it is still at work on its data.
+        _ if task.is_left_unhealthy() && settings::start_period_ms(&task.spec).is_some() => {
+            may_be_migrating(&View::new(view.now_ms, view.state, other), task)
+        }
         state => task.is_wanted() && !state.is_terminal(),
     })
 }
