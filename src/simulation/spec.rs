@@ -1,6 +1,7 @@
 //! Specs for tests.
 
 use skep_base::types::object::*;
+use skep_base::types::workload::volumes::STACK_LABEL;
 
 /// What a pretended process does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -103,6 +104,15 @@ impl Spec {
         let target = format!("/{name}");
         let mount = Mount { kind, source, target, read_only: false, consistency: MountConsistency::Default };
         self.container(|container| container.mounts.push(mount))
+    }
+
+    /// Adds a pinned volume that the stack `shop` declares. Without its label the volume would be an external one.
+    pub fn volume_of_shop(self, name: &str) -> Self {
+        self.label("skep.volumes", "pin").volume(name).container(|container| {
+            if let Some(Mount { kind: MountKind::Volume(options), .. }) = container.mounts.last_mut() {
+                options.labels.insert(STACK_LABEL.to_owned(), "shop".to_owned());
+            }
+        })
     }
 
     pub fn secret(self, name: &str) -> Self {

@@ -162,7 +162,11 @@ fn an_old_task_that_works_is_not_stopped_for_one_that_answers_with_errors() {
 fn an_unhealthy_task_with_data_may_be_migrating_until_its_route_answers_as_a_program_that_has_started() {
     for (status, is_migrating) in [(200, false), (404, false), (500, false), (502, true), (503, true)] {
         let mut world = swarm_with_entry_nodes();
-        let spec = site().label("skep.unhealthy", "keep").label("skep.volumes", "pin").volume("data");
+        let spec = site().label("skep.unhealthy", "keep").volume_of_shop("data").updates(
+            UpdateOrder::StopFirst,
+            1,
+            FailureAction::Pause,
+        );
         world.create(&spec.runs(Program::NeverHealthy { after_ms: 10_000 }));
         let migrating = |world: &World| {
             !readiness::of(world.wall_ms(), &world.state(), &world.summary("a").service).migrating.is_empty()

@@ -54,7 +54,7 @@ impl<'a> Command<'a> {
             return self.finish();
         }
         let written = self.comparison.changed.clone();
-        if !has_converged && undo::has_run_job(&specs, &written) {
+        if !has_converged && undo::may_spare(&self.comparison, &specs, &written) {
             self.comparison.go_on();
             self.await_services();
             self.await_sites();

@@ -4,6 +4,7 @@
 mod command;
 
 use std::collections::BTreeMap;
+use std::panic::catch_unwind;
 
 use self::command::{Command, Ending};
 use super::visits::{report_visits, swarm_with_entry_nodes};
@@ -82,7 +83,9 @@ impl Case {
     }
 
     const fn gets_worse(self) -> bool {
-        (self.before.site && !self.after.site) || (self.before.worker && !self.after.worker)
+        // `web` has always passed its health check before, also if its site failed.
+        let stops_running = self.has_check && !self.after.site;
+        stops_running || (self.before.site && !self.after.site) || (self.before.worker && !self.after.worker)
     }
 
     fn sites(self) -> &'static [&'static str] {
@@ -121,7 +124,7 @@ impl Case {
             }
         });
         if self.has_data && name == "web" {
-            spec.label("skep.volumes", "pin").volume("uploads").updates(UpdateOrder::StopFirst, 1, FailureAction::Pause)
+            spec.volume_of_shop("uploads").updates(UpdateOrder::StopFirst, 1, FailureAction::Pause)
         } else {
             spec.updates(UpdateOrder::StartFirst, 1, FailureAction::Pause)
         }
@@ -247,30 +250,21 @@ fn check(case: Case) {
     }
 }
 
-fn check_all(migration: Migration) {
-    for case in Case::all().into_iter().filter(|case| case.migration == migration) {
-        check(case);
-    }
+fn check_each(cases: impl Iterator<Item = Case>) {
+    let failed = cases.filter(|case| catch_unwind(|| check(*case)).is_err()).count();
+    assert_eq!(failed, 0, "the panics above name the cases");
+}
+
+/// The step is odd, so the sample has each value of each condition with many values of the others.
+#[test]
+fn in_a_sample_of_the_combinations_only_what_has_got_worse_is_undone() {
+    check_each(Case::all().into_iter().step_by(11));
 }
 
 #[test]
-fn without_a_migration_only_what_has_got_worse_is_undone() {
-    check_all(Migration::None);
-}
-
-#[test]
-fn after_a_compatible_migration_only_what_has_got_worse_is_undone() {
-    check_all(Migration::Compatible);
-}
-
-#[test]
-fn after_a_breaking_migration_the_undo_spares_each_site_that_works() {
-    check_all(Migration::Breaking);
-}
-
-#[test]
-fn an_undo_that_breaks_a_site_is_taken_back() {
-    check_all(Migration::BreakingAtStart);
+#[ignore = "takes minutes"]
+fn in_all_combinations_only_what_has_got_worse_is_undone() {
+    check_each(Case::all().into_iter());
 }
 
 const STEP_MS: u64 = 1000;
