@@ -190,6 +190,9 @@ fn trusted_proxy_lines(config: &EntryConfig) -> Vec<String> {
         lines.push(format!("acl is_relayed var(txn.client) -m ip {network}"));
     }
 
+    // Some proxies add the client's port. `req.hdr_ip` ignores it only after IPv4.
+    lines.push(r"http-request replace-value x-forwarded-for '^\[([0-9A-Fa-f:.]+)\](:[0-9]+)?$' '\1'".to_owned());
+
     // Walk the header from its last entry backwards, for as long as the guess is a trusted proxy.
     for hop in 1..=MAX_PROXIES {
         // An entry that is no address ends the search, because the client could have forged the entries before it.

@@ -312,6 +312,13 @@ fn target_lines(target: &Target, path: &str) -> Option<Vec<String>> {
         }
         Target::Port { scheme, strips_path, .. } => {
             if *strips_path && !path.is_empty() {
+                // Relative links on a page at `/tool` would lead out of the route, so a browser is sent to `/tool/`.
+                let length = path.len();
+                let is_browser = "{ method GET HEAD } { req.fhdr(accept) -m sub text/html }";
+                let location = format!("{}/%[pathq,bytes({length})]", constant(path));
+                lines.push(format!(
+                    "http-request redirect location {location} code 307 if {{ path_len {length} }} {is_browser}"
+                ));
                 // The regular expression cuts as many characters off the request's path as the route's path has.
                 lines.push(format!("http-request replace-path ^.{{{}}}/?(.*) /\\1", path.len()));
                 lines.push(format!("http-request set-header x-forwarded-prefix {}", constant(path)));

@@ -49,6 +49,9 @@ fn a_label_is_all_that_a_site_needs() {
     for (request, expected) in [
         ("http://shop.lan/x?y", "308 https://shop.lan/x?y"),
         ("https://old.lan/x?y", "301 https://shop.lan/x?y"),
+        ("-H 'Accept: text/html' https://shop.lan/api?y", "307 https://shop.lan/api/?y"),
+        ("-H 'Accept: text/html' https://shop.lan/api/", "200"),
+        ("https://shop.lan/api", "200"),
         ("https://shop.lan/admin", "401"),
         ("--path-as-is https://shop.lan//admin", "400"),
         ("--path-as-is https://shop.lan/x/../%61dmin", "400"),

@@ -490,6 +490,10 @@ fn haproxy_keeps_hostile_values_as_values() {
     for (chain, expected) in [("192.0.2.1", "200"), ("192.0.2.1, unknown", "403"), ("192.0.2.1, ?, 127.0.0.1", "403")] {
         assert_eq!(&get("a.test", "/far", &format!("x-forwarded-for: {chain}\r\n"))[9..12], expected, "{chain}");
     }
+    for entry in ["[2001:db8::7]:4711", "[2001:db8::7]"] {
+        let passed = get("a.test", "/", &format!("x-forwarded-for: 192.0.2.9, {entry}\r\n"));
+        assert!(passed.contains("x-real-ip: 2001:db8::7\r"), "{passed}");
+    }
     let disguised = "connection: upgrade\r\nupgrade: h2c\r\nx-real_ip: forged\r\nx_forwarded_for: forged\r\n";
     let passed = get("a.test", "/", disguised);
     assert!(passed.contains("GET / ") && !passed.contains("h2c") && !passed.contains("forged"), "{passed}");
