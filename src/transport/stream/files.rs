@@ -96,7 +96,7 @@ impl Transfer<'_> {
         let Some(file) = file else { return Ok(()) };
         if entry.kind == Kind::File {
             self.stream.send_all(&file, |count| self.copied.bytes += count as u64)?.map_err(cannot("read", path))?;
-        } else {
+        } else if depth == 0 || !is_of_kernel(path) {
             for child in Dir::read_from(&file).map_err(cannot("list", path))? {
                 let child = child.map_err(cannot("list", path))?;
                 if let Some(name) = plain_name(child.file_name().to_bytes()) {
@@ -233,6 +233,11 @@ fn examine(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<(Entry, Option<Fi
     let kind = if metadata.is_dir() { Kind::Directory } else { Kind::File };
     let modified = metadata.mtime().try_into().unwrap_or(0);
     Ok((Entry { kind, mode: metadata.mode(), modified, ..entry }, Some(file)))
+}
+
+/// Returns whether a directory shows the state of the kernel. Many of its files cannot be read, and none is worth a copy.
+fn is_of_kernel(directory: &Path) -> bool {
+    directory == Path::new("/proc") || directory == Path::new("/sys")
 }
 
 /// Returns the path of the copy. Links in `destination` are followed, because the user has chosen that path.

@@ -30,6 +30,16 @@ fn copies_stay_in_the_container(client: &Host, home: &Host) {
     assert_eq!(client.skep(&format!("exec -T -p staging {task} stat -c %u /etc/copied")).ok(), "1234");
     client.skep(&format!("cp -p staging site/deep/bytes {task}:/etc/hosts")).refused(3, &["mounted file"]);
     client.skep(&format!("cp -p staging {task}:/missing .")).refused(3, &["/missing"]);
+    client
+        .sh(&format!("skep cp -p staging {task}:/ whole && test -d whole/site && rmdir whole/proc && rm -r whole"))
+        .ok();
+    client.skep(&format!("exec -T -u 0 -p staging {task} truncate -s 10G /huge")).ok();
+    client.sh("mkdir -p half").ok();
+    client.spawn("copy", &format!("skep cp -p staging {task}:/huge half"));
+    client.until("ls -A half | grep skep-cp");
+    client.kill("copy", "TERM");
+    client.until("rmdir half");
+    client.skep(&format!("exec -T -u 0 -p staging {task} rm /huge")).ok();
 }
 
 fn a_tool_runs_attached_and_detached(client: &Host, home: &Host) {

@@ -1,11 +1,19 @@
 //! `skep cp`.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering::SeqCst};
 
 use clap::Args;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::emulate_default_handler;
 
 use super::target::Target;
 use crate::workload::project_args::ProjectArgs;
+use skep_base::sys::signal::is_ignored;
+use skep_base::sys::thread;
+use skep_base::types::Status;
 use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::stream::{COPY_LEVEL, CopyAction, Message, TaskAction};
@@ -16,7 +24,7 @@ use skep_deploy::command::exit::{DONE, Ended, Failure, refusal};
 use skep_deploy::command::output::{Output, tell, warn};
 use skep_transport::client::of_manager;
 use skep_transport::stream::files::{self, Copied};
-use skep_transport::stream::unexpected;
+use skep_transport::stream::{Stream, unexpected};
 
 #[derive(Clone, Debug, Args)]
 pub struct CopyArgs {
@@ -96,10 +104,33 @@ fn copy(
         return Err(unexpected().into());
     }
     let copied = match action {
-        CopyAction::Read { path } => files::receive(&stream, path, Path::new(destination), None),
+        CopyAction::Read { path } => receive(&stream, path, Path::new(destination)),
         CopyAction::Write { source, .. } => files::send(&stream, Path::new(source)),
     };
     Ok((target, copied.map_err(of_manager)?))
+}
+
+/// Receives a copy. A signal ends the process only after the unfinished file has been deleted.
+fn receive(stream: &Stream, source: &str, destination: &Path) -> Result<Copied, Status> {
+    let caught = Arc::new(AtomicI32::new(0));
+    // Without the handlers or their thread, the copy still works.
+    if let Ok(mut signals) = Signals::new([SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| !is_ignored(*signal))) {
+        let caught = caught.clone();
+        let stream = stream.clone();
+        let _ = thread::spawn("signals", move || {
+            for signal in signals.forever() {
+                caught.store(signal, SeqCst);
+                stream.close();
+            }
+        });
+    }
+    let copied = files::receive(stream, source, destination, None);
+    let signal = caught.load(SeqCst);
+    if signal != 0 {
+        // If this fails, the error of the closed stream ends the command.
+        let _ = emulate_default_handler(signal);
+    }
+    copied
 }
 
 /// As in `docker cp`, a colon after a slash belongs to a local path.
