@@ -45,6 +45,7 @@
 //! | `command` | what all commands share: flags, the connection, input, output, exit codes |
 //! | `queries` | reads the services, the tasks and the history of a stack |
 //! | `variables` | reads and changes the variables that the swarm keeps for a stack |
+//! | `preview_variables` | adds the variables that a preview gets from its pattern |
 //! | `wait` | waits until services have converged; the commands about services and volumes use it too |
 //! | `observer` | the trait through which a command shows a deploy |
 //! | `lease` | takes, renews and gives back the lease of a stack |
@@ -67,7 +68,7 @@
 //! | `rollout` | **one deploy**, from the lease to the outcome |
 //! | `prepare` | the steps of `skep up` before the lease |
 //! | `tools` | creates a service of an inactive profile, for `service run` |
-//! | `pauses` | ends or names the pauses that a removed stack leaves |
+//! | `pauses` | ends the pauses that a removed stack leaves in an older swarm |
 //! | `removal` | removes stacks |
 //! | `start_stop` | stops and starts the services of a stack |
 //! | `data_rollback` | returns a stack to an earlier revision with its data |
@@ -89,6 +90,7 @@ pub mod options;
 pub mod pauses;
 mod planning;
 pub mod prepare;
+pub mod preview_variables;
 pub mod project;
 pub mod queries;
 pub mod removal;

@@ -61,8 +61,8 @@ fn remove_stack(
     let paused = PausedHosts::read(context, stack);
     let removed = remove_objects(context, &lease, stack, observer, refusals);
     let outcome = if removed.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted };
+    paused.resume_unrouted(context);
     lease.finish(context, outcome);
-    paused.warn(context.out.json);
     removed
 }
 

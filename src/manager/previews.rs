@@ -104,7 +104,11 @@ pub fn check_writer(state: &State, user: Option<&User>, write: &WorkloadWrite) -
         return Ok(());
     }
     let why = format!("the stack {stack} is a preview, which the deployers of {pattern} can read and delete");
-    let hint = format!("choose another name, or remove the preview with `skep stack rm --volumes {stack}`");
+    let hint = if matches!(write, WorkloadWrite::Record(_)) {
+        format!("`skep env set --stack '{pattern}' NAME=VALUE` gives a variable to all these previews")
+    } else {
+        format!("choose another name, or remove the preview with `skep stack rm --volumes {stack}`")
+    };
     Err(Status::new(Code::FailedPrecondition, why).with_hint(hint))
 }
 

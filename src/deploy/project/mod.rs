@@ -11,6 +11,7 @@ mod former_names;
 use std::collections::BTreeSet;
 
 use self::files::{FileOptions, Reader};
+use super::preview_variables::read_with_inherited;
 use super::variables::{self, Values};
 use crate::command::args::Common;
 use crate::command::context::CommandContext;
@@ -69,7 +70,7 @@ impl LocatedProject {
 
     /// Reads the whole project, with the variables that the swarm keeps for its stack.
     pub fn load(self, context: &mut CommandContext, warnings: &mut Warnings) -> Result<LoadedProject, Failure> {
-        let values = variables::values_of(variables::read(context, &self.name)?)?;
+        let values = variables::values_of(read_with_inherited(context, &self.name)?)?;
         let mut loaded = self.load_with(values, warnings)?;
         loaded.keep_former_names(context, warnings)?;
         Ok(loaded)
@@ -86,7 +87,7 @@ impl LocatedProject {
         context: &mut CommandContext,
         warnings: &mut Warnings,
     ) -> Result<DeployedNames, Failure> {
-        let stored = variables::read(context, &self.name)?;
+        let stored = read_with_inherited(context, &self.name)?;
         // A viewer cannot load the services without the values, and deletes no volume.
         if stored.are_values_hidden {
             return Ok(DeployedNames { stack: self.name, external_volumes: BTreeSet::new() });

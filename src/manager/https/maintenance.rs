@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::records::{self, Limit, Rules};
 use skep_base::types::access::Permission;
+use skep_base::types::object::Service;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::maintenance::{self, LEVEL, Pause};
 use skep_base::types::workload::https::route::{self, HttpRoute};
+use skep_base::types::workload::revision::{Purpose, StackLease};
+use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, Expect, Kind, Object, ObjectId, Operation, Status};
 use skep_consensus::store::State;
 
@@ -14,6 +17,28 @@ use skep_consensus::store::State;
 pub fn pauses(state: &State, routes: &[HttpRoute]) -> Vec<Pause> {
     let hosts: BTreeSet<&str> = routes.iter().map(|route| route.host.as_str()).collect();
     hosts.into_iter().filter_map(|host| records::get(state, host)).collect()
+}
+
+/// Returns the services that have a route on the host.
+pub fn services_at<'a>(state: &'a State, host: &'a str) -> impl Iterator<Item = &'a Service> {
+    state.services().filter(move |service| route::of(&service.spec.annotations.labels).iter().any(|it| it.host == host))
+}
+
+/// Returns the operations that end the pauses of a service's hosts, if the service goes with its whole stack and is the
+/// last at the host. A deploy that replaces one service with another keeps the pause.
+pub fn end_with_stack(state: &State, service: &Service) -> Vec<Operation> {
+    let labels = &service.spec.annotations.labels;
+    let lease = labels.get(STACK_LABEL).and_then(|stack| records::get::<StackLease>(state, stack));
+    if lease.is_none_or(|lease| lease.purpose != Purpose::Remove) {
+        return Vec::new();
+    }
+    let mut operations = Vec::new();
+    for Pause { host, .. } in pauses(state, &route::of(labels)) {
+        if services_at(state, &host).all(|other| other.id == service.id) {
+            operations.extend(records::remove::<Pause>(state, &host));
+        }
+    }
+    operations
 }
 
 /// Returns the error pages of the routes, by the name of their config. A missing one is left out.
@@ -63,7 +88,8 @@ impl Rules for Pause {
     const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 2000, bytes: 2 << 10, hint: "give fewer --allow, or resume other hosts" };
     const READ: Permission = Permission::Observe;
-    const WRITE: Permission = Permission::Administer;
+    /// `control::scope` limits a deployer to its own hosts.
+    const WRITE: Permission = Permission::Deploy;
 
     fn redacted(self) -> Self {
         let Self { host: _, allowed: _ } = &self;
@@ -73,8 +99,7 @@ impl Rules for Pause {
     /// Refuses a pause that would keep nobody out, or only the visitors of some entry nodes.
     fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(new) = new else { return Ok(()) };
-        let mut routes = state.services().flat_map(|service| route::of(&service.spec.annotations.labels));
-        if !routes.any(|route| route.host == new.host) {
+        if services_at(state, &new.host).next().is_none() {
             return Err(Status::new(Code::NotFound, "no route has this host").with_hint("`skep route ls` lists them"));
         }
         for node in super::entry_nodes(state) {

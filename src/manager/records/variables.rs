@@ -3,11 +3,17 @@
 //! The permissions here admit every user. `control::scope` then hides the values from a viewer, limits a deployer's reads
 //! to its stacks, and limits its writes to its previews. Elsewhere only admins write, because a variable can become the
 //! source of a bind mount in an admin's next deploy.
+//!
+//! An admin may also store variables under a pattern such as `shop-pr-*`. All previews of the pattern get them, so all its
+//! deployers may read them.
 
 use super::rules::{Limit, Rules};
 use skep_base::types::access::Permission;
+use skep_base::types::preview::is_stack_pattern;
+use skep_base::types::record::UPGRADE_HINT;
+use skep_base::types::user::{self, User};
 use skep_base::types::workload::variables::{self, StackVariables};
-use skep_base::types::{Code, Status, user};
+use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
 impl Rules for StackVariables {
@@ -23,9 +29,14 @@ impl Rules for StackVariables {
         self
     }
 
-    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(Self { stack, values, are_values_hidden }) = new else { return Ok(()) };
-        if !user::is_stack(stack) || stack.len() > MAX_STACK_NAME_BYTES {
+        if is_stack_pattern(stack) {
+            // The variables of a pattern whose last deployer has gone can still be removed one by one.
+            if old.is_none() {
+                check_pattern(state, stack)?;
+            }
+        } else if !user::is_stack(stack) || stack.len() > MAX_STACK_NAME_BYTES {
             return Err(Status::new(Code::InvalidArgument, format!("{stack:.80?} is not a valid stack name"))
                 .with_hint("use letters, digits, - and _, and begin with a letter or digit"));
         }
@@ -39,4 +50,19 @@ impl Rules for StackVariables {
     }
 }
 
+/// Checks that the previews of a pattern would get its variables.
+fn check_pattern(state: &State, pattern: &str) -> Result<(), Status> {
+    if state.feature_level() < PATTERN_LEVEL {
+        return Err(Status::new(Code::Unimplemented, "variables for previews need skep 0.7.0 on every manager")
+            .with_hint(UPGRADE_HINT));
+    }
+    if !super::list::<User>(state).any(|user| user.stack_patterns.contains(pattern)) {
+        return Err(Status::new(Code::FailedPrecondition, format!("no deployer has the pattern {pattern:.80}"))
+            .with_hint("`skep user ls` shows the patterns"));
+    }
+    Ok(())
+}
+
+/// The feature level from which a manager lets a deployer read the variables of its patterns.
+const PATTERN_LEVEL: u32 = 8;
 const MAX_STACK_NAME_BYTES: usize = 255;

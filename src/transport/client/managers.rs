@@ -108,10 +108,16 @@ impl Client {
     /// admin is also shown its own.
     #[doc(hidden)]
     pub fn restricted_user(&mut self, timeout: Duration) -> Result<Option<User>, ClientError> {
+        self.read_restricted_user(false, timeout)
+    }
+
+    /// As [`Self::restricted_user`]. With `stale` it needs no leader.
+    #[doc(hidden)]
+    pub fn read_restricted_user(&mut self, stale: bool, timeout: Duration) -> Result<Option<User>, ClientError> {
         if !matches!(&self.target, Target::Any(managers) if matches!(managers.targets.first(), Some(Target::Tls(_)))) {
             return Ok(None);
         }
-        let mut users = self.records::<User>("", false, timeout)?;
+        let mut users = self.records::<User>("", stale, timeout)?;
         Ok(users.pop().map(|it| it.value).filter(|user| users.is_empty() && user.role != UserRole::Admin))
     }
 

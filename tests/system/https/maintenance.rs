@@ -66,10 +66,12 @@ fn a_paused_site_shows_its_page_is_only_a_notice_and_fails_no_deploy() {
     m.skep("stop web").ok();
     m.until_eq("Back soon", || curl.get("https://shop.lan"));
 
-    // A pause ends with its project only if the data goes too.
-    m.skep("route pause shop.lan").ok();
-    assert!(m.skep("stack rm --detach=false shop 2>&1").ok().contains("shop.lan stays paused"));
-    assert!(up("Back soon").contains("https://shop.lan is paused"));
-    m.skep("down --volumes --yes").ok();
-    assert!(up("Back soon").contains("https://shop.lan is served"));
+    // A deployer may pause its own site, and a pause ends with its project.
+    let key = m.skep("user add ci --role deployer --stack shop").ok();
+    for removal in ["stack rm --detach=false shop", "down --volumes --yes"] {
+        m.sh(&format!("unset SKEP_DATA_DIR; SKEP_CONTEXT={} skep route pause shop.lan", key.trim())).ok();
+        assert!(up("Back soon").contains("https://shop.lan is paused"));
+        m.skep(removal).ok();
+        assert!(up("Back soon").contains("https://shop.lan is served"));
+    }
 }

@@ -45,6 +45,34 @@ fn a_pattern_covers_only_the_stacks_that_it_has_created() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_preview_gets_the_variables_of_its_pattern_unless_it_has_its_own() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    let client = &lan.outside;
+    m.start_node(FLAGS);
+    let ci = m.skep("user add ci --role deployer --stack 'shop-pr-*' --stack blog").ok();
+    let web = "{image: nginx, environment: [PAIR=$A+$B], deploy: {replicas: 0}}";
+    client.write("compose.yaml", format!("services: {{web: {web}}}"));
+    let assert_deployed_with = |stack: &str, pair: &str| {
+        run(client, &ci, &format!("up --resolve-image never {stack}")).ok();
+        let spec = m.skep(&format!("service inspect --json {stack}_web")).ok();
+        assert!(spec.contains(&format!("PAIR={pair}\"")), "{spec}");
+    };
+
+    m.skep("env set --stack 'shpo-pr-*' A=all").refused_with_hint(3, &["no deployer has the pattern"]);
+    m.skep("env set --stack 'shop-pr-*' A=all B=all").ok();
+    run(client, &ci, "env set --stack 'shop-pr-*' A=own").refused(3, &["is for admins"]);
+    assert_deployed_with("shop-pr-1", "all+all");
+    run(client, &ci, "env set --stack shop-pr-1 B=own").ok();
+    assert_deployed_with("shop-pr-1", "all+own");
+    assert_deployed_with("blog", "+");
+
+    run(client, &ci, "stack rm --volumes --yes shop-pr-1").ok();
+    assert_deployed_with("shop-pr-1", "all+all");
+}
+
+#[test]
 #[ignore = "takes two minutes"]
 fn ci_deploys_updates_and_removes_a_preview_and_cannot_touch_production() {
     let Some(lan) = Lan::start_with(&["docker", "dockerd", "haproxy", "restic"]) else { return };

@@ -25,6 +25,7 @@ use skep_deploy::command::protections::is_protected;
 use skep_deploy::command::question::ask;
 use skep_deploy::command::text::TextFile;
 use skep_deploy::observer::with_warnings;
+use skep_deploy::preview_variables::read_with_inherited;
 use skep_deploy::project::files::process_environment;
 use skep_deploy::queries::{deployed_inputs, is_preview, services_of};
 use skep_deploy::stack::{Action, MAX_FILE_BYTES, Source, Warnings, name_list, read_dotenv};
@@ -106,7 +107,7 @@ fn import(common: &Common, out: Output, project: &ProjectArgs, path: &Path, over
     let (context, stack) = &mut open_stack(common, out, project)?;
 
     let mut fallback = process_environment();
-    fallback.extend(variables::values_of(variables::read(context, stack)?)?);
+    fallback.extend(variables::values_of(read_with_inherited(context, stack)?)?);
     let values = with_warnings(context.out.json, |warnings| imported(&source, fallback, warnings))?;
     let on_conflict = if overwrites { OnConflict::Replace } else { OnConflict::Refuse };
     change(context, stack, project, &Edit::Set(values, on_conflict))
@@ -331,7 +332,7 @@ fn report(context: &mut CommandContext, stack: &str, actions: &Actions, unused: 
 
 /// Runs `skep env ls`.
 fn list(context: &mut CommandContext, stack: &str, shows_values: bool, format: &FormatArg) -> Ended {
-    let stored = variables::read(context, stack)?;
+    let stored = read_with_inherited(context, stack)?;
     if stored.values.is_empty() && !context.stale {
         // This fails for the deployer of another stack, who must not take the empty list for the truth.
         is_preview(context, stack)?;

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `read` | checks and narrows queries, reads of records, and logs |
 //! | `write` | checks writes, against the same state from which the change is made |
-//! | `stream` | checks and narrows exec, usage, surveys, blobs and access logs |
+//! | `stream` | checks and narrows exec, usage, traffic, plots, surveys, blobs and access logs |
 //! | `previews` | creates a deployer's previews, and checks the removal of their volumes |
 //! | `storage` | decides which stack owns a volume or an image |
 //!
@@ -35,6 +35,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use crate::control::redact::values;
+use crate::users::fields::entering;
 use crate::users::{self, fields};
 use skep_base::types::access::Principal;
 use skep_base::types::object::{Network, ServiceSpec};
@@ -220,14 +221,14 @@ impl Scope {
     }
 
     /// Refuses to run a program in a task that has access to its node, because the program would have that access too.
-    fn check_exec(&self, spec: &ServiceSpec) -> Result<(), Status> {
+    fn check_exec(&self, spec: &ServiceSpec, rights: entering::Rights) -> Result<(), Status> {
         let name = &spec.annotations.name;
         if mounted::is_mounted(&spec.annotations.labels) {
             return Err(
                 self.for_admins(format_args!("service {name} has the key of a certificate, so entering its tasks"))
             );
         }
-        let ways = fields::reaches_node(spec);
+        let ways = entering::obstacles(spec, rights);
         if ways.is_empty() {
             return Ok(());
         }

@@ -21,6 +21,7 @@ use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::PrivateRoot;
+use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
@@ -106,8 +107,10 @@ impl Scope {
             | WorkloadRead::TaskOfContainer(_)
             | WorkloadRead::HttpsStatus
             | WorkloadRead::HttpRoutes { .. } => {}
-            WorkloadRead::Overview if self.is_viewer() => {}
-            WorkloadRead::Overview => return Err(self.outside("the overview of", "all stacks")),
+            WorkloadRead::Overview => {
+                let overview = workload::overview(state, now_ms, &|labels| self.reads(labels));
+                return Ok(WorkloadAnswer::Overview(Box::new(overview)));
+            }
             WorkloadRead::PlanTransfer(_) => return Err(self.for_admins("changing a volume")),
             WorkloadRead::BackupStatus { .. } => return Err(self.for_admins("reading the state of backups")),
             WorkloadRead::MapEntry { .. } => return Err(self.for_admins("reading a map")),
@@ -233,7 +236,9 @@ impl Scope {
             Alert::KIND if self.is_viewer() => Ok(rewrite(page, |alert: &mut Alert| alert.detail.clear())),
             Alert::KIND => Ok(retain(page, |alert: Alert| is_own(&alert))),
             StackVariables::KIND if self.is_viewer() => Ok(rewrite(page, StackVariables::hide_values)),
-            StackVariables::KIND => Ok(retain(page, |variables: StackVariables| self.has_stack(&variables.stack))),
+            StackVariables::KIND => Ok(retain(page, |StackVariables { stack, .. }| {
+                self.has_stack(&stack) || self.user.stack_patterns.contains(&stack)
+            })),
             kind if self.is_viewer() || SWARM_WIDE_RECORDS.contains(&kind) => Ok(page),
             Delivery::KIND => {
                 Ok(rewrite(page, |delivery: &mut Delivery| delivery.entries.retain(|entry| is_own(&entry.alert))))
@@ -253,6 +258,7 @@ impl Scope {
                 let awaits_dump = |known: BackupState| known.awaited_dump.is_some_and(|dump| has_claim(&dump.name));
                 Ok(rewrite(retain(page, awaits_dump), reduce_to_awaited_dump))
             }
+            EntryReport::KIND => Ok(rewrite(page, reduce_to_progress)),
             ProtectedStack::KIND => Ok(retain(page, |protected: ProtectedStack| self.has_stack(&protected.stack))),
             PushedImage::KIND => Ok(retain(page, |image: PushedImage| self.owns_image(&image.name))),
             Preview::KIND => {
@@ -415,6 +421,11 @@ fn reduce_to_awaited_dump(known: &mut BackupState) {
     let awaited_dump =
         awaited_dump.map(|dump| GoodCopy { name: dump.name, snapshot: dump.snapshot, ..GoodCopy::default() });
     *known = BackupState { part, awaits_load_from, awaited_dump, awaited_source, ..BackupState::default() };
+}
+
+/// Keeps what `skep route pause` waits for. The rest of a report is about the routes of all stacks.
+fn reduce_to_progress(report: &mut EntryReport) {
+    *report = EntryReport { node: report.node, applied: report.applied, ..EntryReport::default() };
 }
 
 /// The kinds of record that belong to the whole swarm, and that every deployer may read.

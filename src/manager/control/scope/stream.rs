@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 
 use super::Scope;
 use crate::images::{logins, names};
+use crate::users::fields::entering::Rights;
 use skep_base::types::event::{self, Reading};
-use skep_base::types::object::{ServiceSpec, Task};
+use skep_base::types::object::{Service, ServiceSpec, Task};
+use skep_base::types::workload::https::entry::Traffic;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::stream::{AccessQuery, EntryAction, Request, TaskAction, TaskUsage, VolumeAction};
 use skep_base::types::workload::survey::{Adoption, Query};
+use skep_base::types::workload::trend::Subject;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, Kind, ObjectId, Status};
 use skep_consensus::store::State;
@@ -20,7 +23,7 @@ impl Scope {
             Request::Task { task, action, .. } => self.check_task_action(state, *task, action),
             Request::Volumes { action, .. } => self.narrow_volume_action(state, action),
             Request::Entry { action: EntryAction::AccessLog(query), .. } => self.narrow_access_log(state, query),
-            Request::Entry { action: EntryAction::Traffic, .. } | Request::Trend { .. } if self.is_viewer() => Ok(()),
+            Request::Trend { subject, .. } => self.check_trend(state, subject),
             Request::Blob { digest, .. } => self.check_blob(state, digest),
             // The manager dials the registry from its own network, and with logins that the user does not have.
             Request::LookUpImages { images, .. } => {
@@ -33,12 +36,11 @@ impl Scope {
                 *json = serde_json::json!(reading).to_string();
                 Ok(())
             }
-            // `narrow_usage` filters the answer about usage.
+            // `narrow_usage` and `narrow_traffic` filter the answers.
+            Request::Usage { .. } | Request::Entry { action: EntryAction::Traffic, .. } => Ok(()),
             // A pushed blob is deleted unless a checked write gives it a name.
-            Request::Usage { .. } | Request::Push { .. } => Ok(()),
-            Request::Entry { action: EntryAction::Traffic, .. }
-            | Request::Trend { .. }
-            | Request::Collect
+            Request::Push { .. } => Ok(()),
+            Request::Collect
             | Request::Doctor { .. }
             | Request::MachineUsage { .. }
             | Request::TestPaths { .. }
@@ -55,18 +57,59 @@ impl Scope {
         usage.retain(|entry| self.sees_task(state, entry.task));
     }
 
+    /// Removes the routes of other stacks from an entry node's answer about its traffic, which is JSON.
+    pub fn narrow_traffic(&self, state: &State, json: &mut String) -> Result<(), Status> {
+        if self.is_viewer() {
+            return Ok(());
+        }
+        let own_addresses = self.own_addresses(state);
+        let mut traffic: Traffic = parse(json)?;
+        traffic.retain(|address, _| own_addresses.contains(address));
+        *json = serde_json::json!(traffic).to_string();
+        Ok(())
+    }
+
+    /// Refuses the figures of another stack's service or site.
+    ///
+    /// Nodes keep the figures of what was removed, and nothing says whose those were. They count as not found, because
+    /// a page that asks just after a removal has done nothing wrong.
+    fn check_trend(&self, state: &State, subject: &Subject) -> Result<(), Status> {
+        if self.is_viewer() {
+            return Ok(());
+        }
+        let (noun, name) = match subject {
+            Subject::Service(name) => ("service", name),
+            Subject::Site(address) => ("route", address),
+        };
+        let has_subject = |service: &&Service| match subject {
+            Subject::Service(_) => service.spec.annotations.name == *name,
+            Subject::Site(_) => addresses_of(service).any(|address| address == *name),
+        };
+        match state.services().find(has_subject) {
+            Some(service) if self.owns(&service.spec.annotations.labels) => Ok(()),
+            Some(_) => Err(self.outside(noun, name)),
+            None => Err(Status::new(Code::NotFound, format!("{noun} {name:.200} not found"))),
+        }
+    }
+
+    fn own_addresses(&self, state: &State) -> BTreeSet<String> {
+        self.own_services(state).flat_map(addresses_of).collect()
+    }
+
     fn check_task_action(&self, state: &State, id: ObjectId, action: &TaskAction) -> Result<(), Status> {
         let task = state.task(id).filter(|task| self.owns(&task.service_annotations.labels));
         let task = task.ok_or_else(|| self.outside(Kind::Task, &id.to_string()))?;
-        match action {
-            TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => Ok(()),
-            // Check the task's own spec, because the task may be older than its service's spec.
-            TaskAction::Exec(_) | TaskAction::Attach(_) | TaskAction::Connect(_) | TaskAction::Copy(_) => {
-                let annotations = task.service_annotations.clone();
-                let task = task.spec.clone();
-                self.check_exec(&ServiceSpec { annotations, task, ..ServiceSpec::default() })
-            }
-        }
+        let rights = match action {
+            TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => return Ok(()),
+            TaskAction::Exec(command) => Rights::of_command(command),
+            TaskAction::Attach(_) | TaskAction::Connect(_) => Rights::OfTask,
+            // A copy overrides the modes of files, as root does.
+            TaskAction::Copy(_) => Rights::OfAnyUser,
+        };
+        // Check the task's own spec, because the task may be older than its service's spec.
+        let annotations = task.service_annotations.clone();
+        let task = task.spec.clone();
+        self.check_exec(&ServiceSpec { annotations, task, ..ServiceSpec::default() }, rights)
     }
 
     fn narrow_volume_action(&self, state: &State, action: &mut VolumeAction) -> Result<(), Status> {
@@ -150,10 +193,7 @@ impl Scope {
 
     /// Narrows a read of the access log to the routes of the user's own services.
     fn narrow_access_log(&self, state: &State, query: &mut AccessQuery) -> Result<(), Status> {
-        let mut own_addresses = BTreeSet::new();
-        for service in self.own_services(state) {
-            own_addresses.extend(route::of(&service.spec.annotations.labels).into_iter().map(|route| route.address()));
-        }
+        let own_addresses = self.own_addresses(state);
         if let Some(other) = query.routes.iter().find(|address| !own_addresses.contains(*address)) {
             return Err(self.outside("route", other));
         }
@@ -166,6 +206,10 @@ impl Scope {
         }
         Ok(())
     }
+}
+
+fn addresses_of(service: &Service) -> impl Iterator<Item = String> {
+    route::of(&service.spec.annotations.labels).into_iter().map(|route| route.address())
 }
 
 fn parse<T: serde::de::DeserializeOwned>(json: &str) -> Result<T, Status> {

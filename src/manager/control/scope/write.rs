@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 
 use super::Scope;
 use crate::control::workload::find_network;
-use crate::previews;
+use crate::https::maintenance;
 use crate::settings::limits;
 use crate::users::fields;
+use crate::users::fields::entering::Rights;
+use crate::{previews, records};
 use skep_base::types::api::Write;
 use skep_base::types::object::{Annotations, Service, ServiceSpec};
 use skep_base::types::record::Record as _;
+use skep_base::types::workload::https::maintenance::Pause;
+use skep_base::types::workload::one_off::Step;
 use skep_base::types::workload::revision::Purpose;
 use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::STACK_LABEL;
@@ -71,8 +75,12 @@ impl Scope {
             WorkloadWrite::RemoveService { service, .. } => self.with_service(state, service, |old| {
                 fields::check_removal(state, user, &old.spec).map_err(Status::from)
             }),
-            WorkloadWrite::OneOff { service, .. } => {
-                self.with_service(state, service, |service| self.check_exec(&service.spec))
+            WorkloadWrite::OneOff { service, step } => {
+                let rights = match step {
+                    Step::Create(overrides) | Step::CreateDetached(overrides) => Rights::of_command(&overrides.command),
+                    Step::Renew(_) | Step::Remove(_) => Rights::OfTask,
+                };
+                self.with_service(state, service, |service| self.check_exec(&service.spec, rights))
             }
             WorkloadWrite::Deploy { stack, step } => self.check_lease(state, stack, step),
             WorkloadWrite::CreateSecret(spec) => {
@@ -101,6 +109,7 @@ impl Scope {
                 }
                 Err(self.for_admins("changing variables outside the user's previews"))
             }
+            WorkloadWrite::Record(record) if record.kind == Pause::KIND => self.check_pause(state, &record.key),
             WorkloadWrite::Record(_)
             | WorkloadWrite::Map(_)
             | WorkloadWrite::ReleaseVolume { .. }
@@ -109,6 +118,18 @@ impl Scope {
             | WorkloadWrite::SetAddressPool { .. }
             | WorkloadWrite::ChangeEncryption { .. } => Err(self.for_admins("this change")),
         }
+    }
+
+    /// Checks that the user may pause or resume a host. A pause covers all routes of the host, so all must be the user's.
+    fn check_pause(&self, state: &State, host: &str) -> Result<(), Status> {
+        let services: Vec<&Service> = maintenance::services_at(state, host).collect();
+        let is_own = if services.is_empty() {
+            // Nothing says whose pause this is. Without one, the write itself reports the unknown host.
+            records::get::<Pause>(state, host).is_none()
+        } else {
+            services.iter().all(|service| self.owns(&service.spec.annotations.labels))
+        };
+        if is_own { Ok(()) } else { Err(self.outside("a route of the host", host)) }
     }
 
     /// Checks a rollback like an update, because the previous spec may have a part that an admin has since taken away.

@@ -25,6 +25,7 @@ mod write;
 pub use gauges::{gauges, judgement_gauges};
 pub use networks::check_spec as check_network;
 pub(crate) use networks::find as find_network;
+pub(crate) use overview::overview;
 pub use read::task_summary;
 pub(crate) use read::{find_service, find_task};
 pub use read::{read, running};

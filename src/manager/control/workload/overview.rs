@@ -17,9 +17,12 @@ use skep_base::types::workload::overview::{
 use skep_base::types::workload::{Convergence, ServiceSummary};
 use skep_consensus::store::State;
 
-/// Builds the summary. Scans every task.
-pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
-    let census = Census::take(state);
+/// Builds the summary of all nodes, and of the services and tasks whose labels `is_shown` accepts. Scans every task.
+pub(crate) fn overview(state: &State, now_ms: u64, is_shown: &dyn Fn(&BTreeMap<String, String>) -> bool) -> Overview {
+    let shown_services: Vec<&Service> =
+        state.services().filter(|service| is_shown(&service.spec.annotations.labels)).collect();
+    let mut census = Census::take(state);
+    census.tasks.retain(|(task, _)| is_shown(&task.service_annotations.labels));
     let mut tasks = PhaseCounts::default();
     let mut by_node = BTreeMap::<Option<NodeId>, PhaseCounts>::new();
     for (task, phase) in &census.tasks {
@@ -31,7 +34,7 @@ pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
     let node_count = nodes.len() as u64;
     let ready_node_count = nodes.iter().filter(|node| is_ready(node)).count() as u64;
     // The findings only decide which rows are listed, so a swarm that fits needs none.
-    let fits = nodes.len() <= MAX_NODES && state.services().count() <= MAX_SERVICES;
+    let fits = nodes.len() <= MAX_NODES && shown_services.len() <= MAX_SERVICES;
     let findings = if fits { Vec::new() } else { findings::read(state, now_ms).findings };
     let named: BTreeSet<&String> = findings.iter().filter_map(|finding| finding.subject.node.as_ref()).collect();
     nodes.order_by_key(|node| {
@@ -65,10 +68,10 @@ pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
     };
     Overview {
         tasks,
-        service_count: state.services().count() as u64,
+        service_count: shown_services.len() as u64,
         node_count,
         ready_node_count,
-        services: services(state, now_ms, &census, &findings),
+        services: services(state, now_ms, &shown_services, &census, &findings),
         nodes: nodes.into_iter().map(node_row).collect(),
         unassigned,
         elsewhere,
@@ -101,10 +104,16 @@ fn tile(task: &Task, phase: Phase) -> TaskTile {
     TaskTile { id: task.id, service, slot, phase }
 }
 
-fn services(state: &State, now_ms: u64, census: &Census<'_>, findings: &[Finding]) -> Vec<ServiceRow> {
+fn services(
+    state: &State,
+    now_ms: u64,
+    shown: &[&Service],
+    census: &Census<'_>,
+    findings: &[Finding],
+) -> Vec<ServiceRow> {
     let named: BTreeSet<&String> = findings.iter().filter_map(|finding| finding.subject.service.as_ref()).collect();
     let mut rows: Vec<_> =
-        state.services().map(|service| (service_row(state, now_ms, census, service), service)).collect();
+        shown.iter().map(|service| (service_row(state, now_ms, census, service), *service)).collect();
     rows.order_by(|(left, _), (right, _)| {
         (!named.contains(&left.name), left.health, &left.name).cmp(&(
             !named.contains(&right.name),

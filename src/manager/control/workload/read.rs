@@ -23,7 +23,9 @@ use skep_consensus::store::{ResolveError, State, Stored};
 pub fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
     Ok(match what {
         WorkloadRead::Services { filter, after } => WorkloadAnswer::Services(services(state, now_ms, filter, *after)?),
-        WorkloadRead::Overview => WorkloadAnswer::Overview(Box::new(super::overview::overview(state, now_ms))),
+        WorkloadRead::Overview => {
+            WorkloadAnswer::Overview(Box::new(super::overview::overview(state, now_ms, &|_| true)))
+        }
         WorkloadRead::Service(reference) => {
             let items = vec![service_summary(state, now_ms, find_service(state, reference)?)];
             WorkloadAnswer::Services(Page { items, after: None })

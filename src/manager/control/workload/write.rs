@@ -6,7 +6,7 @@ use super::{login, networks, transfers, validate};
 use crate::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
 use crate::control::scope::Scope;
 use crate::encryption;
-use crate::https::claims;
+use crate::https::{claims, maintenance};
 use crate::images::names;
 use crate::orchestrator::record::{Rebalance, Record};
 use crate::orchestrator::update;
@@ -178,8 +178,10 @@ fn permitted_operations(
             super::one_off::write(state, find(state, service, None)?, step, id, now_ms)
         }
         WorkloadWrite::RemoveService { service, if_version } => {
-            let id = find(state, service, *if_version)?.id;
-            Ok(vec![Operation::Remove { kind: Kind::Service, id, version: *if_version }])
+            let service = find(state, service, *if_version)?;
+            let mut operations = maintenance::end_with_stack(state, service);
+            operations.push(Operation::Remove { kind: Kind::Service, id: service.id, version: *if_version });
+            Ok(operations)
         }
         WorkloadWrite::CreateSecret(spec) => {
             check_data(Kind::Secret, &spec.annotations, spec.templating.as_ref(), &spec.data.0)?;

@@ -28,11 +28,13 @@
 //! | `names.rs` | which names are restricted on a stack's own network that another stack has joined |
 //! | `volumes.rs` | which volumes belong to a stack |
 //! | `certificates.rs` | what a deployer may not do to a service that mounts a certificate |
+//! | `entering.rs` | which access to its node keeps a deployer out of a task |
 //! | `images.rs` | which images and registry logins a deployer may use |
 //!
 //! Not here: which stack owns the object that a request names (`scope`), and whether a spec is valid (`control`).
 
 pub mod certificates;
+pub mod entering;
 mod granted;
 mod images;
 mod labels;

@@ -401,10 +401,9 @@ impl<'a> Classifier<'a> {
     /// Restricts a mount if its kind, its source, its options or its target need an admin.
     fn mount(&mut self, mount: &Mount) {
         let Mount { kind, source, target, read_only: _, consistency: _ } = mount;
-        let has_reserved_target = target.contains("{{") || is_reserved(target);
         let setting = match self.restriction_by_kind(mount) {
             Some(setting) => setting,
-            None if has_reserved_target => mount_setting("mount", mount).because(RESERVED).on_node(),
+            None if has_reserved_target(mount) => mount_setting("mount", mount).because(RESERVED).on_node(),
             None => return,
         };
         self.add(setting);
@@ -535,6 +534,10 @@ impl<'a> Classifier<'a> {
 /// Describes a mount as a setting that only an admin may write, such as `the volume data:/srv`.
 fn mount_setting(noun: &str, mount: &Mount) -> Restricted {
     Restricted::new("volumes", format!("the {noun} {:.120}:{:.120}", mount.source, mount.target)).with(mount)
+}
+
+pub(super) fn has_reserved_target(mount: &Mount) -> bool {
+    mount.target.contains("{{") || is_reserved(&mount.target)
 }
 
 /// Returns whether a path in a container is in `/dev`, `/proc` or `/sys`.

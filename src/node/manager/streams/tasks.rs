@@ -11,12 +11,13 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::access::Principal;
 use skep_base::types::object::NodeState;
 use skep_base::types::workload::stream::{
-    COPY_LEVEL, DOCTOR_LEVEL, LEVEL, MACHINE_LEVEL, Message, Request, TaskAction, TaskUsage,
+    COPY_LEVEL, DOCTOR_LEVEL, EntryAction, LEVEL, MACHINE_LEVEL, Message, Request, TaskAction, TaskUsage,
 };
 use skep_base::types::workload::trend;
 use skep_base::types::workload::wire::Assignment;
 use skep_base::types::workload::{backup, https, node_list};
 use skep_base::types::{Code, NodeId, Status};
+use skep_manager::control::scope;
 use skep_manager::https::entry_nodes;
 use skep_transport::access::audit::Action;
 use skep_transport::stream::{Stream, naming, relay, unexpected};
@@ -44,7 +45,13 @@ impl Server {
                 return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
             }
             match self.open_once_connected(stream, node, request, &by).map_err(|it| naming(&node_name, it))? {
-                Some((server, first)) => {
+                Some((server, mut first)) => {
+                    if let (Request::Entry { action: EntryAction::Traffic, .. }, Message::Json(json)) =
+                        (request, &mut first)
+                    {
+                        let state = self.store.snapshot();
+                        scope::narrow(&state, by.principal, |scope| scope.narrow_traffic(&state, json))?;
+                    }
                     entry.end_with(if matches!(first, Message::NotStarted(_)) { "not started" } else { "ok" });
                     stream.send(&first)?;
                     relay(stream, &server, &node_name);

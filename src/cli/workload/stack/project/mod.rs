@@ -24,6 +24,7 @@ use crate::workload::service::{ChangeArgs, logs, past, read, restart};
 use skep_base::sys::order::Order as _;
 use skep_base::types::Code;
 use skep_base::types::labels::{DEPENDS_ON, STOPPED};
+use skep_base::types::preview::is_stack_pattern;
 use skep_base::types::workload::one_off::Step;
 use skep_base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
 use skep_deploy::command::args::{Common, WriteArgs};
@@ -110,6 +111,15 @@ pub(super) fn open_stack(
     out: Output,
     args: &ProjectArgs,
 ) -> Result<(CommandContext, String), Failure> {
+    if let Some(pattern) = args.stack.as_ref().filter(|stack| is_stack_pattern(stack)) {
+        // A pattern of previews names no project, but the files here may still name the swarm.
+        let context = match LocatedProject::new(args.files(), None) {
+            Ok(located) => located.connect(common, out)?,
+            Err(failure) if failure.exit == Exit::Usage => CommandContext::open(common, out)?,
+            Err(failure) => return Err(failure),
+        };
+        return Ok((context, pattern.clone()));
+    }
     let Some(located) = args.locate()? else {
         return Ok((CommandContext::open(common, out)?, args.stack.clone().unwrap_or_default()));
     };

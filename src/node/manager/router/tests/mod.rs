@@ -1,5 +1,6 @@
 //! The certificate authority behind the `Requests` state machine, in a manager without threads.
 
+mod own_stack;
 mod previews;
 mod restores;
 mod roles;

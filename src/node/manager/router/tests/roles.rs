@@ -156,7 +156,7 @@ impl World {
         self.leader.write(self.changes, operations);
     }
 
-    fn add_task(&mut self, service: &str, id: ObjectId, error: &str) {
+    pub(super) fn add_task(&mut self, service: &str, id: ObjectId, error: &str) {
         let service = self.state().service(self.id(Kind::Service, service)).unwrap().clone();
         let container = Some(ContainerStatus { container_id: id.to_string(), pid: 1, exit_code: 3 });
         let message = error.to_owned();
@@ -267,7 +267,7 @@ fn check<R: Clone + Debug, T>(
 }
 
 /// Whether the encoded answer has the text anywhere.
-fn tells(answer: &impl serde::Serialize, text: &str) -> bool {
+pub(super) fn tells(answer: &impl serde::Serialize, text: &str) -> bool {
     envelope::encode_v2(answer).windows(text.len()).any(|bytes| bytes == text.as_bytes())
 }
 
@@ -467,7 +467,7 @@ fn a_deployer_reads_only_its_stacks_objects() {
             (WorkloadRead::Network("host".into()), EVERYONE),
             (WorkloadRead::HttpsStatus, EVERYONE),
             (all_records::<HttpsSettings>(), EVERYONE),
-            (WorkloadRead::Overview, [OK, STACK, OK]),
+            (WorkloadRead::Overview, EVERYONE),
             (WorkloadRead::BackupStatus { skip: 0 }, [ROLE, NO_ADMIN, OK]),
             (all_records::<BackupSettings>(), [OK, NO_ADMIN, OK]),
             (all_records::<receiver::Receiver>(), EVERYONE),
@@ -503,7 +503,7 @@ fn list(kind: Kind) -> QueryKind {
     QueryKind::List(kind, Filter::default(), None)
 }
 
-fn all_records<R: Record>() -> WorkloadRead {
+pub(super) fn all_records<R: Record>() -> WorkloadRead {
     let keys = Keys::WithPrefix { prefix: String::new(), after: None };
     WorkloadRead::Records(RecordRead { kind: R::KIND.to_owned(), keys })
 }
@@ -520,6 +520,7 @@ fn a_list_has_no_other_stack_for_a_deployer_and_no_value_for_a_viewer() {
         (WorkloadRead::Networks { filter: filter(), after }, "shop_net", "shop_x"),
         (WorkloadRead::HttpRoutes { filter: filter(), after }, "shop_web", "shop_x"),
         (WorkloadRead::Findings, "shop_web", "shop_x"),
+        (WorkloadRead::Overview, "shop_web", "shop_x"),
         (WorkloadRead::Images { after: String::new() }, "shop/web", "shop_x"),
         (
             WorkloadRead::FindImages(vec!["skep.alt/shop/web".into(), "skep.alt/shop_x/web".into()]),
@@ -607,6 +608,7 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
         volumes(VolumeAction::Adopt(serde_json::json!(adoption).to_string()))
     };
     let survey = |stack: &str| volumes(survey::Query { stack: Some(stack.into()), ..Default::default() }.action(5));
+    let figures = |subject| Request::Trend { node: FIRST, subject };
     let blob = |digit| Request::Blob { digest: digest(digit), offset: 0 };
     let reaches_node = [ROLE, "service shop_agent reaches its node through", OK];
     check(
@@ -634,8 +636,11 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
             (adopt(OTHER_TASK, "shop_new"), [ROLE, NO_ADMIN, OK]),
             (access_log(&["shop.example"]), OWN),
             (access_log(&["shop-x.example"]), FOREIGN),
-            (Request::Entry { node: FIRST, action: EntryAction::Traffic }, [OK, NO_ADMIN, OK]),
-            (Request::Trend { node: FIRST, subject: trend::Subject::Site("shop.example".into()) }, [OK, NO_ADMIN, OK]),
+            (Request::Entry { node: FIRST, action: EntryAction::Traffic }, EVERYONE),
+            (figures(trend::Subject::Site("shop.example".into())), EVERYONE),
+            (figures(trend::Subject::Site("shop-x.example".into())), [OK, STACK, OK]),
+            (figures(trend::Subject::Service("shop_web".into())), EVERYONE),
+            (figures(trend::Subject::Service("shop_x_web".into())), [OK, STACK, OK]),
             (Request::Push { blobs: Vec::new() }, OWN),
             (blob('2'), OWN),
             (blob('4'), FOREIGN),

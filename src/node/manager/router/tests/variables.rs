@@ -78,6 +78,20 @@ fn the_first_variable_decides_whether_a_name_is_a_preview() {
 }
 
 #[test]
+fn only_an_admin_sets_the_variables_of_a_pattern_and_only_its_deployers_read_them() {
+    let [viewer, deployer, admin] = principals();
+    let mut world = world();
+    assert_refused(world.write(admin, set("shpo-pr-*")), "no deployer has the pattern");
+    assert_refused(world.write(previewer(), set("shop-pr-*")), "is for admins");
+    world.write(admin, set("shop-pr-*")).unwrap();
+    let pattern = || Keys::One("shop-pr-*".to_owned());
+    assert_eq!(seen(&mut world, previewer(), pattern()), ["shop-pr-*=hunter2"]);
+    assert_eq!(seen(&mut world, viewer, pattern()), ["shop-pr-*="]);
+    assert!(seen(&mut world, deployer, pattern()).is_empty());
+    world.write(previewer(), push("shop-pr-2")).unwrap();
+}
+
+#[test]
 fn a_removed_preview_stays_its_deployers_until_its_variables_go() {
     let mut world = world();
     let begin = || lease(LeaseAction::Begin(Purpose::Remove));
