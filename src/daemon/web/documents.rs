@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::access::{Access, Audience, Part};
 use super::cache::{Cache, Document};
 use super::connections::Connections;
 use super::glance::{read_alerts, read_events, read_machines, read_stacks};
@@ -14,9 +15,11 @@ use super::ring::Sampler;
 use super::routes::RouteSampler;
 use skep_base::http::Response;
 use skep_base::sys::time::{monotonic, wall_ms};
+use skep_base::types::Code;
 use skep_transport::client::{Client, ClientError, UsageSampler};
 
 pub(super) struct Documents {
+    access: Cache,
     judgement: Cache,
     events: Cache,
     machines: Cache,
@@ -29,10 +32,14 @@ pub(super) struct Documents {
 }
 
 impl Documents {
-    pub fn new(connections: &Arc<Connections>) -> Self {
+    pub fn new(connections: &Arc<Connections>, audience: Audience) -> Self {
+        let access = source(connections.clone(), move |client| Access::read(client, audience));
         let mut sampler = Sampler::default();
         let raft = source(connections.clone(), move |client| sampler.sample(client));
-        let swarm = source(connections.clone(), |client| client.overview(OVERVIEW_TIMEOUT));
+        let swarm = source(connections.clone(), move |client| {
+            Access::read(client, audience)?.require(Part::Figures)?;
+            client.overview(OVERVIEW_TIMEOUT)
+        });
         let mut readings = UsageSampler::default();
         let usage = source(connections.clone(), move |client| {
             let report = readings.sample(client, &[], true, (OVERVIEW_TIMEOUT, USAGE_LIFETIME))?;
@@ -41,19 +48,25 @@ impl Documents {
             Ok(serde_json::json!({ "services": services, "nodes": nodes }))
         });
         let mut traffic = RouteSampler::default();
-        let routes =
-            source(connections.clone(), move |client| traffic.sample(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME));
-        let alerts = source(connections.clone(), |client| read_alerts(client, OVERVIEW_TIMEOUT));
-        let stacks = source(connections.clone(), |client| read_stacks(client, OVERVIEW_TIMEOUT));
-        let events = source(connections.clone(), |client| read_events(client, USAGE_LIFETIME));
-        let machines = source(connections.clone(), |client| read_machines(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME));
-        let judged = source(connections.clone(), |client| {
+        let routes = source(connections.clone(), move |client| {
+            Access::read(client, audience)?.require(Part::Figures)?;
+            traffic.sample(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME)
+        });
+        let alerts = source(connections.clone(), move |client| read_alerts(client, audience, OVERVIEW_TIMEOUT));
+        let stacks = source(connections.clone(), move |client| read_stacks(client, audience, OVERVIEW_TIMEOUT));
+        let events = source(connections.clone(), move |client| read_events(client, audience, USAGE_LIFETIME));
+        let machines = source(connections.clone(), move |client| {
+            Access::read(client, audience)?.require(Part::Machines)?;
+            read_machines(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME)
+        });
+        let judged = source(connections.clone(), move |client| {
             let began = monotonic();
             let current = judgement::read(client, OVERVIEW_TIMEOUT)?;
             let lifetime = (monotonic().since(began) * REST_FACTOR).min(OVERVIEW_TIMEOUT);
-            Ok(judgement::document(&current, wall_ms(), lifetime + JUDGEMENT_GRACE))
+            Ok(judgement::document(&current, audience, wall_ms(), lifetime + JUDGEMENT_GRACE))
         });
         Self {
+            access: Cache::new(|_| SWARM_LIFETIME, access),
             judgement: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), judged),
             events: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), events),
             machines: Cache::new(|cost| (cost * REST_FACTOR).clamp(MACHINES_LIFETIME, OVERVIEW_TIMEOUT), machines),
@@ -71,6 +84,7 @@ impl Documents {
             return Reply { content_type, ..Reply::text(200, text) };
         }
         let cache = match path {
+            "/ui/access.json" => &self.access,
             "/ui/judgement.json" => &self.judgement,
             "/ui/events.json" => &self.events,
             "/ui/machines.json" => &self.machines,
@@ -126,9 +140,12 @@ pub(super) fn head(status: u16, content_type: &str) -> Response {
 pub(super) fn document<T: Serialize>(read: Result<T, ClientError>) -> Document {
     let (status, body) = match read {
         Ok(value) => (200, serde_json::to_vec(&value)),
-        Err(ClientError::Refused(status)) => (503, serde_json::to_vec(&Problem { error: &status.message })),
+        Err(ClientError::Refused(status)) => {
+            let is_key_refused = status.code == Code::Unauthenticated;
+            (503, serde_json::to_vec(&Problem { error: &status.message, is_key_refused }))
+        }
         // These messages name the socket's path.
-        Err(_) => (503, serde_json::to_vec(&Problem { error: "the node does not answer" })),
+        Err(_) => (503, serde_json::to_vec(&Problem { error: "the node does not answer", is_key_refused: false })),
     };
     Document { status, body: body.expect("documents have only strings as keys").into() }
 }
@@ -143,6 +160,9 @@ fn source<T: Serialize>(
 #[derive(Serialize)]
 struct Problem<'a> {
     error: &'a str,
+    /// The key has expired or was revoked. The page then stops asking.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_key_refused: bool,
 }
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -150,7 +170,7 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, content type and contents.
-pub(super) const FILES: [(&str, &str, &str); 13] = [
+pub(super) const FILES: [(&str, &str, &str); 16] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/ui/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/ui/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
@@ -163,6 +183,9 @@ pub(super) const FILES: [(&str, &str, &str); 13] = [
     ("/ui/glance.js", SCRIPT, include_str!("page/glance.js")),
     ("/ui/routes.js", SCRIPT, include_str!("page/routes.js")),
     ("/ui/service.js", SCRIPT, include_str!("page/service.js")),
+    ("/ui/stack.js", SCRIPT, include_str!("page/stack.js")),
+    ("/ui/log.js", SCRIPT, include_str!("page/log.js")),
+    ("/ui/pages.js", SCRIPT, include_str!("page/pages.js")),
     ("/ui/plot.js", SCRIPT, include_str!("page/plot.js")),
 ];
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::access::{Access, Audience, Part};
 use super::judgement::{self, Impacts};
 use super::public;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
-use skep_base::types::Code;
 use skep_base::types::alert::Alert;
 use skep_base::types::api::Filter;
 use skep_base::types::event::{Event, Item, Query};
@@ -26,32 +26,39 @@ use skep_base::types::workload::{Convergence, ServiceSummary};
 use skep_manager::notify::open_alerts;
 use skep_transport::client::{Client, ClientError};
 
-pub(super) fn read_alerts(client: &mut Client, timeout: Duration) -> Result<Value, ClientError> {
+pub(super) fn read_alerts(client: &mut Client, audience: Audience, timeout: Duration) -> Result<Value, ClientError> {
     let status = judgement::read_status(client, timeout)?;
-    Ok(alerts(&open_alerts(client, &status, timeout)?, wall_ms()))
+    Ok(alerts(&open_alerts(client, &status, timeout)?, audience, wall_ms()))
 }
 
-pub(super) fn read_stacks(client: &mut Client, timeout: Duration) -> Result<Value, ClientError> {
+pub(super) fn read_stacks(client: &mut Client, audience: Audience, timeout: Duration) -> Result<Value, ClientError> {
     let routes = client.http_routes(&Filter::default(), true, timeout)?;
     let services = client.services(&Filter::default(), true, timeout)?;
-    let status = match client.backup_status(true, timeout) {
-        // Only an admin may read the state of backups.
-        Err(error) if error.status().code == Code::PermissionDenied => BackupStatus::default(),
-        read => read?,
-    };
+    let reads_backups = Access::read(client, audience)?.has(Part::Backups);
+    let status = if reads_backups { client.backup_status(true, timeout)? } else { BackupStatus::default() };
     let histories = client.records::<StackHistory>("", true, timeout)?;
     let mut stacks = group(&services, &routes, &status);
     for history in &histories {
         if let Some(stack) = stacks.get_mut(history.value.stack.as_str()) {
-            stack.deploy = last_deploy(&history.value, wall_ms());
+            stack.deploy = last_deploy(&history.value, audience, wall_ms());
         }
     }
     let judgement = judgement::read(client, timeout)?;
-    Ok(json!({ "stacks": stack_table(stacks, &Impacts::of(&judgement)), "backups": backups(&status) }))
+    let stacks = stack_table(stacks, audience, &Impacts::of(&judgement));
+    let mut document = json!({ "stacks": stacks, "backups": backups(&status, audience) });
+    if audience == Audience::User {
+        let has_no_stack =
+            |summary: &&ServiceSummary| !summary.service.spec.annotations.labels.contains_key(STACK_LABEL);
+        let others: Vec<_> = services.iter().filter(has_no_stack).collect();
+        document["without_stack"] = json!({ "services": others.len(), "service_rows": service_rows(&others) });
+    }
+    Ok(document)
 }
 
-pub(super) fn read_events(client: &mut Client, timeout: Duration) -> Result<Value, ClientError> {
-    let query = Query { kinds: public::EVENT_KINDS.to_vec(), limit: Some(EVENTS_READ), ..Query::default() };
+pub(super) fn read_events(client: &mut Client, audience: Audience, timeout: Duration) -> Result<Value, ClientError> {
+    // A query without kinds selects all that the user's role may read.
+    let kinds = if audience == Audience::Anonymous { public::EVENT_KINDS.to_vec() } else { Vec::new() };
+    let query = Query { kinds, limit: Some(EVENTS_READ), ..Query::default() };
     let mut stored = Vec::new();
     client.events(&query, timeout, |item| {
         if let Item::Event(event) = item {
@@ -59,7 +66,7 @@ pub(super) fn read_events(client: &mut Client, timeout: Duration) -> Result<Valu
         }
         ControlFlow::Continue(())
     })?;
-    Ok(events(&stored, wall_ms()))
+    Ok(events(&stored, audience, wall_ms()))
 }
 
 /// Asks the nodes that the page lists. One that is too old, or takes longer than `patience`, has `null` under its id.
@@ -70,18 +77,28 @@ pub(super) fn read_machines(client: &mut Client, timeout: Duration, patience: Du
 }
 
 /// Returns the newest first.
-pub(super) fn events(stored: &[Event], now_ms: u64) -> Value {
+pub(super) fn events(stored: &[Event], audience: Audience, now_ms: u64) -> Value {
     let row = |event: &Event| {
-        let text = public::event_text(event)?;
-        Some(json!({ "age_ms": now_ms.saturating_sub(event.time.0), "kind": event.kind, "text": text }))
+        let Event { kind, text, user, outcome, level, .. } = event;
+        let age_ms = now_ms.saturating_sub(event.time.0);
+        Some(match audience {
+            Audience::Anonymous => json!({ "age_ms": age_ms, "kind": kind, "text": public::event_text(event)? }),
+            Audience::User => {
+                json!({ "age_ms": age_ms, "kind": kind, "text": text, "user": user, "outcome": outcome, "level": level.name() })
+            }
+        })
     };
-    stored.iter().rev().filter_map(row).take(MAX_EVENTS).collect()
+    let limit = if audience == Audience::Anonymous { MAX_PUBLIC_EVENTS } else { stored.len() };
+    stored.iter().rev().filter_map(row).take(limit).collect()
 }
 
 /// Without `detail`, which may quote a task, an engine or a registry.
-pub(super) fn alerts(open: &[Alert], now_ms: u64) -> Value {
+pub(super) fn alerts(open: &[Alert], audience: Audience, now_ms: u64) -> Value {
     let row = |it: &Alert| {
         let age_ms = now_ms.saturating_sub(it.since.0);
+        if audience == Audience::User {
+            return json!({ "key": it.key, "kind": it.kind, "summary": it.summary, "hint": it.hint, "age_ms": age_ms });
+        }
         let finding = Finding::from(it.clone());
         json!({
             "key": public::key(&finding),
@@ -96,8 +113,7 @@ pub(super) fn alerts(open: &[Alert], now_ms: u64) -> Value {
 
 #[derive(Default)]
 struct Stack<'a> {
-    services: usize,
-    converged: usize,
+    services: Vec<&'a ServiceSummary>,
     routes: Vec<&'a RouteStatus>,
     parts: Vec<&'a PartStatus>,
     deploy: Option<Value>,
@@ -110,11 +126,9 @@ fn group<'a>(
 ) -> BTreeMap<&'a str, Stack<'a>> {
     let mut stacks = BTreeMap::<&str, Stack<'_>>::new();
     let mut owners = BTreeMap::new();
-    for ServiceSummary { service, tasks, update, .. } in services {
+    for summary @ ServiceSummary { service, .. } in services {
         let Some(name) = service.spec.annotations.labels.get(STACK_LABEL) else { continue };
-        let stack = stacks.entry(name).or_default();
-        stack.services += 1;
-        stack.converged += usize::from(*tasks == Convergence::Converged && *update == Convergence::Converged);
+        stacks.entry(name).or_default().services.push(summary);
         owners.insert(service.spec.annotations.name.as_str(), name.as_str());
     }
     for route in routes {
@@ -131,31 +145,61 @@ fn group<'a>(
 }
 
 /// The stacks with the gravest findings come first.
-fn stack_table(stacks: BTreeMap<&str, Stack<'_>>, impacts: &Impacts<'_>) -> Value {
+fn stack_table(stacks: BTreeMap<&str, Stack<'_>>, audience: Audience, impacts: &Impacts<'_>) -> Value {
     let mut stacks: Vec<_> = stacks.into_iter().collect();
     stacks.order_by_key(|(name, _)| Reverse(impacts.stacks.get(*name).copied()));
     let row = |(name, stack): &(&str, Stack<'_>)| {
-        json!({
+        let mut row = json!({
             "name": format!("{name:.MAX_NAME_CHARS$}"),
-            "services": stack.services,
-            "converged": stack.converged,
+            "services": stack.services.len(),
+            "converged": stack.services.iter().filter(|summary| is_converged(summary)).count(),
             "deploy": stack.deploy,
             "backup": last_backup(&stack.parts),
             "route_count": stack.routes.len(),
             "routes": stack.routes.iter().take(MAX_URLS).copied().map(link).collect::<Value>(),
-        })
+        });
+        if audience == Audience::User {
+            row["service_rows"] = service_rows(&stack.services);
+        }
+        row
     };
     json!({ "count": stacks.len(), "rows": stacks.iter().take(MAX_ROWS).map(row).collect::<Value>() })
 }
 
-pub(super) fn last_deploy(history: &StackHistory, now_ms: u64) -> Option<Value> {
+/// Lists a few services, and prefers those that have not converged.
+fn service_rows(services: &[&ServiceSummary]) -> Value {
+    let mut services = services.to_vec();
+    services.order_by_key(|summary| (is_converged(summary), &summary.service.spec.annotations.name));
+    services.into_iter().take(MAX_SERVICES_OF_STACK).map(service_row).collect()
+}
+
+/// The fields are named as those of a service in `ui/swarm.json`.
+pub(super) fn service_row(summary: &ServiceSummary) -> Value {
+    json!({
+        "name": summary.service.spec.annotations.name,
+        "mode": summary.service.spec.mode.name(),
+        "running": summary.running,
+        "desired": summary.desired,
+        "completed": if summary.is_done() { summary.desired } else { summary.completed },
+    })
+}
+
+pub(super) fn is_converged(summary: &ServiceSummary) -> bool {
+    summary.tasks == Convergence::Converged && summary.update == Convergence::Converged
+}
+
+pub(super) fn last_deploy(history: &StackHistory, audience: Audience, now_ms: u64) -> Option<Value> {
     let revision = history.revisions.iter().rfind(|revision| revision.outcome != DeployOutcome::Found)?;
-    Some(json!({
+    let mut row = json!({
         "revision": revision.number,
         "age_ms": now_ms.saturating_sub(revision.began.0),
         "outcome": revision.outcome,
         "restores": revision.restores,
-    }))
+    });
+    if audience == Audience::User {
+        row["author"] = json!(revision.author);
+    }
+    Some(row)
 }
 
 /// A stack's backup is as old as that of its oldest part, and has no age while a part lacks one. Returns `None` without data.
@@ -173,23 +217,32 @@ pub(super) fn link(route: &RouteStatus) -> Value {
     json!({ "address": route.address, "url": (!route.address.starts_with('*')).then_some(&route.url) })
 }
 
-/// Those in trouble come first, and then the oldest. A state is the name of a problem, whose text may quote restic.
-pub(super) fn backups(status: &BackupStatus) -> Value {
+/// Those in trouble come first, and then the oldest. Only a user gets the text of a problem, which may quote restic.
+pub(super) fn backups(status: &BackupStatus, audience: Audience) -> Value {
     if status.settings.is_none() {
         return Value::Null;
     }
     let mut parts: Vec<_> = status.saved().chain(status.unsaved().map(|(part, _)| part)).collect();
     parts.order_by_key(|part| (part.problems.is_empty() && part.gap.is_none(), Reverse(part.age_ms)));
     let row = |part: &&PartStatus| {
-        // The page shows no path of a node.
+        // Only a user gets a path of a node.
         let of_path = |_| format!("a directory of {}", part.services.first().map_or("a stack", String::as_str));
-        json!({
+        let mut row = json!({
             "name": path_of(&part.name).map_or_else(|| part.name.clone(), of_path),
             "age_ms": part.last_good().and(part.age_ms),
             "trial": part.trial().map(|trial| trial.result),
             "trial_age_ms": part.trial().map(|trial| status.now.0.saturating_sub(trial.ended.0)),
             "problem": if part.gap.is_some() { json!("unsaved") } else { json!(part.problems.first().map(|it| it.kind)) },
-        })
+        });
+        if audience == Audience::User {
+            let of_gap = part.gap.as_ref().map(|gap| (&gap.message, &gap.hint));
+            let trouble = of_gap.or_else(|| part.problems.first().map(|problem| (&problem.text, &problem.hint)));
+            row["name"] = json!(part.name);
+            row["size_bytes"] = json!(part.last_good().map(|copy| copy.size_bytes));
+            row["text"] = json!(trouble.map(|(text, _)| text));
+            row["hint"] = json!(trouble.map(|(_, hint)| hint));
+        }
+        row
     };
     let rows = parts.iter().take(MAX_ROWS).map(row).collect::<Value>();
     json!({ "count": parts.len(), "is_on_standby": status.is_on_standby, "rows": rows })
@@ -198,6 +251,7 @@ pub(super) fn backups(status: &BackupStatus) -> Value {
 const MAX_ROWS: usize = 200;
 const MAX_URLS: usize = 8;
 const MAX_NAME_CHARS: usize = 240;
-const MAX_EVENTS: usize = 20;
-/// More events are read than shown, because the private ones are left out afterwards.
+const MAX_SERVICES_OF_STACK: usize = 12;
+const MAX_PUBLIC_EVENTS: usize = 20;
+/// A visitor without a login gets fewer, because the private ones are left out afterwards.
 const EVENTS_READ: u32 = 200;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::access::Audience;
 use super::public;
 use skep_base::types::api::{Answer, QueryKind, StatusReport};
 use skep_base::types::finding::{Cause, Finding, Impact, Judgement, Site, SiteState};
@@ -57,8 +58,8 @@ pub(super) fn read_status(client: &mut Client, timeout: Duration) -> Result<Box<
 }
 
 /// The page calls the document out of date once it is older than `valid_for`.
-pub(super) fn document(judgement: &Judgement, now_ms: u64, valid_for: Duration) -> Value {
-    let findings: Value = judgement.findings.iter().map(|finding| finding_row(finding, now_ms)).collect();
+pub(super) fn document(judgement: &Judgement, audience: Audience, now_ms: u64, valid_for: Duration) -> Value {
+    let findings: Value = judgement.findings.iter().map(|finding| finding_row(finding, audience, now_ms)).collect();
     let sites: Value = judgement.sites.iter().map(site_row).collect();
     let (tone, headline) = headline(judgement);
     json!({
@@ -119,12 +120,22 @@ fn raise<'a>(impacts: &mut BTreeMap<&'a str, Impact>, name: Option<&'a str>, imp
     }
 }
 
-fn finding_row(finding: &Finding, now_ms: u64) -> Value {
+fn finding_row(finding: &Finding, audience: Audience, now_ms: u64) -> Value {
+    let Finding { impact, summary, hint, detail, subject, held_up, .. } = finding;
+    let age_ms = finding.since.map(|since| now_ms.saturating_sub(since.0));
+    if audience == Audience::Anonymous {
+        let summary = public::summary(finding);
+        return json!({ "impact": impact, "summary": summary, "hint": public::hint(finding), "age_ms": age_ms });
+    }
+    let affected = || held_up.iter().chain([subject]);
     json!({
-        "impact": finding.impact,
-        "summary": public::summary(finding),
-        "hint": public::hint(finding),
-        "age_ms": finding.since.map(|since| now_ms.saturating_sub(since.0)),
+        "impact": impact,
+        "summary": summary,
+        "hint": hint,
+        "detail": detail,
+        "age_ms": age_ms,
+        "stacks": affected().filter_map(|it| it.stack.as_deref()).collect::<Value>(),
+        "services": affected().filter_map(|it| it.service.as_deref()).collect::<Value>(),
     })
 }
 

@@ -8,9 +8,11 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::access::Audience;
 use super::connections::Connections;
 use super::documents::{Documents, Reply, document, head};
 use super::service;
+use super::stack::{self, Selection};
 use skep_base::http::Request;
 use skep_base::pki::token::same_secret;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
@@ -32,7 +34,7 @@ impl LoopbackServer {
         let port = listener.local_addr()?.port();
         let token = format!("{:016x}{:016x}", OsEntropy.next_u64(), OsEntropy.next_u64());
         let connections = Arc::new(Connections::kept(dialer, timeout));
-        Ok(Self { listener, port, token, documents: Documents::new(&connections), connections })
+        Ok(Self { listener, port, token, documents: Documents::new(&connections, Audience::User), connections })
     }
 
     pub fn url(&self) -> String {
@@ -61,13 +63,17 @@ impl LoopbackServer {
         let Some(request) = Request::read(&mut BufReader::new(socket))? else { return Ok(()) };
         let query = request.query();
         let name = query.get("service").unwrap_or_default();
+        let selection = query.get("stack").map_or(Selection::Service(name), Selection::Stack);
         let reply = match admit(&request, &self.token) {
             Err((status, refusal)) => Reply::text(status, refusal),
+            Ok("/ui/stack.json") => {
+                Reply::json(document(self.connections.read(|client| stack::read(client, selection))))
+            }
             Ok("/ui/tasks.json") => Reply::json(document(self.connections.read(|client| service::tasks(client, name)))),
             Ok("/ui/plots.json") => {
                 Reply::json(document(self.connections.read(|client| service::plots(client, name, query.get("site")))))
             }
-            Ok("/ui/log") => match self.connections.read(|client| service::open_log(client, name)) {
+            Ok("/ui/log") => match self.connections.read(|client| service::open_log(client, selection)) {
                 Ok(log) => {
                     head(200, "application/x-ndjson").write(&mut socket)?;
                     return service::send_log(log, socket);

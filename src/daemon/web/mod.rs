@@ -2,7 +2,8 @@
 //!
 //! The page polls JSON documents, which are read from a manager. Two servers offer it, and both answer each request on a
 //! thread of its own, up to a limit. A node's `server` gets its sockets from the `net` thread, and has no login.
-//! The `loopback` server of `skep ui` needs a token and has its user's role, so it adds the documents of `service`.
+//! The `loopback` server of `skep ui` needs a token and has its user's role, so it hides no names, and adds the documents
+//! of `stack` and `service`.
 //!
 //! | file | job |
 //! |---|---|
@@ -10,22 +11,26 @@
 //! | `loopback` | answers the browser of `skep ui` |
 //! | `documents` | paths and headers |
 //! | `connections` | the way to the manager |
-//! | `service` | the tasks, plots and log of one service |
+//! | `access` | `ui/access.json`: the reader's role, and the parts of the page that it gets |
+//! | `stack` | `ui/stack.json`: the services, tasks, revisions, variables' names and backups of one stack |
+//! | `service` | the tasks and plots of one service, and the log |
 //! | `visitors` | refuses the swarm's containers |
 //! | `cache` | shares one document among all browsers |
 //! | `ring` | `ui/raft.json`: every manager's view of Raft |
 //! | `routes` | `ui/routes.json`: the state and the requests of each route |
 //! | `judgement` | `ui/judgement.json`: the headline, the sites and the findings |
 //! | `glance` | `ui/alerts.json`, `ui/stacks.json`, `ui/events.json` and `ui/machines.json` |
-//! | `public` | takes paths and private names out of findings and events |
+//! | `public` | takes paths and private names out of findings and events, for the listener without a login |
 //! | `page/` | the HTML, CSS and JavaScript, embedded as they are |
 //!
 //! Not here: `/healthz`, `/readyz` and `/metrics` (`control`), and `ui/swarm.json`, which a manager computes.
 //!
 //! Invariants: nothing is read while no browser asks, and the managers' work does not grow with the number of browsers.
-//! No document that a node serves holds environment, arguments, labels, logs or secrets. The page sets text
+//! No document that a node serves holds environment, arguments, labels, logs or secrets. No request goes to a manager
+//! that the user's role does not allow. The page sets text
 //! only through `textContent`. It judges nothing itself, and is green only while it has a current judgement.
 
+mod access;
 mod cache;
 mod connections;
 mod documents;
@@ -38,6 +43,7 @@ mod routes;
 #[cfg(node)]
 mod server;
 mod service;
+mod stack;
 #[cfg(test)]
 mod tests;
 #[cfg(node)]

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::access::Audience;
 use super::connections::Connections;
 use super::documents::{Documents, Reply};
 use super::visitors::{REFUSAL, Visitors};
@@ -20,7 +21,7 @@ use skep_transport::net::{PageRequest, Pages};
 /// `allowed` is the value of `--task-ports-allow`.
 pub(crate) fn start(socket: &Path, allowed: Option<TaskPortClients>) -> io::Result<Pages> {
     let (pages, requests) = bounded::<PageRequest>(MAX_ANSWERS, Gauge::default());
-    let documents = Documents::new(&Arc::new(Connections::Local(socket.to_owned())));
+    let documents = Documents::new(&Arc::new(Connections::Local(socket.to_owned())), Audience::Anonymous);
     let site = Arc::new(Site { visitors: Visitors::new(socket.to_owned(), allowed), documents });
     thread::spawn("web", move || {
         while let Some(request) = requests.recv() {

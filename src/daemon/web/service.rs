@@ -1,4 +1,4 @@
-//! The tasks, the plots and the log of one service. Only `skep ui` serves them, because they are private.
+//! The tasks and the plots of one service, and the log of a service or a stack. Only `skep ui` serves them, because they are private.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::access::{Access, Audience, Part};
+use super::stack::Selection;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::NodeId;
@@ -16,27 +18,33 @@ use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::{TaskFilter, TaskSummary};
 use skep_transport::client::{Client, ClientError, LogEvent, LogOptions, Logs};
 
-/// Returns what `skep service why` and `skep service ps` say. Live tasks come first, and then the newest.
+/// Returns what `skep service why` and `skep service ps` say.
 pub(super) fn tasks(client: &mut Client, service: &str) -> Result<Value, ClientError> {
     let why = client.explain_service(service, true, TIMEOUT)?;
-    let mut tasks = client.tasks(&TaskFilter::of_service(service), true, TIMEOUT)?;
+    let tasks = client.tasks(&TaskFilter::of_service(service), true, TIMEOUT)?;
+    Ok(json!({ "why": why, "task_count": tasks.len(), "tasks": task_rows(tasks) }))
+}
+
+/// Live tasks come first, and then the newest.
+pub(super) fn task_rows(mut tasks: Vec<TaskSummary>) -> Value {
     tasks.order_by_key(|summary| (summary.task.status.state.is_terminal(), Reverse(summary.task.status.timestamp)));
     let row = |TaskSummary { task, name, node_name, .. }: &TaskSummary| {
         json!({
             "name": name,
             "node": node_name,
             "state": task.status.state,
+            "has_ended": task.status.state.is_terminal(),
             "age_ms": wall_ms().saturating_sub(task.status.timestamp.0),
             "error": task.status.error,
         })
     };
-    let rows: Value = tasks.iter().take(MAX_TASKS).map(row).collect();
-    Ok(json!({ "why": why, "tasks": rows, "task_count": tasks.len() }))
+    tasks.iter().take(MAX_TASKS).map(row).collect()
 }
 
 /// Returns the figures of a service and of one of its sites, the deploys of its stack, and the nodes that gave no figures.
 pub(super) fn plots(client: &mut Client, service: &str, site: Option<&str>) -> Result<Value, ClientError> {
-    let annotations = client.service(service, true, TIMEOUT)?.service.spec.annotations;
+    Access::read(client, Audience::User)?.require(Part::Figures)?;
+    let annotations = Selection::Service(service).services(client)?.remove(0).service.spec.annotations;
     // The service may have run on any node during the day.
     let overview = client.overview(TIMEOUT)?;
     let nodes: BTreeMap<NodeId, &String> = overview.nodes.iter().map(|node| (node.id, &node.name)).collect();
@@ -76,12 +84,14 @@ pub(super) fn plots(client: &mut Client, service: &str, site: Option<&str>) -> R
     }))
 }
 
-pub(super) fn open_log(client: &Client, service: &str) -> Result<Logs, ClientError> {
+pub(super) fn open_log(client: &mut Client, selection: Selection<'_>) -> Result<Logs, ClientError> {
+    Access::read(client, Audience::User)?.require(Part::Logs)?;
+    let task_count: u64 = selection.services(client)?.iter().map(|summary| summary.desired).sum();
     let mut options = LogOptions::default();
     options.follow = true;
-    options.tail = Some(TAIL_LINES);
+    options.tail = Some((TAIL_LINES / task_count.max(1)).max(MIN_TAIL_LINES));
     options.stale = true;
-    client.logs(TaskFilter::of_service(service), options, TIMEOUT)
+    client.logs(selection.task_filter(), options, TIMEOUT)
 }
 
 /// Writes a line of JSON for each line of the log, until the log ends or the browser leaves.
@@ -114,5 +124,7 @@ pub(super) fn send_log(log: Logs, browser: impl Write) -> io::Result<()> {
 const TIMEOUT: Duration = Duration::from_secs(10);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_TASKS: usize = 20;
-const TAIL_LINES: u64 = 100;
+/// The tasks share these lines from before the page was opened.
+const TAIL_LINES: u64 = 2000;
+const MIN_TAIL_LINES: u64 = 10;
 const MAX_LINE_BYTES: usize = 8 << 10;

@@ -3,11 +3,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::access::Audience::{self, Anonymous, User};
 use super::cache::{Cache, Document};
 use super::documents::FILES;
 use super::ring::with_names;
 use super::routes::{Rates, rates};
-use super::{glance, judgement, public};
+use super::{glance, judgement, public, stack};
 use skep_base::types::alert::{Alert, Subject};
 use skep_base::types::api::MemberReport;
 use skep_base::types::event::{Event, Kind};
@@ -15,6 +16,7 @@ use skep_base::types::finding::{Cause, Finding, Judgement, Site, SiteState};
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use skep_base::types::workload::https::entry::{RouteTraffic, Traffic};
 use skep_base::types::workload::https::status::RouteStatus;
+use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{DeployOutcome, StackHistory, StackRevision};
 use skep_base::types::{MemberRole, NodeId, RaftId, Timestamp};
 
@@ -95,27 +97,30 @@ fn rates_sum_the_entry_nodes_and_survive_a_new_shim_and_a_new_node() {
 }
 
 #[test]
-fn the_page_has_no_detail_of_an_alert_and_no_path_or_error_of_a_backup() {
+fn a_visitor_gets_no_detail_of_an_alert_and_no_path_or_error_of_a_backup() {
     let alert = Alert { summary: "web fails".to_owned(), detail: "hidden".to_owned(), ..Alert::default() };
     let problem = Problem { kind: ProblemKind::Failed, cause: None, text: "hidden".to_owned(), hint: None };
     let name = "/srv/hidden".to_owned();
     let services = ["db".to_owned()].into();
     let failed = PartStatus { name, services, problems: vec![problem], ..PartStatus::default() };
     let parts = vec![PartStatus { name: "swarm".to_owned(), ..PartStatus::default() }, failed];
-    let backups = glance::backups(&BackupStatus { settings: Some(Default::default()), parts, ..Default::default() });
+    let status = BackupStatus { settings: Some(Default::default()), parts, ..Default::default() };
+    let own = &glance::backups(&status, User)["rows"][0];
+    assert_eq!([&own["name"], &own["text"]], ["/srv/hidden", "hidden"]);
+    let backups = glance::backups(&status, Anonymous);
     assert_eq!(
         backups["rows"][0],
         json!({ "name": "a directory of db", "age_ms": null, "trial": null, "trial_age_ms": null, "problem": "failed" })
     );
-    let shown = format!("{backups} {}", glance::alerts(&[alert], 0));
+    let shown = format!("{backups} {}", glance::alerts(&[alert], Anonymous, 0));
     assert!(shown.contains("web fails") && !shown.contains("hidden"), "{shown}");
 }
 
 /// Returns the document for these findings, and for sites of the service `web` in the stack `shop`.
-fn judged(states: &[SiteState], findings: Vec<Finding>) -> Value {
+fn judged(audience: Audience, states: &[SiteState], findings: Vec<Finding>) -> Value {
     let site = Site { service: "web".to_owned(), stack: Some("shop".to_owned()), ..Site::default() };
     let sites = states.iter().map(|state| Site { state: *state, ..site.clone() }).collect();
-    judgement::document(&Judgement { findings, sites, ..Judgement::default() }, 0, Duration::ZERO)
+    judgement::document(&Judgement { findings, sites, ..Judgement::default() }, audience, 0, Duration::ZERO)
 }
 
 fn finding(cause: Cause, summary: &str, hint: &str) -> Finding {
@@ -126,7 +131,7 @@ fn finding(cause: Cause, summary: &str, hint: &str) -> Finding {
 fn the_headline_is_green_only_without_a_finding_and_a_site_in_doubt() {
     use SiteState::{Degraded, Down, Off, Starting, Unknown, Up};
     let check = |states: &[SiteState], causes: &[Cause]| {
-        let shown = judged(states, causes.iter().map(|cause| finding(*cause, "", "")).collect());
+        let shown = judged(Anonymous, states, causes.iter().map(|cause| finding(*cause, "", "")).collect());
         format!("{}: {}", shown["tone"].as_str().unwrap(), shown["headline"].as_str().unwrap())
     };
     assert_eq!(check(&[], &[]), "up: No findings");
@@ -142,12 +147,12 @@ fn the_headline_is_green_only_without_a_finding_and_a_site_in_doubt() {
 
 #[test]
 fn a_service_and_its_stack_take_the_colour_of_their_worst_site() {
-    let shown = judged(&[SiteState::Down, SiteState::Degraded, SiteState::Up], Vec::new());
+    let shown = judged(Anonymous, &[SiteState::Down, SiteState::Degraded, SiteState::Up], Vec::new());
     assert_eq!(shown["impacts"], json!({ "stacks": { "shop": "down" }, "services": { "web": "down" }, "nodes": {} }));
 }
 
 #[test]
-fn no_finding_or_alert_shows_a_path_a_secret_or_a_receiver() {
+fn only_a_user_sees_a_path_a_secret_or_a_receiver_in_a_finding_or_an_alert() {
     let mut backup = finding(Cause::Backup, "the backup of volume shop:/srv/a hidden has failed", "hidden");
     backup.key = "backup/path-shop-srv-a-hidden".to_owned();
     backup.subject.volume = Some("shop:/srv/a hidden".to_owned());
@@ -164,8 +169,12 @@ fn no_finding_or_alert_shows_a_path_a_secret_or_a_receiver() {
         finding(Cause::ReceiverFails, "receiver hidden gets no alerts", "`skep alert test hidden`"),
     ] {
         let alert = Alert { key: private.key.clone(), ..Alert::default() }.described_by(private.clone());
-        let shown = format!("{} {}", glance::alerts(&[alert], 0), judged(&[], vec![private]));
-        assert!(!shown.contains("hidden"), "{shown}");
+        for audience in [Anonymous, User] {
+            let alerts = glance::alerts(std::slice::from_ref(&alert), audience, 0);
+            for shown in [alerts, judged(audience, &[], vec![private.clone()])] {
+                assert_eq!(shown.to_string().contains("hidden"), audience == User, "{shown}");
+            }
+        }
     }
     let site = finding(Cause::NoAnswer, "a.lan/api is down", "try https://a.lan/api on 443/tcp");
     assert_eq!(public::summary(&site), site.summary);
@@ -173,7 +182,7 @@ fn no_finding_or_alert_shows_a_path_a_secret_or_a_receiver() {
 }
 
 #[test]
-fn the_last_events_have_no_author_access_receiver_or_path() {
+fn the_events_of_a_visitor_have_no_author_access_receiver_or_path() {
     let opened = |text: &str| Event { outcome: "opened".to_owned(), ..Event::new(Kind::Alert, text) };
     let stored = [
         Event::new(Kind::Node, "node w1 is down"),
@@ -188,13 +197,15 @@ fn the_last_events_have_no_author_access_receiver_or_path() {
         Event { stack: "shop".to_owned(), cause: Some(Cause::LoginOpen), ..opened("a.lan is open, in other words") },
         Event { stack: "shop".to_owned(), ..opened("the backup of volume shop:/srv/data has failed") },
     ];
-    let shown = glance::events(&stored, 0);
+    let all = glance::events(&stored, User, 0);
+    assert_eq!((all.as_array().unwrap().len(), &all[9]["user"]), (stored.len(), &json!("ci")));
+    let shown = glance::events(&stored, Anonymous, 0);
     let texts: Vec<&str> = shown.as_array().unwrap().iter().map(|row| row["text"].as_str().unwrap()).collect();
     assert_eq!(texts, ["the backup of volume shop:…", "node w1 is down"]);
 }
 
 #[test]
-fn a_stack_shows_its_last_deploy_without_the_author_and_no_backup_that_it_lacks() {
+fn a_stack_shows_its_last_deploy_with_the_author_only_to_a_user_and_no_backup_that_it_lacks() {
     let revision = |number, outcome| StackRevision {
         inputs: None,
         number,
@@ -209,11 +220,34 @@ fn a_stack_shows_its_last_deploy_without_the_author_and_no_backup_that_it_lacks(
         commit: None,
     };
     let revisions = vec![revision(1, DeployOutcome::Failed), revision(2, DeployOutcome::Found)];
-    let shown = glance::last_deploy(&StackHistory { revisions, ..StackHistory::default() }, 30);
+    let history = StackHistory { revisions, ..StackHistory::default() };
+    assert_eq!(glance::last_deploy(&history, User, 30).unwrap()["author"], "ci");
+    let shown = glance::last_deploy(&history, Anonymous, 30);
     assert_eq!(shown, Some(json!({ "revision": 1, "age_ms": 20, "outcome": "failed", "restores": null })));
     let never_saved = PartStatus { age_ms: Some(5), ..PartStatus::default() };
     assert_eq!(glance::last_backup(&[&never_saved]), Some(json!({ "age_ms": null })));
     assert_eq!(glance::last_backup(&[]), None);
+}
+
+#[test]
+fn a_variable_shows_where_the_deploy_took_it_from_and_who_keeps_it_now() {
+    let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+    let inputs = DeployInputs {
+        from_files: [(".env".to_owned(), names(&["FILE"]))].into(),
+        from_environment: names(&["SHELL"]),
+        from_swarm: names(&["KEPT", "REMOVED"]),
+        ..DeployInputs::default()
+    };
+    let stored = [("KEPT", "shop"), ("NEW", "shop-*")].map(|(name, owner)| (name.to_owned(), owner.to_owned()));
+    let row = |name: &str, source: Option<&str>, owner: Option<&str>| json!({ "name": name, "deployed_from": source, "stored_for": owner });
+    let expected = [
+        row("FILE", Some(".env"), None),
+        row("KEPT", Some("skep env"), Some("shop")),
+        row("NEW", None, Some("shop-*")),
+        row("REMOVED", Some("skep env"), None),
+        row("SHELL", Some("the shell"), None),
+    ];
+    assert_eq!(stack::variable_rows(Some(&inputs), &stored.into()), json!(expected));
 }
 
 #[test]

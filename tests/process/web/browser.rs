@@ -49,6 +49,11 @@ impl Browser {
         self.command("execute/sync", &json!({ "script": script, "args": arguments }))
     }
 
+    /// Follows a link within the page, such as `stack/shop`.
+    pub fn go_to(&self, page: &str) {
+        self.script("location.hash = '#/' + arguments[0]", &[page]);
+    }
+
     /// The text of each element that matches.
     #[track_caller]
     pub fn texts(&self, selector: &str) -> Vec<String> {
@@ -121,8 +126,9 @@ impl Drop for Browser {
     }
 }
 
-const FLAGS: [&str; 9] = [
+const FLAGS: [&str; 10] = [
     "--headless",
+    "--window-size=1366,768",
     "--disable-gpu",
     "--disable-quic",
     "--disable-dev-shm-usage",

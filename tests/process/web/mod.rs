@@ -49,7 +49,7 @@ fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
     name.clone_into(&mut cluster.swarm.managers[here].name);
     let http = serve_http(&mut cluster.swarm.managers[here], &["--ui"]);
     eventually("it reaches all managers", || cluster.swarm.managers[here].status().filter(|it| it["reachable"] == 3));
-    let browser = Browser::open(&format!("http://{http}/"));
+    let browser = Browser::open(&format!("http://{http}/#/nodes"));
     browser.await_count("#members .follower", 2);
     browser.await_text("#nodes .name", name);
     browser.await_text("#managers th", name);
@@ -58,16 +58,18 @@ fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
     browser.await_count("#nodes .task.running", 2);
     cluster.run("service scale web=7").ok();
     browser.await_count("#nodes .task.running", 7);
-    browser.await_text("#services .count", "7 / 7");
-    browser.await_text("#status.up", "No findings");
     browser.await_text("#nodes .machine", "GiB");
-    browser.await_text("#history li", " ago");
+    browser.go_to("");
+    browser.await_text("main #services .count", "7 / 7");
+    browser.await_text("#status.up", "No findings");
+    browser.await_text("main #history li", " ago");
     cluster.run("service create -d --name db --replicas 2 --constraint node.labels.disk==ssd host sleep 1000").ok();
-    browser.await_count("#nodes .task.pending", 2);
     browser.await_text("#services .reasons", "constraints not satisfied on 3 nodes");
     browser.await_text("#findings .summary", "db");
     browser.await_text("#services .service.down:first-child .name", "db");
     browser.await_count("#status.down", 1);
+    browser.go_to("nodes");
+    browser.await_count("#nodes .task.pending", 2);
 
     let watch = "window.flown = ''; new MutationObserver((changes) => changes.forEach((change) =>
         change.addedNodes.forEach((dot) => (window.flown += dot.getAttribute('class'))))
@@ -136,6 +138,9 @@ fn the_page_needs_its_flag_and_shows_nothing_private() {
     for name in ["judgement", "alerts", "stacks", "events", "machines"] {
         let (status, body) = get(&http, &format!("/ui/{name}.json"));
         assert!(status == 200 && !body.contains("hunter2"), "{name}: {body}");
+    }
+    for private in ["stack.json", "tasks.json", "plots.json", "log"] {
+        assert_eq!(get(&http, &format!("/ui/{private}?service=sick")).0, 404, "{private}");
     }
     assert_eq!([get(&http, "/").0, get(&http, "/ui/../node.json").0, get(&http, "/healthz").0], [200, 404, 200]);
 }

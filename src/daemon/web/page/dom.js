@@ -62,16 +62,74 @@ export function duration(ms) {
   return seconds < 172_800 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86_400)} days`;
 }
 
-/** Rejects with a sentence for the banner. */
-export async function read(path, timeoutMs) {
-  let response, text;
-  try {
-    response = await fetch(path, { signal: AbortSignal.timeout(timeoutMs) });
-    text = await response.text();
-  } catch {
-    throw new Error("the node does not answer");
+export const byPosition = (_, position) => position;
+
+/** Joins the parts that exist. */
+export const inLine = (...parts) => parts.filter(Boolean).join(" · ");
+
+/** Sets what is between backticks as code. A hint's commands get a button that copies them. */
+export function setProse(target, text, { isHint = false } = {}) {
+  syncChildren(target, text.split("`"), {
+    key: byPosition,
+    create: () => element("span", "", element("span")),
+    update(part, words, position) {
+      const isCode = position % 2 === 1;
+      part.className = isCode ? "command" : "";
+      setText(part.firstChild, words);
+      const isCommand = isHint && isCode && words.includes(" ");
+      if (isCommand && part.childElementCount === 1) part.append(createCopyButton(part.firstChild));
+      if (!isCommand) part.children[1]?.remove();
+    },
+  });
+}
+
+/** The label is in the style sheet, so that it is no part of a selection. */
+function createCopyButton(source) {
+  const button = element("button", "copy");
+  setAttributes(button, { type: "button", "aria-label": "Copy the command" });
+  button.onclick = () => {
+    // `navigator.clipboard` is missing on a node's listener, which has no TLS.
+    getSelection().selectAllChildren(source);
+    button.classList.toggle("done", document.execCommand("copy"));
+    setTimeout(() => button.classList.remove("done"), 1500);
+  };
+  return button;
+}
+
+/** Is set once a manager has refused the key. Each further request would be another line in its audit log. */
+export let keyRefusal = null;
+
+/** Resolves to the response if it is a success. Rejects with a sentence for the banner. */
+export async function request(path, signal) {
+  if (keyRefusal) throw new Error(keyRefusal);
+  const response = await fetch(path, { signal }).catch(noAnswer);
+  if (response.ok) return response;
+  const text = await response.text().catch(noAnswer);
+  if (response.headers.get("Content-Type") !== "application/json") {
+    throw new Error(`the node is ${text.trim().slice(0, 200) || "busy"}`);
   }
-  const isJson = response.headers.get("Content-Type") === "application/json";
-  if (response.ok && isJson) return JSON.parse(text);
-  throw new Error(isJson ? JSON.parse(text).error : `the node is ${text.trim().slice(0, 200) || "busy"}`);
+  const { error, is_key_refused } = JSON.parse(text);
+  if (is_key_refused) keyRefusal = error;
+  throw new Error(error);
+}
+
+export async function read(path, timeoutMs) {
+  const response = await request(path, AbortSignal.timeout(timeoutMs));
+  return response.json().catch(noAnswer);
+}
+
+function noAnswer() {
+  throw new Error("the node does not answer");
+}
+
+/** Repeats `attempt` with pauses until `signal` ends that, and gives `complain` a sentence for each failure. */
+export async function repeat(signal, pauseMs, attempt, complain) {
+  while (!signal.aborted) {
+    try {
+      await attempt();
+    } catch (error) {
+      if (!signal.aborted) complain(`This cannot be read: ${error.message}.`);
+    }
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
+  }
 }

@@ -1,11 +1,10 @@
 // The findings, the stacks, the backups and the last events. Each card is hidden while it has nothing to list.
 
-import { byId, duration, element, number, plural, setAttributes, setText, syncChildren } from "./dom.js";
-import { byImpact, impactOn, judgement, setBadge } from "./judgement.js";
+import { byId, byPosition, duration, element, inLine, number, plural } from "./dom.js";
+import { setAttributes, setProse, setText, syncChildren } from "./dom.js";
+import { byImpact, byName, impactOn, setBadge } from "./judgement.js";
+import { addressOf, page } from "./pages.js";
 
-/** So many rows are shown until the reader asks for all. */
-const FEW = 5;
-const MAX_URLS = 8;
 const PROBLEMS = {
   awaits_load: "waits for its dump",
   blocked: "cannot begin",
@@ -17,123 +16,144 @@ const PROBLEMS = {
   unsaved: "no backup",
 };
 
-/** Returns the function that shows `rows` of `count` in the card `name`. */
-export function card(name, row) {
-  const [section, list, button] = [byId(name), byId(name).querySelector("ul, tbody"), byId(name).querySelector("button")];
-  let [isOpen, latest] = [false, null];
+/** Returns the function that shows `rows` of `count` in the card `name`. It shows `few()` until the reader asks for all. */
+export function card(name, row, few = () => 5) {
+  const section = byId(name);
+  const list = section.querySelector("ul, tbody");
+  const button = section.querySelector(".more");
+  let openOn = null;
+  let latest = null;
   function show(table) {
     latest = table;
     section.hidden = !table?.count;
     if (section.hidden) return;
     const { rows, count } = table;
-    syncChildren(list, isOpen ? rows : rows.slice(0, FEW), row);
-    button.hidden = rows.length <= FEW;
+    const isOpen = openOn === page;
+    syncChildren(list, isOpen ? rows : rows.slice(0, few()), row);
+    button.hidden = rows.length <= few();
     setAttributes(button, { "aria-expanded": isOpen });
     const all = rows.length < count ? `${number(rows.length)} of ${number(count)}` : `all ${number(count)}`;
     setText(button, isOpen ? "Show fewer" : `Show ${all}`);
   }
   button.onclick = () => {
-    isOpen = !isOpen;
+    openOn = openOn === page ? null : page;
     show(latest);
   };
   return show;
 }
 
-/** Sets what is between backticks as code. */
-function setProse(target, text) {
-  syncChildren(target, text.split("`"), {
-    key: (_, position) => position,
-    create: () => element("span"),
-    update(part, words, position) {
-      part.className = position % 2 ? "command" : "";
-      setText(part, words);
-    },
-  });
-}
+export const tableOf = (rows, count = rows?.length) => rows && { rows, count };
 
-const byPosition = (_, position) => position;
-
-const drawFindings = card("findings", {
+const findingRow = {
   key: byPosition,
-  create: () => element("li", "", element("span"), element("p", "summary"), element("p", "age muted"), element("p", "hint muted")),
-  update({ children: [badge, text, age, hint] }, finding) {
+  create() {
+    const texts = [element("p", "summary"), element("p", "age muted"), element("p", "detail"), element("p", "hint muted")];
+    return element("li", "", element("span"), ...texts);
+  },
+  update({ children: [badge, summary, age, detail, hint] }, finding) {
     setBadge(badge, finding.impact);
-    setProse(text, finding.summary);
+    setProse(summary, finding.summary);
     setText(age, finding.age_ms === null ? "no alert yet" : `for ${duration(finding.age_ms)}`);
-    setProse(hint, finding.hint);
+    setText(detail, finding.detail ?? "");
+    setAttributes(detail, { title: finding.detail ?? "" });
+    setProse(hint, finding.hint, { isHint: true });
   },
-});
+};
+const drawFindings = card("findings", findingRow, () => 3);
 
-const drawEvents = card("history", {
+const eventRow = {
   key: byPosition,
-  create: () => element("li", "", element("span", "muted"), element("span", "muted"), element("p")),
-  update({ children: [age, kind, text] }, event) {
-    setText(age, `${duration(event.age_ms)} ago`);
-    setText(kind, event.kind);
-    setText(text, event.text);
+  create: () => element("li", "", element("span", "muted"), element("span", "kind muted"), element("p")),
+  update(item, { age_ms, kind, text, user, outcome, level }) {
+    const [age, kindText, words] = item.children;
+    item.className = level ?? "";
+    setText(age, `${duration(age_ms)} ago`);
+    setText(kindText, kind);
+    setText(words, [user, text, outcome && outcome !== "ok" && `[${outcome}]`].filter(Boolean).join(" "));
   },
-});
+};
+const drawEvents = card("history", eventRow, () => (page.kind === "events" ? Infinity : 5));
 
-const drawStacks = card("stacks", {
+const stackRow = {
   key: ({ name }) => name,
   create() {
-    const heading = element("div", "heading", element("b", "name"), element("span"), element("span", "muted"));
-    return element("li", "", heading, element("p", "urls"), element("p", "facts muted"));
+    const heading = element("div", "heading", element("a", "name"), element("span"), element("span", "facts muted"));
+    return element("li", "", heading, element("p", "chips"), element("p", "note"));
   },
-  update({ children: [heading, urls, facts] }, { name, services, route_count, deploy, backup }) {
-    setText(heading.firstChild, name);
-    setBadge(heading.children[1], impactOn("stacks", name));
-    setText(heading.lastChild, plural(services, "service"));
-    setText(facts, [deploy && deployInWords(deploy), backup && backupInWords(backup)].filter(Boolean).join(" · "));
-    const sites = (judgement?.sites ?? []).filter(({ stack }) => stack === name).slice(0, MAX_URLS);
-    if (route_count > sites.length) sites.push({ address: plural(route_count - sites.length, "more site"), state: "" });
-    syncChildren(urls, sites, {
-      key: siteKey,
-      create: (site) => element("span", "", createLink(site), " ", element("span")),
-      update(item, { state }) {
-        item.className = state;
-        setBadge(item.lastChild, state);
+  update({ children: [heading, chips, facts] }, stack) {
+    const { name, services, service_rows = [] } = stack;
+    const [link, badge, count] = heading.children;
+    setText(link, name ?? "Without a stack");
+    setAttributes(link, { href: name === null ? "#/services" : addressOf("stack", name) });
+    setBadge(badge, name === null ? "" : impactOn("stacks", name));
+    setText(count, plural(services, "service"));
+    setText(facts, stackInWords(stack));
+    syncChildren(chips, service_rows.toSorted(byName), {
+      key: (service) => service.name,
+      create: () => element("a", "", element("span"), element("b")),
+      update(chip, service) {
+        setAttributes(chip, { class: `chip ${impactOn("services", service.name)}`, href: addressOf("service", service.name) });
+        setText(chip.firstChild, withoutPrefix(service.name, name));
+        setText(chip.lastChild, countInWords(service));
       },
     });
   },
-});
+};
+const drawStacks = card("stacks", stackRow, () => 12);
 
-function deployInWords({ revision, age_ms, outcome, restores }) {
-  const what = restores === null ? `Deployed revision ${revision}` : `Rolled back to revision ${restores}`;
-  return `${what}, ${duration(age_ms)} ago${outcome === "succeeded" ? "" : ` (${outcome})`}`;
+export function withoutPrefix(service, stack) {
+  return stack && service.startsWith(`${stack}_`) ? service.slice(stack.length + 1) : service;
+}
+
+export function countInWords({ mode, running, completed, desired }) {
+  const runsToEnd = mode.endsWith("job") || completed > 0;
+  return `${number(runsToEnd ? completed : running)} / ${number(desired)}${runsToEnd ? " done" : ""}`;
+}
+
+export const stackInWords = ({ deploy, backup }) => inLine(deploy && deployInWords(deploy), backup && backupInWords(backup));
+
+function deployInWords({ revision, age_ms, outcome, restores, author }) {
+  const what = restores === null ? `Revision ${revision} deployed` : `Rolled back to revision ${restores}`;
+  return `${what}${author ? ` by ${author}` : ""}, ${duration(age_ms)} ago${outcome === "succeeded" ? "" : ` (${outcome})`}`;
 }
 
 const backupInWords = ({ age_ms }) => (age_ms === null ? "Has data that is not backed up" : `Backed up ${duration(age_ms)} ago`);
 
-export function siteKey({ address, url, service }) {
-  return `${address} ${url} ${service}`;
-}
-
-export function createLink({ address, url }) {
-  if (!url?.startsWith("https:")) return element("span", "", address);
-  return Object.assign(element("a", "", address), { href: url, rel: "noreferrer" });
-}
-
-const drawBackups = card("backups", {
+const backupRow = {
   key: byPosition,
-  create: () => element("li", "heading", element("b", "name"), element("span", "state"), element("span", "muted")),
-  update({ children: [title, state, age] }, { name, age_ms, trial, trial_age_ms, problem }) {
-    setText(title, name);
-    setText(state, problem === null ? "" : (PROBLEMS[problem] ?? "has a problem"));
-    const tried = !trial || trial === "not_tried" ? "not tried" : `trial: ${trial} ${duration(trial_age_ms)} ago`;
-    setText(age, age_ms !== null ? `${duration(age_ms)} old · ${tried}` : problem === "unsaved" ? "" : "no backup yet");
+  create() {
+    const heading = element("div", "heading", element("b", "name"), element("span", "badge degraded"));
+    return element("li", "", heading, element("p", "note"), element("p", "detail"), element("p", "hint muted"));
   },
-});
+  update({ children: [heading, facts, detail, hint] }, part) {
+    const { name, age_ms, size_bytes, trial, trial_age_ms, problem } = part;
+    setText(heading.firstChild, name);
+    setText(heading.lastChild, problem === null ? "" : (PROBLEMS[problem] ?? "has a problem"));
+    const tried = !trial || trial === "not_tried" ? "not tried" : `trial: ${trial} ${duration(trial_age_ms)} ago`;
+    const missing = problem === "unsaved" ? "" : "no backup yet";
+    setText(facts, age_ms === null ? missing : inLine(`${duration(age_ms)} old`, size_bytes && sizeInWords(size_bytes), tried));
+    setText(detail, part.text ?? "");
+    setProse(hint, part.hint ?? "", { isHint: true });
+  },
+};
+const drawBackups = card("backups", backupRow, () => (page.kind === "backups" ? Infinity : 5));
 
-export const showFindings = () => drawFindings(judgement && { rows: judgement.findings, count: judgement.finding_count });
+function sizeInWords(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(bytes) / 10));
+  return `${number(Number((bytes / 1024 ** power).toPrecision(3)))}\u00a0${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
 
-/** Both take `null` while their document is not known. */
-export const showEvents = (events) => drawEvents(events && { rows: events, count: events.length });
+/** These take `null` while their document is not known. */
+export const showFindings = (findings, count) => drawFindings(tableOf(findings, count));
+export const showEvents = (events) => drawEvents(tableOf(events));
 
 export function showStacks(document) {
-  document?.stacks.rows.sort(byImpact("stacks"));
-  drawStacks(document?.stacks);
-  drawBackups(document?.backups);
-  setText(byId("backups-note"), document?.backups?.is_on_standby ? "on standby" : "");
-  byId("glance").hidden = byId("stacks").hidden && byId("backups").hidden;
+  const others = document?.without_stack?.services > 0 ? [{ ...document.without_stack, name: null }] : [];
+  const rows = document?.stacks.rows.toSorted(byImpact("stacks")).concat(others);
+  drawStacks(tableOf(rows, document?.stacks.count + others.length));
+}
+
+export function showBackups(backups) {
+  drawBackups(backups);
+  setText(byId("backups-note"), backups?.is_on_standby ? "on standby" : "");
 }

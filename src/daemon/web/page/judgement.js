@@ -1,6 +1,6 @@
 // Holds the manager's judgement, from which all lists take their colours and their order, and draws the tiles.
 
-import { byId, element, number, setText, syncChildren } from "./dom.js";
+import { byId, element, number, setAttributes, setText, syncChildren } from "./dom.js";
 
 /** The gravest comes first. The empty one stands for no finding. */
 const IMPACTS = ["down", "degraded", "notice", ""];
@@ -30,9 +30,9 @@ export function byImpact(kind) {
 }
 
 /** Says the state in a word too, for readers who cannot tell the colours apart. */
-export function setBadge(target, state) {
+export function setBadge(target, state, words = state) {
   target.className = `badge ${state}`;
-  setText(target, state);
+  setText(target, words);
 }
 
 const gravest = (impacts) => IMPACTS.find((impact) => impacts.includes(impact)) ?? "";
@@ -43,21 +43,22 @@ export function showTotals(swarm) {
   if (judgement) {
     const { sites, site_count, up_count, findings, finding_count, impacts } = judgement;
     const services = Object.values(impacts.services);
-    if (site_count > 0) tiles.push(["Sites up", sites.map(({ state }) => state), up_count, site_count]);
+    if (site_count > 0) tiles.push(["Sites up", null, sites.map(({ state }) => state), up_count, site_count]);
     tiles.push(
-      ["Findings", findings.map(({ impact }) => impact), finding_count],
-      ["Services affected", services, services.length, swarm?.service_count],
-      ["Nodes ready", Object.values(impacts.nodes), swarm?.ready_node_count, swarm?.node_count],
+      ["Findings", null, findings.map(({ impact }) => impact), finding_count],
+      ["Services affected", "#/services", services, services.length, swarm?.service_count],
     );
+    if (swarm) tiles.push(["Nodes ready", "#/nodes", Object.values(impacts.nodes), swarm.ready_node_count, swarm.node_count]);
   }
   syncChildren(byId("totals"), tiles, {
     key: ([label]) => label,
-    create: () => element("div", "", element("dt"), element("dd", "", element("b"), element("span", "muted"))),
-    update(card, [label, impacts, count, all]) {
+    create: () => element("a", "", element("span", "muted"), element("p", "", element("b"), element("span", "muted"))),
+    update(card, [label, href, impacts, count, all]) {
+      if (href) setAttributes(card, { href });
       card.className = `card ${gravest(impacts)}`;
       setText(card.firstChild, label);
       setText(card.querySelector("b"), number(count));
-      setText(card.querySelector("span"), all === undefined ? "" : ` of ${number(all)}`);
+      setText(card.querySelector("b + span"), all === undefined ? "" : ` of ${number(all)}`);
     },
   });
 }

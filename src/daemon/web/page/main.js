@@ -1,53 +1,77 @@
-// Polls the node that served the page, and shows its judgement, or why there is no current one.
+// Polls the documents that the current page needs and the reader may have, and shows the judgement or why there is none.
 
-import { byId, clock, duration, read, setText } from "./dom.js";
-import { showEvents, showFindings, showStacks } from "./glance.js";
-import { setJudgement, showTotals } from "./judgement.js";
+import { byId, clock, duration, inLine, keyRefusal, read, setText } from "./dom.js";
+import { showBackups, showEvents, showFindings, showStacks } from "./glance.js";
+import { judgement, setJudgement, showTotals } from "./judgement.js";
+import { openPage, page } from "./pages.js";
 import { nameOf } from "./ring.js";
 import { showSites } from "./routes.js";
-import { showChoices } from "./service.js";
-import { setUsage, showSwarm } from "./swarm.js";
+import { hideSubject, showSubject } from "./stack.js";
+import { setUsage, showNodes, showServices, showSwarmServices } from "./swarm.js";
 import { record } from "./timeline.js";
 
-const RING_PAUSE_MS = 500;
-const SWARM_PAUSE_MS = 1000;
-const USAGE_PAUSE_MS = 3000;
-const RING_TIMEOUT_MS = 5000;
-const SWARM_TIMEOUT_MS = 35_000;
+const TICK_MS = 250;
+/** The ring of managers is animated from frames that are this far apart. */
+const FRAME_PAUSE_MS = 400;
+const TIMEOUT_MS = 35_000;
+const OF_SUBJECT = ["stack", "service"];
 
-/** The last documents that were read, and why the last attempt failed. */
-const ring = { latest: null, error: null, failures: 0 };
-const swarm = { latest: null, error: null, failures: 0 };
-const usage = { latest: null, error: null, failures: 0 };
-const judged = { latest: null, error: null, failures: 0 };
-const events = { latest: null, error: null, failures: 0 };
-const machines = { latest: null, error: null, failures: 0 };
-const stacks = { latest: null, error: null, failures: 0 };
-const routes = { latest: null, error: null, failures: 0 };
+/**
+ * Describes a document. It is read only on `pages`, and only if the reader has `part`, as `ui/access.json` says.
+ * `latest` is the last one that was read, and `error` says why the last attempts have failed.
+ */
+const source = (name, pauseMs, options) => ({ name, pauseMs, latest: null, error: null, failures: 0, dueMs: 0, ...options });
+
+const access = source("access", 3000);
+const ring = source("raft", 2000, { timeoutMs: 5000, onRead: record });
+const judged = source("judgement", 1000, { onRead: noteArrival });
+const swarm = source("swarm", 1000, { part: "figures", title: "Services and nodes" });
+const stacks = source("stacks", 3000, { title: "Stacks" });
+const events = source("events", 3000, { pages: ["home", "events"], title: "Events" });
+const routes = source("routes", 3000, { pages: ["home", ...OF_SUBJECT], part: "figures" });
+const usage = source("usage", 3000, { pages: ["services", "nodes", ...OF_SUBJECT] });
+const machines = source("machines", 3000, { pages: ["nodes"], part: "machines" });
+const details = source("stack", 2000, { pages: OF_SUBJECT, part: "details" });
+const SOURCES = [access, ring, judged, swarm, stacks, events, routes, usage, machines, details];
 
 /** Holds the manager's time of the last judgement, and the browser's time at which it first came. */
 let arrival = null;
 /** Holds what the lists were last drawn from. */
 let drawn = [];
 
-/** One request at a time, and none while the tab is hidden. */
-async function poll(source, path, pauseMs, timeoutMs, show) {
-  try {
-    if (document.hidden) return;
-    await read(path, timeoutMs).then(
-      (latest) => {
-        Object.assign(source, { latest, error: null, failures: 0 });
-        show?.(latest);
-      },
-      (error) => {
-        // A busy node drops a request now and then.
-        if (++source.failures > 1) source.error = error.message;
-      },
-    );
-    showStatus();
-  } finally {
-    setTimeout(poll, pauseMs, source, path, pauseMs, timeoutMs, show);
+const has = (part) => access.latest?.parts.includes(part) ?? false;
+const isWanted = ({ pages, part }) => (!pages || pages.includes(page.kind)) && (!part || has(part));
+const pathOf = (source) => `ui/${source.name}.json${source === details ? `?${page.query}` : ""}`;
+
+/** Each document has one request at a time, and none while the tab is hidden. */
+function pollDue() {
+  if (document.hidden || keyRefusal) return;
+  for (const source of SOURCES) {
+    if (isWanted(source) && !source.isBusy && source.dueMs <= performance.now()) poll(source);
   }
+}
+
+async function poll(source) {
+  const path = pathOf(source);
+  source.isBusy = true;
+  const { latest, error } = await read(path, source.timeoutMs ?? TIMEOUT_MS).then(
+    (latest) => ({ latest }),
+    (error) => ({ error }),
+  );
+  source.isBusy = false;
+  // The reader may have gone on to another stack.
+  if (path !== pathOf(source)) return;
+  source.dueMs = performance.now() + (source === ring && page.kind === "nodes" ? FRAME_PAUSE_MS : source.pauseMs);
+  if (!error) {
+    Object.assign(source, { latest, error: null, failures: 0 });
+    source.onRead?.(latest);
+  } else if (++source.failures > 1) {
+    source.error = error.message;
+  } else {
+    // A busy node drops a request now and then, so the first failure is only repeated.
+    source.dueMs = 0;
+  }
+  showStatus();
 }
 
 function noteArrival({ at_ms }) {
@@ -56,6 +80,10 @@ function noteArrival({ at_ms }) {
 
 /** Returns why the judgement cannot be relied on, as the style and the words of the headline and the text of the banner. */
 function doubt() {
+  if (keyRefusal) {
+    const next = "A reload tries again. With a new key, start “skep ui” again.";
+    return ["down", "Key refused", `The page has stopped: ${keyRefusal}. ${next}`];
+  }
   const frame = ring.latest;
   if (!frame && ring.error) return ["down", "Unavailable", `The page needs a running manager, but ${ring.error}.`];
   if (!frame) return ["unknown", "Connecting", ""];
@@ -83,28 +111,62 @@ function doubt() {
 /** A list that cannot be read takes the green away, but hides no failure. */
 function verdict() {
   const { tone, headline } = judged.latest;
-  const lists = [["Services and nodes", swarm], ["Stacks", stacks], ["Events", events]];
-  const [name, source] = lists.find(([, { error }]) => error) ?? [];
-  if (!source) return [tone, headline, ""];
-  const banner = `${name} cannot be read: ${source.error}.`;
+  const failed = SOURCES.find((source) => source.title && source.error && isWanted(source));
+  if (!failed) return [tone, headline, ""];
+  const banner = `${failed.title} cannot be read: ${failed.error}.`;
   return tone === "up" ? ["unknown", "Out of date", banner] : [tone, headline, banner];
 }
 
-const readable = (source) => (source.error ? null : source.latest);
+const readable = (source) => (source.error || !isWanted(source) ? null : source.latest);
 
 function showLists(isCurrent) {
-  const inputs = [isCurrent, ...[judged, swarm, stacks, routes, events, usage, machines].map(readable)];
+  const inputs = [isCurrent, page, details.error, ...SOURCES.filter((source) => source !== ring).map(readable)];
   if (inputs.every((input, position) => input === drawn[position])) return;
   drawn = inputs;
   setJudgement(judged.latest, isCurrent);
-  showTotals(readable(swarm));
-  showSites(readable(routes));
-  showFindings();
-  showStacks(readable(stacks));
-  showEvents(readable(events));
   setUsage(readable(usage), readable(machines));
-  if (swarm.latest) showSwarm(swarm.latest);
-  if (judged.latest) showChoices(judged.latest.sites, swarm.latest?.services ?? []);
+  byId("to-backups").hidden = !stacks.latest?.backups;
+  const notice = showPage(has("figures") ? swarm.latest : null);
+  setText(byId("notice"), notice || "");
+  byId("notice").hidden = !notice;
+}
+
+/** Returns a sentence if the page would otherwise be empty. */
+function showPage(overview) {
+  if (page.name !== undefined) {
+    const documents = { overview, stacks: readable(stacks), traffic: readable(routes), details: details.latest };
+    return showSubject(documents, has) ?? (details.error && `This ${page.kind} cannot be read: ${details.error}.`);
+  }
+  hideSubject();
+  switch (page.kind) {
+    case "services":
+      showSwarmServices(overview);
+      return access.latest && !has("figures") && "This list needs skep 0.7.0 on the manager. Open a stack instead.";
+    case "nodes":
+      showNodes(overview);
+      return null;
+    case "backups":
+      showBackups(stacks.latest?.backups);
+      if (!stacks.latest || stacks.latest.backups) return null;
+      return has("backups") ? "Backups are off." : "Only an admin sees the backups.";
+    case "events":
+      showEvents(readable(events));
+      return readable(events)?.length === 0 && "There are no events yet.";
+    default:
+      return showHome(overview);
+  }
+}
+
+function showHome(overview) {
+  showTotals(readable(swarm));
+  showFindings(judgement?.findings, judgement?.finding_count);
+  showSites(judgement?.sites, judgement?.site_count, readable(routes));
+  showEvents(readable(events));
+  showStacks(readable(stacks));
+  // A visitor without a login gets no row for the services outside stacks.
+  const hasNoRows = stacks.latest !== null && byId("stacks").hidden;
+  showServices(hasNoRows && overview?.service_count > 0 ? overview.services : null);
+  return hasNoRows && !overview?.service_count && "Nothing is deployed yet. Run “skep up” beside a Compose file.";
 }
 
 function showStatus() {
@@ -114,24 +176,30 @@ function showStatus() {
   setText(byId("status"), words);
   setText(byId("banner"), banner);
   byId("banner").hidden = banner === "";
-  document.body.classList.toggle("gone", ring.error !== null);
+  document.body.classList.toggle("gone", ring.error !== null || keyRefusal !== null);
   document.body.classList.toggle("stale", reason !== null || swarm.error !== null);
   document.querySelector("main").hidden = !ring.latest;
   const here = ring.latest && nameOf(ring.latest, ring.latest.here);
-  document.title = [words, here, "skep"].filter(Boolean).join(" · ");
-  if (ring.latest) setText(byId("origin"), `${ring.latest.version} on ${here}`);
+  document.title = inLine(words, page.name, here, "skep");
+  const { user, role } = access.latest ?? {};
+  if (ring.latest) setText(byId("origin"), inLine(user ? `${user}, ${role}` : role, `${ring.latest.version} on ${here}`));
   showLists(reason === null);
 }
 
-poll(ring, "ui/raft.json", RING_PAUSE_MS, RING_TIMEOUT_MS, record);
-poll(judged, "ui/judgement.json", SWARM_PAUSE_MS, SWARM_TIMEOUT_MS, noteArrival);
-poll(swarm, "ui/swarm.json", SWARM_PAUSE_MS, SWARM_TIMEOUT_MS);
-poll(stacks, "ui/stacks.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS);
-poll(events, "ui/events.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS);
-poll(usage, "ui/usage.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS);
-poll(routes, "ui/routes.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS);
-poll(machines, "ui/machines.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS);
+function navigate() {
+  openPage();
+  Object.assign(details, { latest: null, error: null, failures: 0, dueMs: 0 });
+  pollDue();
+  showStatus();
+}
 
+navigate();
+addEventListener("hashchange", navigate);
+setInterval(pollDue, TICK_MS);
 // The judgement also ages while requests hang, and while the tab is hidden.
-setInterval(showStatus, SWARM_PAUSE_MS);
+setInterval(showStatus, 1000);
 document.addEventListener("visibilitychange", showStatus);
+byId("filter").oninput = () => {
+  drawn = [];
+  showStatus();
+};

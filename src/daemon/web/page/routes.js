@@ -1,31 +1,28 @@
-// The table of sites, with their requests. It is hidden while the swarm has none.
+// The table of sites, with their requests. It is hidden while there are none.
 
 import { byId, element, number, setText } from "./dom.js";
-import { card, createLink, siteKey } from "./glance.js";
-import { judgement, setBadge } from "./judgement.js";
+import { card, tableOf } from "./glance.js";
+import { setBadge } from "./judgement.js";
+import { addressOf } from "./pages.js";
 
-const draw = card("sites", { key: siteKey, create, update });
-let latest = null;
+const draw = card("sites", { key: ({ address, url, service, stack }) => `${address} ${url} ${service} ${stack}`, create, update });
 
-/** `traffic` is `null` while it is not known. */
-export function showSites(traffic) {
-  latest = traffic;
-  if (!judgement) return;
-  const filter = byId("filter").value.trim().toLowerCase();
-  const sites = judgement.sites.filter(({ address, service }) => `${address} ${service}`.toLowerCase().includes(filter));
+/** `sites` and `traffic` are `null` while they are not known. */
+export function showSites(sites, count, traffic) {
   const rates = new Map(traffic?.routes.map((route) => [route.address, route.rates]));
-  draw({ rows: sites.map((site) => ({ ...site, rates: rates.get(site.address) })), count: judgement.site_count });
-  const notes = [
-    sites.length < judgement.sites.length && `The filter hides ${number(judgement.sites.length - sites.length)}.`,
-    traffic?.silent.length > 0 && `The requests of ${traffic.silent.join(", ")} are missing.`,
-  ];
-  setText(byId("routes-note"), notes.filter(Boolean).join(" "));
+  const rows = sites?.map((site) => ({ ...site, rates: rates.get(site.address) }));
+  draw(tableOf(rows, count));
+  setText(byId("routes-note"), traffic?.silent.length > 0 ? `The requests of ${traffic.silent.join(", ")} are missing.` : "");
 }
 
-function create(site) {
-  const name = element("th", "", createLink(site), element("span", "facts muted", site.service));
+function create({ address, url, service, stack }) {
+  const link = element("a", "", address);
+  if (url?.startsWith("https:")) Object.assign(link, { href: url, rel: "noreferrer" });
+  const owner = element("a", "facts muted", service);
+  owner.href = stack === null ? addressOf("service", service) : addressOf("stack", stack);
+  const name = element("th", "", link, " ", owner);
   name.scope = "row";
-  const condition = element("td", "", element("span"), element("span", "facts muted"));
+  const condition = element("td", "", element("span"), " ", element("span", "facts muted"));
   return element("tr", "", name, condition, ...Array.from({ length: 4 }, () => element("td")));
 }
 
@@ -42,5 +39,3 @@ function update(row, { state, cause, rates }) {
   if (rates?.mean_ms == null) setText(p95, "–");
   else setText(p95, rates.p95_ms === null ? ">\u00a010,000" : `≤\u00a0${number(rates.p95_ms)}`);
 }
-
-byId("filter").addEventListener("input", () => showSites(latest));

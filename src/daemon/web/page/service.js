@@ -1,15 +1,10 @@
-// The card of one site or service: its plots, its tasks and its log. Only `skep ui` serves their documents.
+// The plots of one site or service. Only `skep ui` serves their document.
 
-import { byId, clock, duration, element, plural, read, setText, syncChildren } from "./dom.js";
+import { byId, clock, plural, read, repeat, setText, syncChildren } from "./dom.js";
 import { createPlot, updatePlot } from "./plot.js";
 
-const HAS_TOKEN = /^\/[0-9a-f]{32}\/$/.test(location.pathname);
-const PLOTS_PAUSE_MS = 10_000;
-const TASKS_PAUSE_MS = 2000;
-const LOG_PAUSE_MS = 10_000;
+const PAUSE_MS = 10_000;
 const TIMEOUT_MS = 35_000;
-const MAX_LOG_LINES = 1000;
-const COLOUR_CODE = /\x1b\[[0-9;]*m/g;
 
 /** `value` takes the figures of `trend::Subject`. */
 const PLOTS = [
@@ -20,38 +15,27 @@ const PLOTS = [
   { of: "service", title: "Processor", unit: "%", color: "teal", value: ([percent]) => percent },
 ];
 
-let choices = [];
 /** The query of the choice that is shown. */
-let shown = null;
+let shown = "";
 /** Ends the requests for that choice. */
 let requests = new AbortController();
 
+/** Offers the plots of these sites and of these names of services. Without any, the card is hidden. */
 export function showChoices(sites, services) {
-  if (!HAS_TOKEN) return;
-  const choice = (label, query) => ({ label, service: query.service, query: String(new URLSearchParams(query)) });
+  const choice = (label, query) => ({ label, query: String(new URLSearchParams(query)) });
   const byLabel = (one, other) => one.label.localeCompare(other.label);
-  const withoutSite = services.filter(({ name }) => !sites.some(({ service }) => service === name));
-  choices = [
+  const withoutSite = services.filter((name) => !sites.some(({ service }) => service === name));
+  const choices = [
     ...sites.map(({ address, service }) => choice(`${address} · ${service}`, { service, site: address })).sort(byLabel),
-    ...withoutSite.map(({ name }) => choice(name, { service: name })).sort(byLabel),
+    ...withoutSite.map((service) => choice(service, { service })).sort(byLabel),
   ];
   syncChildren(byId("subject"), choices, {
     key: ({ query }) => query,
     create: ({ label, query }) => new Option(label, query),
     update() {},
   });
-  byId("service").hidden = choices.length === 0;
+  byId("figures").hidden = choices.length === 0;
   if (byId("subject").value !== shown) restart();
-}
-
-export function openService(name) {
-  const choice = choices.find(({ service }) => service === name);
-  if (!choice) return;
-  byId("subject").value = choice.query;
-  // Opening the details restarts the requests too.
-  if (byId("inside").open) restart();
-  byId("inside").open = true;
-  byId("service").scrollIntoView();
 }
 
 function restart() {
@@ -59,31 +43,18 @@ function restart() {
   requests = new AbortController();
   const query = byId("subject").value;
   if (query !== shown) {
-    for (const id of ["plots", "plots-note", "why", "tasks", "log", "log-note"]) byId(id).replaceChildren();
+    byId("plots").replaceChildren();
+    byId("plots-note").replaceChildren();
   }
   shown = query;
   if (!query || document.hidden) return;
 
   const { signal } = requests;
-  const load = (path, show) => async () => {
-    const answer = await read(`${path}?${query}`, TIMEOUT_MS);
-    if (!signal.aborted) show(answer);
+  const load = async () => {
+    const answer = await read(`ui/plots.json?${query}`, TIMEOUT_MS);
+    if (!signal.aborted) showPlots(answer);
   };
-  repeat(signal, PLOTS_PAUSE_MS, load("ui/plots.json", showPlots), (text) => setText(byId("plots-note"), text));
-  if (!byId("inside").open) return;
-  repeat(signal, TASKS_PAUSE_MS, load("ui/tasks.json", showTasks), (text) => showLines("why", [text]));
-  repeat(signal, LOG_PAUSE_MS, () => followLog(query, signal), (text) => setText(byId("log-note"), text));
-}
-
-async function repeat(signal, pauseMs, attempt, complain) {
-  while (!signal.aborted) {
-    try {
-      await attempt();
-    } catch (error) {
-      if (!signal.aborted) complain(`This cannot be read: ${error.message}.`);
-    }
-    await new Promise((resolve) => setTimeout(resolve, pauseMs));
-  }
+  repeat(signal, PAUSE_MS, load, (text) => setText(byId("plots-note"), text));
 }
 
 function showPlots(answer) {
@@ -109,46 +80,6 @@ function showPlots(answer) {
   setText(byId("plots-note"), notes.filter(Boolean).join(" "));
 }
 
-function showTasks({ why, tasks, task_count }) {
-  const reasons = why.reasons.map(({ tasks, text }) => (tasks.length > 0 ? `${tasks.join(", ")}: ${text}` : text));
-  showLines("why", [why.summary, ...reasons]);
-  const describe = ({ name, node, state, age_ms, error }) => [name, node, `${state} for ${duration(age_ms)}`, error];
-  const lines = tasks.map((task) => describe(task).filter(Boolean).join(" · "));
-  if (task_count > tasks.length) lines.push(`and ${plural(task_count - tasks.length, "more task")}`);
-  showLines("tasks", lines);
-}
-
-function showLines(id, lines) {
-  syncChildren(byId(id), lines, { key: (_, position) => position, create: () => element("li"), update: setText });
-}
-
-async function followLog(query, signal) {
-  const response = await fetch(`ui/log?${query}`, { signal });
-  if (!response.ok) throw new Error((await response.json()).error);
-  byId("log").replaceChildren();
-  setText(byId("log-note"), "");
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let unfinished = "";
-  for (let part = await reader.read(); !part.done && !signal.aborted; part = await reader.read()) {
-    const lines = (unfinished + part.value).split("\n");
-    unfinished = lines.pop();
-    appendToLog(lines.filter(Boolean).slice(-MAX_LOG_LINES).map((line) => JSON.parse(line)));
-  }
-}
-
-/** The log scrolls on only while the reader is at its end. */
-function appendToLog(entries) {
-  const log = byId("log");
-  const isAtEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 8;
-  for (const { error, at_ms, task, text } of entries) {
-    if (error) setText(byId("log-note"), `Log: ${error}.`);
-    else log.append(element("li", "", element("span", "muted", `${clock(at_ms)} ${task} `), text.replace(COLOUR_CODE, "")));
-  }
-  while (log.childElementCount > MAX_LOG_LINES) log.firstChild.remove();
-  if (isAtEnd) log.scrollTop = log.scrollHeight;
-}
-
 byId("subject").onchange = restart;
 byId("span").onchange = restart;
-byId("inside").ontoggle = restart;
 document.addEventListener("visibilitychange", restart);

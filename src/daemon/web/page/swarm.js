@@ -1,8 +1,11 @@
 // The services, and the nodes with their tasks.
 
-import { byId, element, number, plural, setAttributes, setText, syncChildren } from "./dom.js";
+import { byId, byPosition, duration, element, inLine, number, plural } from "./dom.js";
+import { setAttributes, setProse, setText, syncChildren } from "./dom.js";
+import { countInWords } from "./glance.js";
 import { byImpact, byName, impactOn, setBadge } from "./judgement.js";
-import { openService } from "./service.js";
+import { openLog } from "./log.js";
+import { addressOf } from "./pages.js";
 
 const PHASES = ["running", "complete", "starting", "stopping", "failing", "lost", "pending"];
 const UPDATES = {
@@ -12,10 +15,6 @@ const UPDATES = {
   rollback_paused: "rollback paused",
   rollback_completed: "rolled back",
 };
-
-let latest = null;
-/** The name of the service whose tasks are highlighted. */
-let chosen = null;
 
 /** What the tasks of each service and node use, by name; `null` while that is not known. */
 let usage = null;
@@ -47,14 +46,31 @@ function usageInWords(kind, name) {
   return parts.filter(Boolean).join(" · ");
 }
 
-export function showSwarm(swarm) {
-  latest = swarm;
-  const filter = byId("filter").value.trim().toLowerCase();
-  const matches = ({ name }) => name.toLowerCase().includes(filter);
-  if (!swarm.services.some(({ name }) => name === chosen)) chosen = null;
-  drawServices(swarm, swarm.services.filter(matches).sort(byImpact("services")));
-  drawNodes(swarm, swarm.nodes.filter(matches).sort(byImpact("nodes")));
-  syncChildren(byId("phases"), PHASES, {
+function matchesFilter({ name }) {
+  return name.toLowerCase().includes(byId("filter").value.trim().toLowerCase());
+}
+
+/** Shows the page of all services. `swarm` is `null` while it is not known. */
+export function showSwarmServices(swarm) {
+  drawPhases(swarm);
+  if (!swarm) return showServices(null);
+  const services = swarm.services.filter(matchesFilter).sort(byImpact("services"));
+  let note = "";
+  if (swarm.service_count === 0) note = "There are no services yet.";
+  else if (swarm.services.length < swarm.service_count) note = partial(swarm.services.length, swarm.service_count);
+  else if (services.length === 0) note = "No service matches the filter.";
+  showServices(services, { note });
+}
+
+export function showNodes(swarm) {
+  drawPhases(swarm);
+  byId("machines").hidden = !swarm;
+  if (swarm) drawNodes(swarm, swarm.nodes.filter(matchesFilter).sort(byImpact("nodes")));
+}
+
+function drawPhases(swarm) {
+  byId("toolbar").hidden = !swarm;
+  syncChildren(byId("phases"), swarm ? PHASES : [], {
     key: (phase) => phase,
     create: (phase) => element("li", "", element("i", `task ${phase}`), element("span")),
     update(item, phase) {
@@ -78,60 +94,82 @@ function drawBar(bar, counts, whole = 0) {
   });
 }
 
-function drawServices(swarm, services) {
-  syncChildren(byId("services"), services, { key: ({ id }) => id, create: createService, update: updateService });
-  let note = "";
-  if (swarm.service_count === 0) note = "There are no services yet. Create one with “skep service create”.";
-  else if (swarm.services.length < swarm.service_count) note = partial(swarm.services.length, swarm.service_count);
-  else if (services.length === 0) note = "No service matches the filter.";
+/** Hides the card for `null`. `hasLog` says whether the page has the log of these services. */
+export function showServices(services, { note = "", hasLog = false } = {}) {
+  byId("workloads").hidden = services === null;
+  const update = (item, service) => updateService(item, service, hasLog);
+  syncChildren(byId("services"), services ?? [], { key: ({ name }) => name, create: createService, update });
   setText(byId("services-note"), note);
 }
 
 const partial = (listed, all) => `${number(listed)} of ${number(all)} are listed; those in trouble are preferred.`;
 
 function createService({ name }) {
-  const button = element("button", "name");
-  button.onclick = () => {
-    chosen = chosen === name ? null : name;
-    if (chosen) openService(chosen);
-    showSwarm(latest);
-  };
-  const heading = element("div", "heading", button, element("span"), element("span", "facts muted"), element("span", "count"));
+  const link = element("a", "name", name);
+  link.href = addressOf("service", name);
+  const toLog = element("button", "link", "Log");
+  toLog.onclick = () => openLog(name);
+  const heading = element("div", "heading", link, element("span"), element("span", "facts muted"), toLog, element("span", "count"));
   const update = element("label", "update", element("span"), element("progress"));
-  return element("li", "", heading, element("div", "bar"), update, element("ul", "reasons"), element("p", "usage muted"));
+  const ended = element("details", "ended", element("summary", "muted"), element("ul", "tasks"));
+  const tasks = [element("ul", "tasks"), ended];
+  return element("li", "", heading, element("div", "bar"), update, element("ul", "reasons"), element("p", "note"), ...tasks);
 }
 
-function updateService(item, service) {
-  const [heading, bar, update, reasons, figures] = item.children;
-  const [button, badge, facts, count] = heading.children;
-  const { name, mode, image, ports, restarts, running, completed, desired, up_to_date } = service;
+/** On the page of a stack, a service has `taskRows` and `why` too, and may lack the fields of the overview. */
+function updateService(item, service, hasLog) {
+  const [heading, bar, update, reasons, figures, liveTasks, endedTasks] = item.children;
+  const [, badge, facts, toLog, count] = heading.children;
+  const { name, mode, image, ports = [], restarts, desired, up_to_date } = service;
   item.className = `service ${impactOn("services", name)}`;
   setBadge(badge, impactOn("services", name));
-  setText(button, name);
-  setAttributes(button, { "aria-pressed": chosen === name, title: "Highlight its tasks" });
-  setText(facts, [mode, image, ...ports, ...(restarts > 0 ? [plural(restarts, "restart")] : [])].join(" · "));
-  const runsToEnd = mode.endsWith("job") || completed > 0;
-  setText(count, `${number(runsToEnd ? completed : running)} / ${number(desired)}${runsToEnd ? " done" : ""}`);
-  drawBar(bar, service.tasks, desired);
-  setText(figures, usageInWords("services", name));
+  setText(facts, inLine(mode !== "replicated" && mode, image, ...ports));
+  toLog.hidden = !hasLog;
+  setText(count, countInWords(service));
+  bar.hidden = !service.tasks;
+  if (service.tasks) drawBar(bar, service.tasks, desired);
+  setText(figures, inLine(usageInWords("services", name), restarts > 0 && plural(restarts, "restart")));
   update.hidden = !(service.update in UPDATES);
   setText(update.firstChild, `${UPDATES[service.update] ?? "updated"}: ${number(up_to_date)} of ${number(desired)} up to date`);
-  setAttributes(update.lastChild, { max: Math.max(desired, 1), value: up_to_date });
-  syncChildren(reasons, service.reasons, {
-    key: (_, position) => position,
+  setAttributes(update.lastChild, { max: Math.max(desired, 1), value: up_to_date ?? 0 });
+  syncChildren(reasons, service.why?.reasons.map(({ count, text }) => [count, text]) ?? service.reasons ?? [], {
+    key: byPosition,
     create: () => element("li", "", element("b"), element("span")),
     update(line, [tasks, text]) {
       setText(line.firstChild, tasks > 0 ? `${plural(tasks, "task")}: ` : "");
-      setText(line.lastChild, text);
+      setProse(line.lastChild, text);
     },
   });
+  drawTasks(liveTasks, endedTasks, service);
 }
+
+function drawTasks(liveList, details, { taskRows = [], task_count = 0 }) {
+  const live = taskRows.filter((task) => !task.has_ended).sort(byName);
+  const ended = taskRows.filter((task) => task.has_ended);
+  const unlisted = task_count - taskRows.length;
+  syncChildren(liveList, live, taskRow);
+  syncChildren(details.lastChild, ended, taskRow);
+  details.hidden = ended.length + unlisted === 0;
+  const counts = [ended.length > 0 && plural(ended.length, "earlier task"), unlisted > 0 && `${number(unlisted)} more are not listed`];
+  setText(details.firstChild, inLine(...counts));
+}
+
+const taskRow = {
+  key: byPosition,
+  create: () => element("li", "", element("span"), element("span", "muted"), element("span"), element("p", "detail")),
+  update({ children: [title, place, condition, reason] }, { name, node, state, has_ended, age_ms, error }) {
+    setText(title, name);
+    setText(place, node);
+    setText(condition, has_ended ? `${state} ${duration(age_ms)} ago` : `${state} for ${duration(age_ms)}`);
+    setText(reason, error);
+  },
+};
 
 function drawNodes(swarm, nodes) {
   const groups = nodes.map(({ id, name, role, state, availability, tasks }) => {
     const trouble = [state, availability].filter((word) => word !== "ready" && word !== "active");
     const style = `${availability} ${impactOn("nodes", name)}`;
-    return { id, name, tasks, style, machine: machines?.[id] ?? {}, facts: [role, ...trouble].join(" · ") };
+    return { id, name, tasks, style, machine: machines?.[id], facts: [role, ...trouble].join(" · ") };
   });
   const unlisted = swarm.node_count - swarm.nodes.length;
   if (unlisted > 0) {
@@ -149,7 +187,7 @@ function drawNodes(swarm, nodes) {
 function createNode() {
   const heading = element("div", "heading", element("b", "name"), element("span", "facts muted"));
   const machine = element("dl", "machine", element("dt", "muted", "Memory"), element("dd"), element("dt", "muted", "Disk"), element("dd"));
-  const tasks = [element("div", "tiles"), element("div", "bar"), element("p", "muted"), element("p", "usage muted")];
+  const tasks = [element("div", "tiles"), element("div", "bar"), element("p", "muted"), element("p", "note")];
   return element("li", "", heading, machine, ...tasks);
 }
 
@@ -170,12 +208,9 @@ function updateNode(item, { name, facts, style, machine, tasks: { counts, tiles 
   syncChildren(comb, named.sort(byName), {
     key: ({ id }) => id,
     create: () => element("i"),
-    update(tile, { name, service, phase }) {
-      const dimmed = chosen !== null && chosen !== service ? " dimmed" : "";
+    update(tile, { name, phase }) {
       const label = `${name}: ${phase}`;
-      setAttributes(tile, { class: `task ${phase}${dimmed}`, title: label, role: "img", "aria-label": label });
+      setAttributes(tile, { class: `task ${phase}`, title: label, role: "img", "aria-label": label });
     },
   });
 }
-
-byId("filter").oninput = () => latest && showSwarm(latest);
