@@ -116,11 +116,16 @@ fn import(common: &Common, out: Output, project: &ProjectArgs, path: &Path, over
 /// Returns the flags that choose the stack. A file that names a stack chooses it, as it does for `skep up --env-file`.
 fn project_of_import(given: &ProjectArgs, path: &Path, source: &Source) -> ProjectArgs {
     let mut project = given.clone();
-    let values = read_dotenv(source, process_environment(), &mut Warnings::default()).unwrap_or_default();
-    let Some(name) = values.get("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) else { return project };
+    let environment = process_environment();
+    let read = |source: &Source| read_dotenv(source, environment.clone(), &mut Warnings::default());
+    // Another line may require a variable of the swarm, which cannot be read before the stack is known.
+    let naming_lines: Vec<&str> = source.text.lines().filter(|line| line.contains(PROJECT_NAME)).collect();
+    let naming = Source { name: source.name.clone(), text: naming_lines.join("\n") };
+    let values = read(source).or_else(|_| read(&naming)).unwrap_or_default();
+    let Some(name) = values.get(PROJECT_NAME).filter(|name| !name.is_empty()) else { return project };
     if path.is_file() && project.env_file.is_empty() {
         project.env_file.push(path.to_owned());
-    } else if project.stack.is_none() && project.env_file.is_empty() {
+    } else if project.stack.is_none() && project.env_file.is_empty() && !environment.contains_key(PROJECT_NAME) {
         // A pipe cannot be read again.
         project.stack = Some(name.clone());
     }
@@ -381,6 +386,8 @@ fn dotenv_line(name: &str, value: &str) -> String {
     format!("{name}=\"{escaped}\"")
 }
 
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -432,6 +439,14 @@ mod tests {
     #[test]
     fn a_reference_gets_the_value_of_the_file_before_any_other() {
         assert_eq!(import("USER=own\nURL=${USER}:${PASSWORD}\n"), Ok(values("USER=own URL=own:outer")));
+    }
+
+    #[test]
+    fn a_file_chooses_its_stack_although_it_requires_a_variable_of_the_swarm() {
+        let text = "URL=${PASSWORD_OF_THE_SWARM:?}\nCOMPOSE_PROJECT_NAME=staging\n".to_owned();
+        let flags = ProjectArgs { stack: None, compose_file: Vec::new(), env_file: Vec::new() };
+        let project = project_of_import(&flags, Path::new("-"), &Source { name: "-".to_owned(), text });
+        assert_eq!(project.stack.as_deref(), Some("staging"));
     }
 
     #[test]
