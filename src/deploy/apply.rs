@@ -18,7 +18,7 @@ use crate::command::output::warn;
 use crate::stack::{Action, Condition, DeployPlan, Step, Swarm};
 use skep_base::sys::order::Order as _;
 use skep_base::types::workload::ServiceSummary;
-use skep_base::types::workload::handover::Handover;
+use skep_base::types::workload::handover::{Handover, UNCHANGED_SERVICES_LEVEL};
 use skep_base::types::workload::revision::DeployOutcome;
 use skep_base::types::{Code, Kind};
 use skep_manager::verdict::{Comparison, undo};
@@ -157,7 +157,7 @@ impl<'a> PlanRun<'a> {
         if let Some(targets) = unfinished
             && undo::may_spare(&taken.comparison.borrow(), &facts.stack, &taken.written)
         {
-            taken.comparison.borrow_mut().go_on();
+            taken.comparison.borrow_mut().go_on(&facts.stack);
             // The deploy has failed already, and the comparison notes what else does.
             let _ = self.wait(context, &taken.comparison, targets, true);
             let _ = sites.finish(context, self.waiter.as_ref());
@@ -177,13 +177,15 @@ impl<'a> PlanRun<'a> {
         let planned: BTreeSet<_> =
             plan.steps.iter().filter(|step| step.writes_service()).map(|step| step.name.clone()).collect();
         let never_worked: BTreeSet<_> = untouched.never_worked.keys().cloned().collect();
-        let changed = planned.union(&never_worked).cloned().collect();
+        let changed =
+            planned.union(&never_worked).filter(|name| !untouched.left_alone.contains_key(*name)).cloned().collect();
         // `stack deploy` judges only its own services and their logins, as it always has.
         let lease = self.stays_up.then_some(self.lease);
         let sites = SiteCheck::begin(context, lease, changed, &never_worked)?;
         let mut comparison = sites.comparison.take();
         if self.stays_up && !comparison.changed.is_empty() {
-            untouched::note_services(context, self.lease, !self.is_rollback(), &mut comparison)?;
+            let watches_unchanged = !self.is_rollback() && context.swarm_has_level(UNCHANGED_SERVICES_LEVEL)?;
+            untouched::note_services(context, self.lease, watches_unchanged, &mut comparison)?;
         }
         let is_undo = self.is_rollback() && self.handover.is_some();
         if is_undo {

@@ -205,6 +205,13 @@ impl Lease {
         Ok(stored.map_or(Revision(0), |stored| stored.version))
     }
 
+    /// Tells the leader that the revision which this rollback restores has made something worse. An older one ignores that.
+    pub fn reject_revision(&self, context: &mut CommandContext) -> Result<(), ClientError> {
+        let Some(held) = &self.held else { return Ok(()) };
+        let step = DeployStep { rejects_revision: true, ..DeployStep::new(held.id, LeaseAction::Renew) };
+        context.client.deploy_step(&held.stack, &step, context.timeout)
+    }
+
     /// Keeps exactly these jobs from starting a retry. An older leader ignores that.
     pub fn hold_jobs(&self, context: &mut CommandContext, jobs: &BTreeSet<String>) -> Result<(), ClientError> {
         let Some(held) = &self.held else { return Ok(()) };

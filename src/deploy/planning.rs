@@ -59,7 +59,10 @@ pub fn make_plan(
     plan.awaits_dump = unloaded::review(context, &stack.name, &plan, &history).map_err(ClientError::Refused)?;
     backups::warn_of_empty_volumes(context, &stack.name, &plan);
     let has_rollback = history.revisions.iter().any(|revision| revision.restores.is_some());
-    let commit = stack.inputs.as_ref().filter(|_| has_rollback).and_then(|inputs| git::commit_of(&inputs.directory));
+    let commit = match &stack.inputs {
+        Some(inputs) if has_rollback => git::commit_of(&inputs.directory),
+        _ => None,
+    };
     for warning in reversals::warnings(&plan, &history, commit.as_ref()) {
         warn(json, &clean(&warning));
     }

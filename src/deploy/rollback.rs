@@ -3,7 +3,7 @@
 //! The command chooses its revision and asks its questions before it takes the lease. It therefore goes where it has said,
 //! and ends a running deploy only once the user has agreed.
 
-use super::apply::{self, PlanRun, RunError};
+use super::apply::{self, Blame, PlanRun, RunError};
 use super::lease::Lease;
 use super::observer::{Observer, with_warnings};
 use super::queries::{no_history, read_history, swarm};
@@ -64,6 +64,12 @@ pub fn run(
     }
     let rolled_back = planned.map_err(RunError::from).and_then(|rollback| carry_out(context, &mut run, to, rollback));
     let outcome_for_history = run.outcome(&rolled_back);
+    if let Err(RunError { error, blame: Blame::Worse { .. } }) = &rolled_back
+        && matches!(**error, CommandError::ServiceFailed(_))
+    {
+        // Without this, the next rollback only chooses the same revision again.
+        let _ = lease.reject_revision(context);
+    }
     apply::finish_run(context, lease, outcome_for_history, &rolled_back);
     rolled_back.map_err(|failed| *failed.error)?;
 
@@ -168,7 +174,8 @@ fn default_revision(context: &mut CommandContext, history: &StackHistory) -> Res
     let unrecorded = history.current().and_then(|newest| steps_to(context, history, newest)).unwrap_or_default();
     let lease = context.client.record::<StackLease>(&history.stack, false, context.timeout)?;
     match lease.map(|stored| stored.value.purpose) {
-        Some(Purpose::Rollback(Some(to))) => return Ok(Some(to)),
+        // An undo that is being taken back returns to the newest revision, which has failed.
+        Some(Purpose::Rollback(Some(to))) if is_newest_good || Some(to) != history.current() => return Ok(Some(to)),
         Some(Purpose::Deploy) if is_newest_good || !unrecorded.is_empty() => return Ok(history.undo_target()),
         _ => {}
     }

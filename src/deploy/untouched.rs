@@ -76,7 +76,7 @@ fn service_steps(plan: &DeployPlan) -> impl Iterator<Item = &Step> {
     plan.steps.iter().filter(|step| step.kind == Kind::Service)
 }
 
-/// Notes which services of the lease's stack fail. With `watches_unchanged`, it also notes those that run and do not change.
+/// Notes what fails in the lease's stack. With `watches_unchanged`, it also notes the services that run and do not change.
 pub fn note_services(
     context: &mut CommandContext,
     lease: &Lease,
@@ -84,6 +84,7 @@ pub fn note_services(
     comparison: &mut Comparison,
 ) -> Result<(), Failure> {
     let Some(stack) = lease.stack() else { return Ok(()) };
+    comparison.note_broken_sites(&read_history(context, stack)?.expected_sites);
     let before_deploy = lease.revision(context)?;
     for summary in services_of(context, Some(stack))? {
         let readiness = context.client.readiness(&summary.service.id.to_string(), context.timeout)?;

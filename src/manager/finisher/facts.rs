@@ -20,8 +20,10 @@ pub(super) fn of_services(look: &Look<'_>, comparison: &Comparison) -> (Vec<Targ
     let mut facts = Vec::new();
     for service in services(look.state, &look.lease.stack) {
         let name = &service.spec.annotations.name;
-        let written = look.work().written.get(name).filter(|_| !look.work().left_alone.contains(name));
-        let target = match written {
+        if look.work().left_alone.contains(name) && !comparison.before.unchanged_services.contains_key(name) {
+            continue;
+        }
+        let target = match look.work().written.get(name) {
             // A deploy does not wait for a scheduled job.
             Some(_) if service.spec.runs_only_on_schedule() => None,
             Some(&written) => Some(Target { service: name.clone(), goal: Goal::Update, written: Some(written) }),

@@ -94,7 +94,7 @@ impl Look<'_> {
     }
 
     fn written(&self) -> BTreeSet<String> {
-        self.work().written.keys().cloned().collect()
+        self.work().written.keys().filter(|name| !self.work().left_alone.contains(*name)).cloned().collect()
     }
 
     /// Returns the operations that store the lease after `edit`.
@@ -165,7 +165,7 @@ impl Run {
                 let (targets, facts) = facts::of_services(look, &self.comparison);
                 match services.judge(now_ms, &targets, &facts, &mut self.comparison) {
                     Verdict::Waiting { service, .. } if is_overdue => {
-                        let is_worse = services.time_out(&mut self.comparison);
+                        let is_worse = services.time_out(&mut self.comparison) || !self.comparison.is_lost(&service);
                         return if is_worse { self.fail(look, service) } else { self.advance(look) };
                     }
                     verdict => verdict,
@@ -228,7 +228,7 @@ impl Run {
         let culprit = self.failed_at.get_or_insert(service).clone();
         let may_spare = verdict::undo::may_spare(&self.comparison, &sites.stack, &look.written());
         if may_spare && matches!(self.stage, Stage::Services(_)) && !self.comparison.is_lenient() {
-            self.comparison.go_on();
+            self.comparison.go_on(&sites.stack);
             self.stage = Stage::Services(Services::new(Rules::UP));
         } else {
             let spared = verdict::undo::spared(&self.comparison, &sites, &look.written());

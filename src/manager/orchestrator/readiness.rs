@@ -37,7 +37,10 @@ pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
         is_crash_looping,
         erring: starting.clone().filter(|task| is_erring(&view, task)).map(|task| task.id).take(MAX_LISTED).collect(),
         outages: match lease {
-            Some(lease) if view.probes().has_routes() || lacks_task || is_crash_looping => outages(state, &lease),
+            // Before its handover, a command reads each service once for its baseline.
+            Some(lease) if lease.handover.is_none() || view.probes().has_routes() || lacks_task || is_crash_looping => {
+                outages(state, &lease)
+            }
             _ => Vec::new(),
         },
         unanswered: unanswered(&view, &tasks),
@@ -110,10 +113,12 @@ fn unanswered(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
     Some(delay(view, task, &text, is_overdue))
 }
 
-/// Whether the slot's task follows one that has ended by itself, and has not yet outlived it by the monitor period.
+/// Whether the slot's task follows one that has crashed, and has not yet outlived it by the monitor period.
 fn is_crash_looping(view: &View<'_>, slot: &Slot<'_>) -> bool {
     let [.., ended, newest] = &slot.entries[..] else { return false };
-    let is_restart = restart::ended_by_itself(ended) && ended.task.spec == newest.task.spec;
+    // A worker may exit with 0 on purpose, to be started afresh.
+    let has_crashed = restart::ended_by_itself(ended) && ended.task.status.state != TaskState::Complete;
+    let is_restart = has_crashed && ended.task.spec == newest.task.spec;
     if !is_restart || view.service.spec.mode.is_job() || !progress::is_counted(view, slot) {
         return false;
     }

@@ -10,14 +10,15 @@ use crate::images::names;
 use crate::orchestrator::{progress, readiness};
 use crate::records::{self, Rules as _};
 use crate::settings::changed_fields;
+use crate::verdict::is_new_refusal;
 use skep_base::codec::{digest128, envelope};
 use skep_base::image::login::holds_login;
 use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::record::{self, Record as _};
 use skep_base::types::workload::Convergence;
-use skep_base::types::workload::handover::Unfinished;
+use skep_base::types::workload::handover::{Baseline, Unfinished};
 use skep_base::types::workload::https::route;
-use skep_base::types::workload::https::status::Problem;
+use skep_base::types::workload::https::status::{Problem, RouteStatus};
 use skep_base::types::workload::one_off::is_run_only;
 use skep_base::types::workload::revision::{
     DeployOutcome, KeptSpec, MAX_REVISIONS, Purpose, RevisionSpec, ServiceAction, ServiceChange, StackHistory,
@@ -63,13 +64,10 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome, 
         updated.unfinished = None;
         deploys::resolve(&mut updated, lease.purpose);
     }
-    updated.expected_sites.clear();
-    // A rollback that has asked for no visits has failed before anything was judged.
-    if outcome == DeployOutcome::Failed
-        && lease.visit_round > 0
-        && let Some(restored) = lease.purpose.restores()
-    {
-        mark_as_failing(&mut updated, restored);
+    if updated.revisions.last().is_some_and(StackRevision::is_good) {
+        updated.expected_sites.clear();
+    } else if let Some(handover) = &lease.handover {
+        updated.expected_sites = refusing_sites(state, lease, &handover.work.baseline);
     }
 
     let mut operations = store_specs(state, &updated, &services_by_name);
@@ -80,19 +78,24 @@ pub(super) fn record(state: &State, lease: &StackLease, outcome: DeployOutcome, 
     operations
 }
 
-/// Returns the operations that record that a rollback to revision `number` has failed.
-pub(super) fn note_failure(state: &State, stack: &str, number: u64) -> Vec<Operation> {
-    let Some(mut history) = records::get::<StackHistory>(state, stack) else { return Vec::new() };
-    mark_as_failing(&mut history, number);
-    records::put_admitted(state, &history)
+/// Returns the addresses of the stack's sites that refuse their visitors, and showed a page before.
+fn refusing_sites(state: &State, lease: &StackLease, before: &Baseline) -> BTreeSet<String> {
+    let routes = services(state, &lease.stack).flat_map(https::judge::routes(state, lease.began.0));
+    let is_refusing = |route: &RouteStatus| {
+        let visit = route.visit.as_ref().filter(|visit| visit.failure.is_none());
+        visit.and_then(|visit| visit.status).is_some_and(|status| is_new_refusal(before, &route.address, status))
+    };
+    routes.filter(is_refusing).map(|route| route.address).collect()
 }
 
-/// Keeps later rollbacks from choosing a revision that has worked once, and fails today.
-fn mark_as_failing(history: &mut StackHistory, number: u64) {
-    if let Some(revision) = history.revisions.iter_mut().find(|revision| revision.number == number) {
-        revision.is_still_failing |= revision.is_good();
+/// Returns the operations that keep later rollbacks from choosing revision `number`, which has worked once and fails today.
+pub(super) fn note_failure(state: &State, stack: &str, number: u64) -> Vec<Operation> {
+    let Some(mut history) = records::get::<StackHistory>(state, stack) else { return Vec::new() };
+    for revision in history.revisions.iter_mut().filter(|revision| revision.number == number) {
+        revision.is_still_failing = true;
         revision.has_recovered = false;
     }
+    records::put_admitted(state, &history)
 }
 
 /// Returns a copy of the `stored` history whose newest revision matches the stack's services. Returns `None` if that
@@ -300,8 +303,11 @@ fn update_outcome(state: &State, lease: &StackLease, newest: &mut StackRevision,
 /// Returns whether all services of the stack have converged, are in no crash loop, and serve their routes and new ports.
 /// No login that the stack has or checks may be closed, and no site may fail.
 fn is_stack_healthy(state: &State, lease: &StackLease) -> bool {
+    let history = records::get::<StackHistory>(state, &lease.stack).unwrap_or_default();
     let mut routes = services(state, &lease.stack).flat_map(https::judge::routes(state, lease.began.0));
-    if routes.any(|route| route.visit.is_some_and(|visit| visit.failure.is_some())) {
+    if !history.expected_sites.is_empty()
+        || routes.any(|route| route.visit.is_some_and(|visit| visit.failure.is_some()))
+    {
         return false;
     }
     let do_services_work = services(state, &lease.stack).all(|service| {

@@ -51,7 +51,8 @@ use skep_consensus::store::State;
 /// Returns the operations that carry out one request about a stack's lease. `step` is a [`DeployStep`] as JSON.
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
     record::check_protocol(state.feature_level())?;
-    let DeployStep { lease: id, action, commit, inputs, handover, held_jobs, ends_deploy } = parse_step(step)?;
+    let DeployStep { lease: id, action, commit, inputs, handover, held_jobs, ends_deploy, rejects_revision } =
+        parse_step(step)?;
     let mut lease = match (records::get::<StackLease>(state, stack), action) {
         // This command holds the lease.
         (Some(stored), _) if stored.id == id && !stored.is_abandoned => stored,
@@ -122,7 +123,11 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
     if let Some(held_jobs) = held_jobs {
         lease.held_jobs = held_jobs;
     }
-    records::put(state, &lease)
+    let mut operations = records::put(state, &lease)?;
+    if rejects_revision && let Some(restored) = lease.purpose.restores() {
+        operations.extend(history::note_failure(state, stack, restored));
+    }
+    Ok(operations)
 }
 
 /// Returns the operations that begin or follow the backup of the stack's data, and that renew the lease.
@@ -186,7 +191,9 @@ pub(crate) fn begin_rollback(
     // A deploy that turns into a rollback has failed, and gets a revision of its own first.
     if old_lease.purpose == Purpose::Deploy {
         operations.extend(history::record(state, old_lease, DeployOutcome::Failed, Sequel::Rollback));
-    } else if let Some(undone_to) = old_lease.purpose.restores().filter(|_| old_lease.is_taking_back()) {
+    } else if old_lease.is_taking_back()
+        && let Some(undone_to) = old_lease.purpose.restores()
+    {
         operations.extend(history::note_failure(state, &old_lease.stack, undone_to));
     }
     Ok(operations)

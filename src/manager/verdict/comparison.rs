@@ -9,10 +9,12 @@
 use std::collections::BTreeSet;
 
 use super::{Fault, Goal, ServiceFacts, Target, Verdict};
-use crate::revisions::rollback::has_failed_update;
+use crate::settings::dependencies;
 use skep_base::types::Revision;
+use skep_base::types::object::{ServiceSpec, UpdateState};
 use skep_base::types::workload::Convergence;
 use skep_base::types::workload::handover::Baseline;
+use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::SiteVisit;
 use skep_base::types::workload::readiness::Outage;
 
@@ -26,6 +28,8 @@ pub struct Comparison {
     is_lenient: bool,
     /// The services that have failed, and are no longer waited for.
     lost: BTreeSet<String>,
+    /// The other services that are not waited for, because an outage excuses them or an undo will replace them anyway.
+    pub(super) ignored: BTreeSet<String>,
     unmended: Option<Fault>,
     worse: Option<String>,
 }
@@ -53,6 +57,7 @@ impl Comparison {
     pub fn note_service(&mut self, facts: &ServiceFacts, watched_since: Option<Revision>) {
         let spec = &facts.summary.service.spec;
         let name = spec.annotations.name.clone();
+        self.before.outages.extend(facts.readiness.outages.iter().map(|outage| outage.service));
         // Each run of a job is new.
         if spec.mode.is_job() {
             return;
@@ -67,9 +72,28 @@ impl Comparison {
         }
     }
 
-    /// Goes on after the deploy has failed, to find out what the other services and the sites come to.
-    pub const fn go_on(&mut self) {
+    /// Counts the sites `broken` as failing if they still refuse their visitors, as an earlier deploy has made them do.
+    pub fn note_broken_sites(&mut self, broken: &BTreeSet<String>) {
+        for address in broken {
+            if self.before.working.get(address).is_some_and(|status| status.is_some_and(is_refusal)) {
+                self.before.working.remove(address);
+                self.before.failing_sites.insert(address.clone());
+                self.before.refusing_sites.insert(address.clone());
+            }
+        }
+    }
+
+    /// Goes on after the deploy has failed, to find out which sites work. Only the services of those that still can are
+    /// waited for.
+    pub fn go_on(&mut self, stack: &[ServiceSpec]) {
         self.is_lenient = true;
+        let mut needed = BTreeSet::new();
+        for spec in stack.iter().filter(|spec| route::is_routed(&spec.annotations.labels)) {
+            if !self.is_lost(&spec.annotations.name) {
+                needed.extend(dependencies::behind_sites_of(&spec.annotations.name, stack));
+            }
+        }
+        self.ignored.extend(self.changed.difference(&needed).cloned());
     }
 
     /// Returns the first service that has got worse, itself or at one of its sites.
@@ -136,16 +160,16 @@ impl Comparison {
         }
     }
 
-    /// Says why the site fails, if it does. A site that has turned from a page to a refusal fails too. 401 only asks for
-    /// a login.
+    /// Says why the site fails, if it does. A site that has turned from a page to a refusal fails too.
     pub(super) fn site_failure(&self, address: &str, probe: Option<&String>, visit: &SiteVisit) -> Option<String> {
-        if visit.failure.is_some() || self.site_before(address, probe) != Before::Working {
+        if visit.failure.is_some() || self.site_before(address, probe) == Before::Unknown {
             return visit.failure.clone();
         }
-        let former_status = (*self.before.working.get(address)?)?;
-        let status = visit.status?;
-        let is_refused = former_status < 400 && status >= 400 && status != 401;
-        is_refused.then(|| format!("it answers {status} instead of {former_status}"))
+        let status = visit.status.filter(|status| is_new_refusal(&self.before, address, *status))?;
+        Some(match self.before.working.get(address) {
+            Some(Some(former_status)) => format!("it answers {status} instead of {former_status}"),
+            _ => format!("it answers {status}"),
+        })
     }
 
     /// Returns an outage that has begun during the change. It excuses a failure.
@@ -154,10 +178,22 @@ impl Comparison {
     }
 }
 
+/// Returns whether the site at `address` refuses its visitors with `status`, although it showed a page before.
+pub fn is_new_refusal(before: &Baseline, address: &str, status: u16) -> bool {
+    let showed_page = before.working.get(address).is_some_and(|former| former.is_some_and(|former| former < 400));
+    is_refusal(status) && (showed_page || before.refusing_sites.contains(address))
+}
+
+/// 401 only asks for a login.
+const fn is_refusal(status: u16) -> bool {
+    status >= 400 && status != 401
+}
+
 fn is_failing(facts: &ServiceFacts) -> bool {
     let summary = &facts.summary;
     let is_down = summary.running == 0 && summary.desired > 0 && summary.tasks != Convergence::Converged;
-    // An update that the swarm has rolled back has left the specs that worked.
-    let is_paused = has_failed_update(&summary.service) && summary.up_to_date < summary.desired;
+    let update_state = summary.service.update_status.as_ref().map(|status| status.state);
+    let is_paused = matches!(update_state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
+        && summary.up_to_date < summary.desired;
     is_down || is_paused || facts.readiness.is_crash_looping
 }

@@ -17,7 +17,7 @@ mod services;
 mod sites;
 pub mod undo;
 
-pub use comparison::Comparison;
+pub use comparison::{Comparison, is_new_refusal};
 pub use goal::{Criterion, Goal, ServiceFacts, left_unplaced};
 pub use services::{Rules, Services, Standing, Target, last_look, task_fault};
 pub use sites::{Site, SiteFacts, Sites, baseline};

@@ -95,6 +95,7 @@ impl Services {
             let own_verdict = watch.judge(now_ms, facts, self.rules, have_all_arrived, comparison);
             let is_in_trouble = matches!(own_verdict, Verdict::Failed(_) | Verdict::Waiting { .. });
             if watch.is_unchanged && is_in_trouble && comparison.new_outage(&facts.readiness.outages).is_some() {
+                comparison.ignored.insert(watch.service.spec.annotations.name.clone());
                 watch.give_up();
                 continue;
             }
@@ -202,7 +203,8 @@ impl Watch {
         };
         // An undo has its own wait for the jobs that it would cut short.
         let is_skipped = comparison.is_lenient() && (spec.mode.is_job() || is_unchanged);
-        if is_skipped || comparison.is_lost(&spec.annotations.name) {
+        let name = &spec.annotations.name;
+        if is_skipped || comparison.is_lost(name) || comparison.ignored.contains(name) {
             watch.give_up();
         }
         watch
@@ -265,8 +267,9 @@ impl Watch {
     fn judge_ports(&mut self, now_ms: u64, facts: &ServiceFacts, rules: Rules, comparison: &mut Comparison) -> Verdict {
         let readiness = &facts.readiness;
         let is_deployed = rules.criterion == Criterion::Up && self.target.written.is_some();
-        let former_port = readiness.closed_former_port.as_ref().filter(|_| is_deployed);
-        let Some(reason) = readiness.closed_port.as_ref().or(former_port).filter(|_| rules.judges_ports()) else {
+        let former_port = if is_deployed { readiness.closed_former_port.as_ref() } else { None };
+        let closed_port = if rules.judges_ports() { readiness.closed_port.as_ref().or(former_port) } else { None };
+        let Some(reason) = closed_port else {
             self.port_closed_since_ms = None;
             return Verdict::Good;
         };
@@ -282,7 +285,7 @@ impl Watch {
     /// Fails an unchanged service that stays unhealthy for the retries of its check, after the changed ones have arrived.
     fn judge_health(&mut self, now_ms: u64, facts: &ServiceFacts, have_all_arrived: bool) -> Verdict {
         let is_unhealthy = |listed: &&TaskSummary| listed.task.is_wanted() && listed.task.is_left_unhealthy();
-        let unhealthy = facts.tasks.iter().find(is_unhealthy).filter(|_| is_down(facts) && have_all_arrived);
+        let unhealthy = if is_down(facts) && have_all_arrived { facts.tasks.iter().find(is_unhealthy) } else { None };
         let Some(unhealthy) = unhealthy else {
             self.unhealthy_since_ms = None;
             return Verdict::Good;

@@ -62,7 +62,7 @@ impl SiteFacts {
 /// Notes the sites before a command's first write. The logins of the services that have `never_worked` count as new,
 /// because a failed deploy would otherwise succeed when it is repeated.
 pub fn baseline(facts: &SiteFacts, never_worked: &BTreeSet<String>) -> Baseline {
-    let mut baseline = Baseline::default();
+    let mut baseline = Baseline { lists_failing_sites: true, ..Baseline::default() };
     baseline.outages.extend(facts.outages.iter().map(|outage| outage.service));
     for (route, visit) in facts.visited() {
         if visit.failure.is_none() {
@@ -135,7 +135,8 @@ impl Sites {
         let before = comparison.site_before(&route.address, probe);
         let changed = changed_services_behind(route, facts, comparison);
         let is_in_maintenance = route.is_paused() && visit.status == Some(503);
-        if is_in_maintenance || (before == Before::Failing && changed.is_empty()) {
+        let may_have_failed = before == Before::Unknown && !comparison.before.lists_failing_sites;
+        if is_in_maintenance || may_have_failed || (before == Before::Failing && changed.is_empty()) {
             return Verdict::Good;
         }
         if !visit.is_fresh && waited_ms < LASTING_MS {
@@ -154,16 +155,16 @@ impl Sites {
             Before::Failing => format!("{url} failed before, and still fails: {failure}"),
             Before::Unknown => format!("{url} does not work: {failure}"),
         };
-        let is_hopeless = comparison.is_lost(&service);
-        if waited_ms < LASTING_MS && !is_hopeless {
+        if waited_ms < LASTING_MS && !comparison.is_lost(&service) {
             return Verdict::Waiting { service, obstacle: reason };
         }
         if let Some(outage) = comparison.new_outage(&facts.outages) {
             self.warnings.push(format!("{reason}; the deploy is not blamed, because {}", outage.text));
             return Verdict::Good;
         }
+        let mut needed = dependencies::of(&service, &facts.stack).into_iter().chain([service.clone()]);
         if suggests_start(visit.status)
-            && !is_hopeless
+            && !needed.any(|name| comparison.is_lost(&name))
             && let Some((starter, limit_ms)) = slowest_starter(&changed, comparison)
             && waited_ms < limit_ms
         {
@@ -318,6 +319,17 @@ mod tests {
             assert_eq!(check("proxy", &answering(200), &with_probe(after)), expected);
         }
         assert_eq!(check("app", &with_probe(200), &with_probe(404)), "failed at 30");
+    }
+
+    #[test]
+    fn a_refusal_that_a_failed_deploy_has_left_is_no_success_of_the_next() {
+        for (after, is_unmended) in [(400, true), (401, false), (200, false)] {
+            let mut comparison =
+                Comparison::new(baseline(&answering(400), &BTreeSet::new()), ["app".to_owned()].into());
+            comparison.note_broken_sites(&[String::new()].into());
+            assert_eq!(Sites::new(0).judge(LASTING_MS, &answering(after), &mut comparison), Verdict::Good);
+            assert_eq!(comparison.unmended().is_some(), is_unmended, "{after}");
+        }
     }
 
     #[test]

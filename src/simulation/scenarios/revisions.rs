@@ -311,9 +311,13 @@ fn a_rollback_skips_a_scaling_and_a_revision_that_has_failed_a_rollback() {
     step(&mut world, 1, Begin(Purpose::Rollback(Some(2)))).unwrap();
     assert_eq!((outcomes(&world)[3], history(&world).previous()), ((4, Found), Some(2)));
 
-    step(&mut world, 1, LeaseAction::Visit).unwrap();
     world.update(&service("web", 2));
     step(&mut world, 1, Finish(Failed)).unwrap();
+    assert_eq!(history(&world).previous(), Some(2), "a rollback that has only timed out is repeated");
+
+    let rejection = DeployStep { rejects_revision: true, ..DeployStep::new(1, LeaseAction::Renew) };
+    step(&mut world, 1, Begin(Purpose::Rollback(Some(2)))).unwrap();
+    let stack = "shop".to_owned();
+    world.try_write(WorkloadWrite::Deploy { stack, step: serde_json::json!(rejection).to_string() }).unwrap();
     assert!(!history(&world).revision(2).unwrap().is_good());
-    assert_eq!(history(&world).previous(), Some(4));
 }

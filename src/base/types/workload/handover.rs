@@ -11,6 +11,9 @@ use crate::types::{ObjectId, Revision, Timestamp};
 /// The feature level from which entry nodes visit sites for a deploy, and the leader finishes the deploy of a dead
 /// command.
 pub const LEVEL: u32 = 7;
+/// The feature level from which a deploy watches the services that it does not change. An older leader tells neither a
+/// crash loop nor an exit that the deploy's own update has caused.
+pub const UNCHANGED_SERVICES_LEVEL: u32 = 8;
 
 /// What a command is about to do to its stack. It sends this before its first write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +59,12 @@ pub struct Baseline {
     /// The addresses of the stack's sites that failed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub failing_sites: BTreeSet<String>,
+    /// Those of the `failing_sites` that a failed deploy has turned from a page to a refusal, such as 400.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub refusing_sites: BTreeSet<String>,
+    /// Whether the failing sites are listed. A command of version 0.6.0 lists only those that work.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lists_failing_sites: bool,
     /// The label `skep.probe` of each site that had one. A visit to another path cannot be compared.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub probes: BTreeMap<String, String>,

@@ -26,7 +26,7 @@ pub struct Readiness {
     /// Why no node serves a published port that the service had before its last change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_former_port: Option<String>,
-    /// Whether a task has ended by itself, and its successor has not yet outlived it by the monitor period.
+    /// Whether a task has crashed, and its successor has not yet outlived it by the monitor period.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_crash_looping: bool,
     /// The tasks that have never been healthy, and whose route has answered with a server error for a while.
@@ -34,8 +34,8 @@ pub struct Readiness {
     pub erring: Vec<ObjectId>,
     /// The tasks that write to pinned data and have never been ready. A stop could interrupt a migration.
     pub migrating: Vec<Delay>,
-    /// The failures around the service's stack. They are listed only during a deploy, for a service that has a
-    /// route or lacks a task.
+    /// The failures around the service's stack. They are listed only during a deploy, and after its first
+    /// write only for a service that has a route or lacks a task.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,
 }

@@ -43,6 +43,9 @@ pub struct DeployStep {
     /// With the beginning of a rollback, this tells a running deploy to give way. A leader before 0.7.0 ignores it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends_deploy: bool,
+    /// With the renewal of a rollback, this says that its revision has made something worse, and so is no longer good.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rejects_revision: bool,
 }
 
 /// A client's report that it has refused a change which the user's role does not allow. It is sent in place of a
@@ -183,7 +186,8 @@ pub struct StackHistory {
     /// What a deploy has left for a person. It is cleared when a deploy or a rollback succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Unfinished>,
-    /// Only version 0.6.0 lists sites here, which a deploy must mend. Later leaders empty the list.
+    /// The sites that a failed deploy has turned from a page to a refusal. Their status alone would pass for a success, so
+    /// the stack has not recovered until a deploy finds them mended.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected_sites: BTreeSet<String>,
     /// The time at which the last deploy began that had pushed its own images, even if it was then refused.
@@ -210,7 +214,7 @@ pub struct StackRevision {
     /// Whether a later command has found all services running, although this revision had failed or was interrupted.
     pub has_recovered: bool,
     /// Whether the revision was seen to fail although its outcome is no failure: it was made by other means on top of a
-    /// failed one, or a rollback to it has failed.
+    /// failed one, or a rollback to it has made something worse.
     pub is_still_failing: bool,
     /// How the services differ from those of the previous revision.
     pub changes: Vec<ServiceChange>,
@@ -269,7 +273,16 @@ pub struct RevisionSpec {
 
 impl DeployStep {
     pub const fn new(lease: u64, action: LeaseAction) -> Self {
-        Self { lease, action, commit: None, inputs: None, handover: None, held_jobs: None, ends_deploy: false }
+        Self {
+            lease,
+            action,
+            commit: None,
+            inputs: None,
+            handover: None,
+            held_jobs: None,
+            ends_deploy: false,
+            rejects_revision: false,
+        }
     }
 }
 
@@ -370,13 +383,13 @@ impl StackHistory {
     }
 
     /// Returns the revision that `skep stack rollback` restores by default. A second rollback goes further back than
-    /// the first, and a rollback that was interrupted is repeated.
+    /// the first, and one that has not succeeded is repeated unless it has made something worse.
     pub fn previous(&self) -> Option<u64> {
         let newest = self.revisions.last()?;
         if !newest.is_good()
             && let Some(to) = newest.restores
         {
-            let is_repeated = newest.outcome == DeployOutcome::Interrupted && self.revision(to).is_some();
+            let is_repeated = self.revision(to).is_some_and(|restored| !restored.is_still_failing);
             return if is_repeated { Some(to) } else { self.good_before(newest.number) };
         }
 
@@ -385,9 +398,11 @@ impl StackHistory {
         while let Some(earlier) = self.revision(origin).and_then(StackRevision::same_version_as) {
             origin = earlier;
         }
-        // If the stack has had only one version, its scaling is all that can be undone.
-        let is_scaled = newest.is_only_scaling();
-        self.good_before(origin).or_else(|| self.good_before(newest.number).filter(|_| is_scaled))
+        match self.good_before(origin) {
+            // The stack has had only one version, so its scaling is all that can be undone.
+            None if newest.is_only_scaling() => self.good_before(newest.number),
+            found => found,
+        }
     }
 
     /// Returns the newest good revision before `number` that has services.

@@ -55,7 +55,7 @@ impl<'a> Command<'a> {
         }
         let written = self.comparison.changed.clone();
         if !has_converged && undo::may_spare(&self.comparison, &specs, &written) {
-            self.comparison.go_on();
+            self.comparison.go_on(&specs);
             self.await_services();
             self.await_sites();
         }

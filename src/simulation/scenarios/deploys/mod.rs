@@ -180,8 +180,7 @@ impl Shop {
                 Migration::Breaking => self.has_new_task("migrate", TaskState::Complete),
                 Migration::BreakingAtStart => self.has_new_task("web", TaskState::Running),
             };
-            let (case, has_bad_data, is_migrated) = (self.case, self.has_bad_data, self.is_migrated);
-            report_visits(&mut self.world, |task| case.status(task, has_bad_data, is_migrated));
+            report_visits(&mut self.world, |task| self.case.status(task, self.has_bad_data, self.is_migrated));
             self.watch_undo();
         }
     }
