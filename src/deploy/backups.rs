@@ -1,17 +1,18 @@
-//! Prints two warnings about backups during a deploy: a volume will start empty although it has a backup, or a new
-//! mount will get no backup.
+//! Tells what a deploy means for the backups: a database gets its recipe, a backup has failed its trial, a volume will
+//! start empty although it has a backup, or a new mount will get no backup.
 //!
 //! If a read fails, its warnings are left out, and the deploy goes on. A deployer may not read the state of backups, and
 //! does not try, because each denial is an event and a line of the audit log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::context::CommandContext;
 use crate::command::escape::clean;
 use crate::command::output::{tell, warn};
-use crate::stack::{Action, DeployPlan, MountState, name_list};
+use crate::stack::{Action, DeployPlan, MountState, Step, name_list};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::ago;
+use skep_base::types::labels::BACKUP_DATABASE;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::coverage::Reason;
@@ -77,28 +78,43 @@ impl KnownGaps {
     }
 }
 
-/// Warns of each volume that will start empty although it has a backup, and names the command that restores it.
-pub fn warn_of_empty_volumes(context: &mut CommandContext, stack: &str, plan: &DeployPlan) {
-    if plan.is_of_deployer {
-        return;
-    }
-    let mut claim_names = BTreeSet::new();
-    for mount in &plan.storage.rows {
-        if mount.state == MountState::Empty {
-            let is_volume = is_name(&mount.source);
-            claim_names.insert(if is_volume { mount.source.clone() } else { path_name(stack, &mount.source) });
+/// Prints what a plan means for the backups, before it is carried out. With `is_quiet` it prints only warnings.
+pub fn review(context: &mut CommandContext, stack: &str, plan: &DeployPlan, is_quiet: bool) {
+    for spec in plan.steps.iter().filter_map(Step::created) {
+        if let Some(database) = BACKUP_DATABASE.of(&spec.annotations.labels)
+            && !is_quiet
+        {
+            let name = &spec.annotations.name;
+            tell(&clean(&format!("{name} gets the backup recipe {} (label {})", database.name(), BACKUP_DATABASE.key)));
         }
     }
+    if !plan.is_of_deployer {
+        warn_of_volumes(context, stack, plan);
+    }
+}
 
-    for name in claim_names {
-        let lookup = context.client.record::<BackupState>(Part::of_claim(&name).as_str(), false, context.timeout);
-        let record = match lookup {
-            Ok(Some(record)) => record,
-            Ok(None) => continue,
-            // The warnings are only advice, so the deploy goes on without them.
-            Err(_) => return,
+/// Warns of each volume whose backup has failed its trial, or that will start empty although it has a backup.
+fn warn_of_volumes(context: &mut CommandContext, stack: &str, plan: &DeployPlan) {
+    if plan.storage.rows.is_empty() {
+        return;
+    }
+    let mut starts_empty = BTreeMap::<String, bool>::new();
+    for mount in &plan.storage.rows {
+        let name = if is_name(&mount.source) { mount.source.clone() } else { path_name(stack, &mount.source) };
+        *starts_empty.entry(name).or_default() |= mount.state == MountState::Empty;
+    }
+
+    // The warnings are only advice, so the deploy goes on without them.
+    let states = context.client.records::<BackupState>("", false, context.timeout).unwrap_or_default();
+    for (name, starts_empty) in starts_empty {
+        let part = Part::of_claim(&name);
+        let Some(state) = states.iter().map(|record| &record.value).find(|state| state.part == part) else { continue };
+        if let Some(warning) = state.trials.failure_warning(&name) {
+            warn(context.out.json, &clean(&warning));
+        }
+        let Some(backup) = state.last_good.as_ref().or(state.former.as_ref()).filter(|_| starts_empty) else {
+            continue;
         };
-        let Some(backup) = record.value.last_good.or(record.value.former) else { continue };
         if backup.is_empty {
             continue;
         }

@@ -29,7 +29,7 @@ use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::ago;
 use skep_base::types::labels::{SCHEDULE, STOPPED};
 use skep_base::types::workload::backup::deploy::DeployBackup;
-use skep_base::types::workload::revision::{DeployOutcome, Purpose, StackHistory};
+use skep_base::types::workload::revision::{DeployOutcome, Purpose, StackHistory, StackRevision};
 use skep_base::types::workload::volumes::path_of;
 use skep_base::types::workload::{Convergence, ServiceSummary};
 use skep_base::types::{Code, Timestamp};
@@ -51,6 +51,9 @@ pub trait DataRestore {
 
     /// Loads the dumps.
     fn load(&self, context: &mut CommandContext) -> Result<(), Failure>;
+
+    /// Asks for new backups, so that the rejected data does not stay the newest.
+    fn save_again(&self, context: &mut CommandContext);
 
     fn can_put_back(&self) -> bool;
 
@@ -93,6 +96,9 @@ pub fn run(
 
     let result = Swap { context: &mut *context, lease: &lease, planned: &planned, wait }.carry_out(data, observer);
     lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Failed });
+    if result.is_ok() {
+        data.save_again(context);
+    }
     if result.is_ok() && !context.out.json && !options.is_quiet {
         tell(&clean(&format!("{stack} runs revision {} again, with its data", planned.to)));
     }
@@ -139,6 +145,7 @@ fn plan_and_ask(
         backup.began.to_string(),
         ago(backup.began, Timestamp(wall_ms()))
     ));
+    lines.extend(describe_others(&history, backup));
     let text = lines.iter().map(|line| clean(line)).collect::<Vec<_>>().join("\n");
     let is_assumed = options.assumes_yes || options.is_dry_run;
     if is_assumed && !json && !options.is_quiet {
@@ -148,23 +155,18 @@ fn plan_and_ask(
     Ok(Planned { history, from, to, specs: rollback.plan, paused })
 }
 
-/// Returns the revision from before the last deploy. Consecutive failed deploys count as one, because each retry has
-/// saved what the first attempt did to the data. Anything older would lose more writes than the user expects.
-fn default_revision(history: &StackHistory) -> Option<u64> {
-    let first =
-        history.backup_before_failures().or_else(|| history.backup_series(history.before_last_deploy()?).first())?;
-    history.revision(first.revision)?.is_good().then_some(first.revision)
-}
-
-/// Returns the backup of revision `to`, or else that of the default revision.
+/// Returns the backup of revision `to`, or else the newest sound one whose revision has worked.
 fn choose_backup(history: &StackHistory, to: Option<u64>) -> Result<&DeployBackup, Failure> {
-    let revision = to.or_else(|| default_revision(history)).and_then(|to| history.revision(to));
-    if let Some(backup) = revision.and_then(|revision| history.backup_of(revision.number)) {
+    let chosen = match to {
+        Some(to) => history.revision(to).and_then(|_| history.backup_of(to)),
+        None => history.sound_backups().rfind(|it| history.revision(it.revision).is_some_and(StackRevision::is_good)),
+    };
+    if let Some(backup) = chosen {
         return Ok(backup);
     }
     let why = match to {
         Some(to) => format!("it has no revision {to} with a backup"),
-        None => "it has no backup from before its last deploy".to_owned(),
+        None => "no deploy has made a backup of a revision that has worked".to_owned(),
     };
     let numbers = history.revisions.iter().map(|revision| revision.number);
     let saved =
@@ -174,6 +176,23 @@ fn choose_backup(history: &StackHistory, to: Option<u64>) -> Result<&DeployBacku
         hint += &format!("; or give --to a revision that has a backup: {saved}");
     }
     Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint))
+}
+
+/// Returns the lines that list the backups of other deploys, newest first.
+fn describe_others(history: &StackHistory, chosen: &DeployBackup) -> Vec<String> {
+    let mut lines = Vec::new();
+    for other in history.backups.iter().rev().filter(|other| *other != chosen).take(LISTED_BACKUPS) {
+        let revision = other.revision;
+        let is_selectable = history.revision(revision).is_some() && history.backup_of(revision) == Some(other);
+        let way = if is_selectable { format!("--to {revision}") } else { "`skep volume restore --at`".to_owned() };
+        let is_sound = history.sound_backups().any(|sound| sound == other);
+        let doubt = if is_sound { "" } else { ", after a failed deploy that may have migrated" };
+        lines.push(format!("  {:.19}Z of revision {revision}{doubt}, with {way}", other.began.to_string()));
+    }
+    if !lines.is_empty() {
+        lines.insert(0, "Other deploys have made these backups:".to_owned());
+    }
+    lines
 }
 
 /// Exchanges the data and the specs of a stack.
@@ -208,6 +227,8 @@ impl Swap<'_> {
     ) -> Result<Option<Failure>, CommandError> {
         let Planned { from, to, .. } = *self.planned;
         self.lease.roll_back(self.context, to).map_err(repeatable)?;
+        // The leader then reports the stack if this command leaves it stopped.
+        self.lease.announce_restart(self.context);
         self.switch(Switch::Stop, true, |_| true)?;
         data.install(self.context)?;
         self.write_specs(to, observer)?;
@@ -286,6 +307,8 @@ const fn name_of(summary: &ServiceSummary) -> &String {
     &summary.service.spec.annotations.name
 }
 
+const LISTED_BACKUPS: usize = 5;
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -333,14 +356,23 @@ mod tests {
     }
 
     #[test]
-    fn the_default_is_the_data_from_before_the_last_deploy_and_never_older() {
+    fn the_default_is_the_newest_backup_of_a_revision_that_has_worked() {
         let good = ("succeeded", None);
         let bad = ("failed", None);
-        assert_eq!(check(&[good, good, good], &[1, 2, 3], None), Some(2));
+        assert_eq!(check(&[good, good, good], &[1, 2, 3], None), Some(3));
         assert_eq!(check(&[good, good, bad, ("succeeded", Some(2))], &[1, 2], None), Some(2));
         assert_eq!(check(&[good, bad, bad, ("found", None)], &[1, 2], None), Some(1));
-        assert_eq!(check(&[good, good, good], &[1], None), None);
+        assert_eq!(check(&[good, good, good], &[1], None), Some(1));
         assert_eq!(check(&[good, good, good], &[1], Some(1)), Some(1));
         assert_eq!(check(&[good], &[7], Some(7)), None);
+
+        let mut history = history_of(&[good, bad, ("succeeded", Some(1)), good], &[1, 3]);
+        history.backups[1].follows_migration = true;
+        let chosen = choose_backup(&history, None).unwrap();
+        assert_eq!(chosen.revision, 1);
+        assert_eq!(
+            describe_others(&history, chosen)[1],
+            "  1970-01-01T00:00:00Z of revision 3, after a failed deploy that may have migrated, with --to 3"
+        );
     }
 }

@@ -55,6 +55,7 @@
 //! | `mounts` | shows what each mount will find |
 //! | `backups` | warns of what a deploy means for the backups |
 //! | `unloaded` | tells of an unfinished restore, and keeps jobs off its empty databases |
+//! | `rewound` | tells what a restore means for the stacks that use the data, and visits their sites |
 //! | `options` | the options of one deploy |
 //! | `reversals` | warns when a deploy reverses a stop, a scaling or a rollback |
 //! | `planning` | plans a deploy, and asks before it takes something away |
@@ -95,6 +96,7 @@ pub mod project;
 pub mod queries;
 pub mod removal;
 mod reversals;
+pub mod rewound;
 pub mod rollback;
 pub mod rollout;
 mod saving;

@@ -57,7 +57,7 @@ pub fn make_plan(
     }
     mounts::review(json, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
     plan.awaits_dump = unloaded::review(context, &stack.name, &plan, &history).map_err(ClientError::Refused)?;
-    backups::warn_of_empty_volumes(context, &stack.name, &plan);
+    backups::review(context, &stack.name, &plan, is_quiet);
     let has_rollback = history.revisions.iter().any(|revision| revision.restores.is_some());
     let commit = match &stack.inputs {
         Some(inputs) if has_rollback => git::commit_of(&inputs.directory),

@@ -308,7 +308,12 @@ impl Registry {
                 ),
             }),
             404 => {
-                PullError::NotFound(format!("{host} has no {} of {repository}{detail}", path.replacen("s/", " ", 1)))
+                let mut why = format!("{host} has no {} of {repository}{detail}", path.replacen("s/", " ", 1));
+                // The rules of many registries delete an image once its tag has moved. Only a digest has a colon.
+                if path.starts_with("manifests/") && path.contains(':') {
+                    why += "; if it was deleted there, `skep up --pull always` deploys what the tag names now";
+                }
+                PullError::NotFound(why)
             }
             429 if self.patience.stops_at_rate_limit => {
                 PullError::RateLimited { why: format!("{host} limits the rate of requests{detail}"), pause }

@@ -81,6 +81,8 @@ pub enum FindingKey {
     Update(ObjectId),
     /// The last deploy of the stack with this name.
     Stack(String),
+    /// The services of the stack with this name, if a command has left them stopped.
+    LeftStopped(String),
     /// The published ports and the addresses of a service.
     Network(ObjectId),
     /// The encrypted traffic between the nodes.
@@ -114,6 +116,8 @@ pub enum FindingKey {
     BackupSchedule(String),
     /// The trials of one part's backups, by the name of that part.
     BackupTrials(String),
+    /// The recipe for the database in one volume, by the name of that part.
+    BackupRecipe(String),
     /// A loss of data in the volume or path with this claim name.
     Loss(String),
     /// The backup repository as a whole.
@@ -207,6 +211,8 @@ pub enum Cause {
     RolledBack,
     /// A deploy has stopped, and its stack is neither deployed nor rolled back.
     DeployUnfinished,
+    /// A restart or a rollback with data has stopped a stack, and has not started it again.
+    LeftStopped,
     JobFailed,
     /// A run of a job lasts so long that the job misses its schedule.
     RunsMissed,
@@ -228,6 +234,8 @@ pub enum Cause {
     SlowBackup,
     /// For a month, no trial of a backup was possible.
     UntriedBackup,
+    /// A service from before 0.7.0 runs a known database, and is backed up without its recipe.
+    UnusedRecipe,
     /// No second node has the image of some services, so their failover depends on a registry.
     NoSpareImage,
     /// The weekly check cannot find out whether some services have the newest image of their tag.
@@ -386,6 +394,7 @@ impl FindingKey {
             "schedule" => Self::Schedule(rest.parse().ok()?),
             "service" => Self::Service(rest.parse().ok()?),
             "update" => Self::Update(rest.parse().ok()?),
+            "left-stopped" => Self::LeftStopped(rest.to_owned()),
             "stack" => Self::Stack(rest.to_owned()),
             "network" => Self::Network(rest.parse().ok()?),
             "site" => Self::Site(rest.parse().ok()?),
@@ -400,6 +409,7 @@ impl FindingKey {
             "lego" => Self::Lego(rest.parse().ok()?),
             "backup" => Self::Backup(rest.to_owned()),
             "backup-schedule" => Self::BackupSchedule(rest.to_owned()),
+            "backup-recipe" => Self::BackupRecipe(rest.to_owned()),
             "backup-trials" => Self::BackupTrials(rest.to_owned()),
             "loss" => Self::Loss(rest.to_owned()),
             "receiver" => Self::Receiver(rest.parse().ok()?),
@@ -437,6 +447,8 @@ impl fmt::Display for FindingKey {
             Self::Lego(node) => write!(f, "lego/{node}"),
             Self::Backup(part) => write!(f, "backup/{part}"),
             Self::BackupSchedule(part) => write!(f, "backup-schedule/{part}"),
+            Self::LeftStopped(stack) => write!(f, "left-stopped/{stack}"),
+            Self::BackupRecipe(part) => write!(f, "backup-recipe/{part}"),
             Self::BackupTrials(part) => write!(f, "backup-trials/{part}"),
             Self::Loss(name) => write!(f, "loss/{name}"),
             Self::Repository => f.write_str("repository"),
@@ -484,11 +496,15 @@ impl Cause {
             Self::ReplicasMissing => AlertKind::ReplicasMissing,
             Self::CrashLoop => AlertKind::CrashLoop,
             Self::SiteFlaps | Self::LinkFlaps | Self::HealthFlaps | Self::MemoryKills => AlertKind::Flapping,
-            Self::UpdatePaused | Self::RolledBack | Self::DeployUnfinished => AlertKind::UpdateFailed,
+            Self::UpdatePaused | Self::RolledBack | Self::DeployUnfinished | Self::LeftStopped => {
+                AlertKind::UpdateFailed
+            }
             Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
             Self::NodeCheck | Self::KeyExpires => AlertKind::Maintenance,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
-            Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup => AlertKind::Backup,
+            Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => {
+                AlertKind::Backup
+            }
             Self::Certificate | Self::LegoUnfit => AlertKind::Certificate,
             Self::ReceiverFails => AlertKind::Receiver,
             Self::NoSpareImage | Self::UncheckedImages | Self::OutdatedImages => AlertKind::Images,
@@ -509,6 +525,7 @@ impl Cause {
             | Self::NoTrustedProxy
             | Self::RouteClosed
             | Self::LoginDown
+            | Self::LeftStopped
             | Self::DiskFull => Impact::Down,
             // While one of these failures lasts, a site may go down without an alert of its own.
             Self::MajorityLost | Self::NoRoom | Self::TooMany => Impact::Down,
@@ -518,7 +535,7 @@ impl Cause {
             | Self::OutdatedImages
             | Self::GuardIgnored
             | Self::LoginOpen => Impact::Notice,
-            Self::SlowBackup | Self::UntriedBackup => Impact::Notice,
+            Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => Impact::Notice,
             Self::KeyExpires | Self::SitePaused => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
             Self::ProxyStuck => Impact::Notice,
@@ -589,6 +606,8 @@ mod tests {
             (FindingKey::Backup("volumes/data".to_owned()), "backup/volumes/data"),
             (FindingKey::BackupSchedule("volume-data".to_owned()), "backup-schedule/volume-data"),
             (FindingKey::BackupTrials("volume-data".to_owned()), "backup-trials/volume-data"),
+            (FindingKey::BackupRecipe("volume-data".to_owned()), "backup-recipe/volume-data"),
+            (FindingKey::LeftStopped("shop".to_owned()), "left-stopped/shop"),
             (FindingKey::Repository, "repository"),
             (FindingKey::Receiver(id), "receiver/ID"),
             (FindingKey::Flaps(Cause::SiteFlaps, id), "site-flaps/ID"),

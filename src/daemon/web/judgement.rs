@@ -31,7 +31,7 @@ impl<'a> Impacts<'a> {
                 raise(&mut impacts.services, affected.service.as_deref(), *impact);
             }
             // A backup names its node only as the place of the data.
-            if !matches!(cause, Cause::Backup | Cause::SlowBackup | Cause::UntriedBackup) {
+            if !matches!(cause, Cause::Backup | Cause::SlowBackup | Cause::UntriedBackup | Cause::UnusedRecipe) {
                 raise(&mut impacts.nodes, subject.node.as_deref(), *impact);
             }
         }

@@ -16,7 +16,8 @@ use super::node::Warnings;
 use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, exposure, up_defaults};
 use skep_base::types::api::Filter;
 use skep_base::types::labels::{
-    CONCURRENT_VOLUMES, DEPENDS_ON, DNS_SELF, FIREWALL, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS,
+    BACKUP_DATABASE, CONCURRENT_VOLUMES, DEPENDS_ON, DNS_SELF, FIREWALL, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE,
+    VIRTUAL_IPS,
 };
 use skep_base::types::object::{
     IpamConfig, Network, NodeState, PortConfig, Protocol, PublishMode, ResolutionMode, Service, ServiceMode,
@@ -38,6 +39,8 @@ pub(super) struct SwarmProperties {
     pub lacks_overlap: bool,
     /// Whether the swarm or a ready node is too old for the label `skep.firewall`.
     pub lacks_firewall: bool,
+    /// Whether the swarm is too old for the recipes of databases.
+    pub lacks_recipes: bool,
     pub node_count: usize,
     pub defaults: ServiceDefaults,
 }
@@ -63,6 +66,7 @@ impl SwarmProperties {
             lacks_firewall: is_swarm_below(FIREWALL.level) || has_node_below(FIREWALL.level),
             // Overlapping tasks depend only on the swarm's feature level. The levels of the nodes do not matter.
             lacks_overlap: is_swarm_below(CONCURRENT_VOLUMES.level),
+            lacks_recipes: is_swarm_below(BACKUP_DATABASE.level),
             node_count: node_levels.len(),
             defaults: client.service_defaults(false, timeout)?,
         })
@@ -122,6 +126,9 @@ impl Adapter<'_> {
         warnings: &mut Warnings,
     ) -> Result<(), Status> {
         self.swarm.defaults.apply(old, &mut service.spec);
+        if !self.swarm.lacks_recipes {
+            settings::recipes::add_default(old, &mut service.spec);
+        }
         // The other defaults are only for a service in Compose's dialect.
         let Some(compose_options) = service.compose_options.take() else { return Ok(()) };
 

@@ -60,6 +60,7 @@ mod tags;
 mod travel;
 mod travel_advice;
 mod travel_read;
+mod undone_jobs;
 mod up_defaults;
 mod up_drain;
 mod variables;

@@ -137,8 +137,11 @@ impl Swarm<'_> {
         existing: &mut Existing,
     ) -> Result<BTreeSet<ObjectId>, ClientError> {
         let mut completed_jobs = BTreeSet::new();
-        for summary in self.client.services(&Filter::default(), false, self.timeout)? {
-            if existing::runs_again(&summary) {
+        let summaries = self.client.services(&Filter::default(), false, self.timeout)?;
+        let undone_jobs = self.undone_jobs(&stack.name, &summaries)?;
+        existing.to_restart.extend(&undone_jobs);
+        for summary in summaries {
+            if existing::runs_again(&summary) && !undone_jobs.contains(&summary.service.id) {
                 if stack.is_up && up_defaults::is_completed_job(&summary) {
                     completed_jobs.insert(summary.service.id);
                 } else {

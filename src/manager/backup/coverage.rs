@@ -13,7 +13,9 @@ use crate::volumes::tied::overlap;
 use crate::volumes::{mounts, sample, slots, stacks};
 use skep_base::types::labels::{BACKUP_KEEP, BACKUP_MAX_PAUSE, BACKUP_SCHEDULE};
 use skep_base::types::object::{Mount, MountKind, Service};
-use skep_base::types::workload::backup::coverage::{Commands, Cost, Covered, DAILY_SCHEDULE, Gap, Plan, Reason};
+use skep_base::types::workload::backup::coverage::{
+    Commands, Cost, Covered, DAILY_SCHEDULE, Gap, KnownDatabase, Plan, Reason,
+};
 use skep_base::types::workload::backup::labels::Choice;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::{
@@ -196,6 +198,7 @@ impl<'a> Data<'a> {
         Plan {
             method: if dump.is_some() { Method::Dump } else { file_method },
             dump,
+            database: self.database(),
             schedules,
             daily_because: None,
             keep,
@@ -203,6 +206,15 @@ impl<'a> Data<'a> {
             group: self.name.to_owned(),
             writers: self.writers.iter().map(|writer| writer.service_name()).collect(),
         }
+    }
+
+    /// Returns the known database that has its files in the data. One that has its recipe comes first.
+    fn database(&self) -> Option<KnownDatabase> {
+        let database_of = |usage: &Use<'_>| {
+            let (mount, database) = labels::database(&usage.service.spec)?;
+            (mount.target == usage.mount.target).then_some(database)
+        };
+        self.own.iter().filter_map(database_of).min_by_key(|database| !database.has_recipe)
     }
 
     /// Returns the reason why data without a claim is not backed up. Returns `None` if the data is not worth listing: a

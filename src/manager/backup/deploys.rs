@@ -6,13 +6,15 @@
 use std::collections::BTreeSet;
 
 use super::{coverage, is_on_standby, settings};
+use crate::revisions::{changes_image_on_data, services};
 use crate::{records, volumes};
+use skep_base::types::object::ServiceSpec;
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::backup::coverage::Covered;
 use skep_base::types::workload::backup::deploy::{DeployBackup, DeployBackupProgress};
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::{BackupRequest, BackupState};
-use skep_base::types::workload::revision::{Purpose, StackHistory};
+use skep_base::types::workload::revision::{Purpose, RevisionSpec, StackHistory};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Operation, Timestamp};
 use skep_consensus::store::State;
@@ -80,6 +82,14 @@ pub(super) fn spared(state: &State, part: &Part, now: Timestamp) -> BTreeSet<Str
     snapshots.filter(|(name, _)| Part::of_claim(name) == *part).map(|(_, snapshot)| snapshot).collect()
 }
 
+/// Returns the newest revision of the stack whose services mount the data.
+pub(super) fn revision_of(state: &State, covered: &Covered) -> Option<u64> {
+    let annotations = state.services().map(|service| &service.spec.annotations);
+    let stack =
+        annotations.filter(|it| covered.services.contains(&it.name)).find_map(|it| it.labels.get(STACK_LABEL))?;
+    Some(records::get::<StackHistory>(state, stack)?.revisions.last()?.number)
+}
+
 /// Returns the data that the stack's services can write to. For a stack without services, it returns the data that the
 /// stack has left behind.
 fn data_of(state: &State, stack: &str) -> Vec<Covered> {
@@ -117,6 +127,16 @@ fn add_to_history(state: &State, stack: &str, backup: &mut DeployBackup) -> Vec<
     backup.revision = history.revisions.last().map_or(0, |newest| newest.number);
     backup.is_unresolved = true;
 
+    // A series of failed deploys goes on only if its data may have been migrated since its first backup.
+    let first = history.backup_before_failures();
+    backup.follows_migration = first.is_some_and(|first| {
+        let is_in_longer_series = Some(first) != history.backups.last();
+        is_in_longer_series || first.follows_migration || may_have_migrated(state, &history, first)
+    });
+    if !backup.follows_migration {
+        resolve(&mut history, Purpose::Deploy);
+    }
+
     let mut backups = std::mem::take(&mut history.backups);
     backups.retain(|earlier| earlier.is_spared(backup.began) || history.revision(earlier.revision).is_some());
     while backups.iter().map(|earlier| earlier.snapshots.len()).sum::<usize>() > MAX_EARLIER_SNAPSHOTS {
@@ -124,6 +144,27 @@ fn add_to_history(state: &State, stack: &str, backup: &mut DeployBackup) -> Vec<
     }
     backups.push(backup.clone());
     records::put_admitted(state, &StackHistory { backups, ..history })
+}
+
+/// Whether a deploy since `backup` has run a one-shot job, or has given data to another image. If the history cannot
+/// tell, it may have.
+fn may_have_migrated(state: &State, history: &StackHistory, backup: &DeployBackup) -> bool {
+    let is_one_shot = |spec: &ServiceSpec| spec.mode.is_job() && !spec.runs_only_on_schedule();
+    let jobs = services(state, &history.stack).filter(|service| is_one_shot(&service.spec));
+    if jobs.filter_map(|job| job.job_status?.last_execution).any(|began| began >= backup.began) {
+        return true;
+    }
+
+    let mut saved = Vec::new();
+    let mut later = Vec::new();
+    for kept in history.specs.iter().filter(|kept| kept.last >= backup.revision) {
+        let key = RevisionSpec::key_of(&history.stack, &kept.service, kept.first);
+        let Some(RevisionSpec { spec, .. }) = records::get(state, &key) else { return true };
+        if kept.first <= backup.revision { saved.push(spec) } else { later.push(spec) }
+    }
+    let newest = history.revisions.last().map_or(0, |newest| newest.number);
+    (backup.revision..=newest).any(|number| history.revision(number).is_none())
+        || later.iter().any(|spec| is_one_shot(spec) || changes_image_on_data(spec, saved.iter()))
 }
 
 /// This limit leaves most of a history's record to its revisions.
@@ -140,11 +181,11 @@ mod tests {
                 [1, 3].map(|revision| DeployBackup { revision, is_unresolved: true, ..DeployBackup::default() });
             let mut history = StackHistory { backups: backups.into(), rolled_back_at, ..StackHistory::default() };
             resolve(&mut history, purpose);
-            (history.backup_before_failures().map(|backup| backup.revision), history.backup_series(3).len())
+            (history.backup_before_failures().map(|backup| backup.revision), history.sound_backups().count())
         };
-        assert_eq!(after(Purpose::Rollback(Some(3)), Some(Timestamp(1))), (Some(1), 2));
-        assert_eq!(after(Purpose::Switch, None), (Some(1), 2));
-        assert_eq!(after(Purpose::Rollback(Some(1)), None), (None, 2));
-        assert_eq!(after(Purpose::Deploy, None), (None, 1));
+        assert_eq!(after(Purpose::Rollback(Some(3)), Some(Timestamp(1))), (Some(1), 1));
+        assert_eq!(after(Purpose::Switch, None), (Some(1), 1));
+        assert_eq!(after(Purpose::Rollback(Some(1)), None), (None, 1));
+        assert_eq!(after(Purpose::Deploy, None), (None, 2));
     }
 }

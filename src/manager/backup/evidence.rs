@@ -58,6 +58,7 @@ impl Pass<'_> {
             && let Some(loss) = copy.loss_after(known_until)
             && let Some(claim) = self.claims.values_mut().find(|claim| Part::of_claim(&claim.name) == *part)
             && claim.undecided_loss().is_none()
+            && !(claim.may_shrink && loss.kind.is_of_size())
         {
             claim.loss = Some(loss);
             self.edited_claims.insert(claim.name.clone());

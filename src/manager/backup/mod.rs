@@ -26,6 +26,7 @@
 //! | `pass` | keeps a state for each part, and writes what has changed |
 //! | `schedule` | when a backup or a check is due |
 //! | `queue` | which jobs begin, and their orders |
+//! | `databases` | which commands of a recipe run around a backup |
 //! | `jobs` | follows the jobs, and stores their outcomes |
 //! | `evidence` | keeps what jobs have learned about damage and losses |
 //! | `twin` | which service may run on the restored data of a trial, and what it mounts |
@@ -34,6 +35,7 @@
 //! | `run` | a thread for each job |
 
 mod coverage;
+mod databases;
 pub mod deploys;
 mod evidence;
 mod jobs;

@@ -334,6 +334,7 @@ fn for_repository(stored: Option<BackupState>, part: &Part, repository: &str, no
         awaited_dump: stored.awaited_dump,
         awaited_source: stored.awaited_source,
         loading_until: stored.loading_until,
+        undone_jobs: stored.undone_jobs,
         is_left_out: stored.is_left_out,
         keep: stored.keep,
         lineages: stored.lineages,

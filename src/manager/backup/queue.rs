@@ -527,7 +527,7 @@ impl<'a> Pass<'a> {
             CandidateJob::Volumes(members, dump) => {
                 // All members of a group have the same method and the same limit for the pause.
                 let (_, plan) = members[0];
-                let volumes = members.iter().map(|(covered, _)| self.volume(covered)).collect();
+                let volumes = members.iter().map(|(covered, _)| self.volume(settings, covered)).collect();
                 let save = Save {
                     run,
                     volumes,
@@ -542,7 +542,11 @@ impl<'a> Pass<'a> {
             CandidateJob::Swarm => (Job::SaveSwarm { run, digests: BTreeSet::new() }, Purpose::Swarm(self.contents())),
             CandidateJob::Forget => {
                 let mut keep = self.states[&part].keep.unwrap_or(settings.keep);
-                let spared = super::deploys::spared(self.state, &part, self.now());
+                let mut spared = super::deploys::spared(self.state, &part, self.now());
+                let trials = &self.states[&part].trials;
+                if settings.trial_limit_bytes.is_some() || trials.failed.is_some() {
+                    spared.extend(trials.last_passed().map(str::to_owned));
+                }
                 // An older node cannot spare single copies, so it keeps all of them meanwhile.
                 let level = self.state.node(candidate.node).and_then(|node| node.description.feature_level());
                 if !spared.is_empty() && level < Some(SPARING_LEVEL) {
@@ -572,13 +576,9 @@ impl<'a> Pass<'a> {
     }
 
     /// Describes one volume for the order of a backup.
-    fn volume(&self, covered: &Covered) -> Volume {
+    fn volume(&self, settings: &BackupSettings, covered: &Covered) -> Volume {
         let is_of_process = self.is_mounted_by_host_process(covered);
         let state = &self.states[&covered.part];
-
-        // An empty volume is suspicious if its last copy had data. It is then saved only with `--force`.
-        let had_data = state.last_good.as_ref().is_some_and(|copy| !copy.is_empty);
-        let may_be_empty = !had_data || self.is_forced(&covered.part);
 
         let has_copy_of_current_data = state.last_good.is_some() && state.replaced_at.is_none();
         let was_deleted = state.former.is_some();
@@ -593,7 +593,10 @@ impl<'a> Pass<'a> {
             subject: Subject { name: covered.name.clone(), is_of_process, ..Subject::default() },
             node: covered.node,
             generation: self.claims[&covered.name].generation,
-            may_be_empty,
+            may_be_empty: true,
+            may_shrink: self.claims[&covered.name].may_shrink,
+            revision: super::deploys::revision_of(self.state, covered),
+            recipe: self.recipe_order(settings, covered),
             writers: covered.plan.as_ref().map(|plan| plan.writers.clone()).unwrap_or_default(),
             continuity,
         }

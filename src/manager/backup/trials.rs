@@ -64,8 +64,8 @@ impl<'a> Pass<'a> {
         let part = &candidate.parts[0];
         let tester = self.tester(part);
         let (twin, obstacle) = match tester.map(|service| self.twin(settings, candidate, service)) {
-            // A service has only just asked for dumps if its twin has neither a dump nor a test.
-            Some(Ok(twin)) if twin.load.is_some() || twin.test.is_some() => (Some(twin), None),
+            // A service has only just asked for dumps if its twin has nothing to do.
+            Some(Ok(twin)) if twin.load.is_some() || twin.test.is_some() || twin.count.is_some() => (Some(twin), None),
             Some(Err(obstacle)) => (None, Some(obstacle)),
             _ => (None, None),
         };
@@ -132,9 +132,13 @@ impl<'a> Pass<'a> {
             }
         };
         self.memory.node_delays.remove(&job.node);
-        for (part, Verdict { result, reason }) in job.parts.iter().zip(verdicts) {
+        for (part, verdict) in job.parts.iter().zip(verdicts) {
             self.memory.passed_over.remove(part);
-            self.record_trial(part, job.began, Verdict { result, reason: reason.or_else(|| obstacle.clone()) });
+            self.record_trial(
+                part,
+                job.began,
+                Verdict { reason: verdict.reason.or_else(|| obstacle.clone()), ..verdict },
+            );
         }
         self.requests.retain(|_, request| !job.requests.contains(request));
         self.urgent.extend(job.parts);
@@ -148,7 +152,10 @@ impl<'a> Pass<'a> {
         let plan = self.covered_of(part).and_then(|covered| covered.plan.as_ref().ok());
         let method = self.newest_copy(part).map(|copy| copy.method);
         let test = self.tester(part).map(|service| twin::test_of(service).unwrap_or_default());
-        let text = serde_json::json!([method, plan.map(|plan| &plan.dump), test]).to_string();
+        let mut text = serde_json::json!([method, plan.map(|plan| &plan.dump), test]).to_string();
+        if self.newest_copy(part).is_some_and(|copy| copy.census.is_some()) {
+            text += "counted";
+        }
         let recipe = format!("{:032x}", digest128(&[text.as_bytes()]));
         if let Some(state) = self.states.get_mut(part) {
             state.trials.has_new_recipe |= state.trials.recipe != recipe;
@@ -156,7 +163,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    fn record_trial(&mut self, part: &Part, began: Timestamp, Verdict { result, reason }: Verdict) {
+    fn record_trial(&mut self, part: &Part, began: Timestamp, Verdict { result, reason, evidence }: Verdict) {
         let ended = self.now();
         // No backup of a part runs during its trial, so the newest copy is still the one that was tried.
         let snapshot = self.newest_copy(part).map(|copy| copy.snapshot.clone()).unwrap_or_default();
@@ -168,7 +175,7 @@ impl<'a> Pass<'a> {
         if let Some(fault) = &reason {
             state.note_damage(fault);
         }
-        state.trials.add(Trial { result, reason, snapshot, began, ended });
+        state.trials.add(Trial { result, reason, snapshot, began, ended, evidence });
     }
 
     /// Describes the twin of `service` for a candidate, or says why there can be none.
@@ -223,7 +230,8 @@ impl<'a> Pass<'a> {
     }
 
     fn tester(&self, part: &Part) -> Option<&'a Service> {
-        twin::tester(self.state, self.covered_of(part)?)
+        let is_counted = self.newest_copy(part).is_some_and(|copy| copy.census.is_some());
+        twin::tester(self.state, self.covered_of(part)?, is_counted)
     }
 
     fn covered_of(&self, part: &Part) -> Option<&'a Covered> {

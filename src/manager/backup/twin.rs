@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::settings::recipes::Recipe;
 use crate::volumes::mounts;
-use skep_base::types::labels::BACKUP_TEST;
+use skep_base::types::labels::{BACKUP_TEST, UPDATE_DEADLINE};
 use skep_base::types::object::{Apparmor, ContainerSpec, Mount, MountKind, Seccomp, Service, Task};
 use skep_base::types::workload::backup::coverage::Covered;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
@@ -14,19 +15,25 @@ use skep_base::types::workload::backup::{Cause, Fault, Method};
 use skep_base::types::workload::devices::HostAccess;
 use skep_consensus::store::State;
 
-/// Returns the service whose twin tries this data: the one that dumps it, or else the first one with a test.
-pub(super) fn tester<'a>(state: &'a State, covered: &Covered) -> Option<&'a Service> {
-    let dump = covered.plan.as_ref().ok()?.dump.as_ref();
+/// Returns the service whose twin tries this data: the one that dumps it, or else the first one with a test, or else
+/// its database if the backup `is_counted`.
+pub(super) fn tester<'a>(state: &'a State, covered: &Covered, is_counted: bool) -> Option<&'a Service> {
+    let plan = covered.plan.as_ref().ok()?;
+    let database = plan.database.as_ref().filter(|database| is_counted && database.has_recipe);
+    let is_database = |name: &String| database.is_some_and(|database| database.service == *name);
     let is_tester = |service: &&Service| {
         let name = &service.spec.annotations.name;
         let test = test_of(service);
-        let is_asked = match dump {
+        let is_asked = match &plan.dump {
             Some(commands) => commands.service == *name,
-            None => covered.services.contains(name) && test.is_some(),
+            None => covered.services.contains(name) && (test.is_some() || is_database(name)),
         };
         is_asked && test.as_deref() != Some(TEST_OFF)
     };
-    state.services().filter(is_tester).min_by_key(|service| &service.spec.annotations.name)
+    state
+        .services()
+        .filter(is_tester)
+        .min_by_key(|service| (test_of(service).is_none(), &service.spec.annotations.name))
 }
 
 pub(super) fn test_of(service: &Service) -> Option<String> {
@@ -50,6 +57,7 @@ pub(super) fn order(
     }
 
     let mut twin = TwinOrder { task: task.id, names: task.own_names(), test: test_of(service), ..TwinOrder::default() };
+    twin.start_limit_ms = Some(UPDATE_DEADLINE.of(&service.spec.annotations.labels));
     for (name, mount) in mounts::of(task) {
         let mut copies_image = false;
         if let MountKind::Volume(volume) = &mount.kind {
@@ -58,12 +66,21 @@ pub(super) fn order(
             }
             copies_image = !volume.no_copy;
         }
+        if let Some((covered, Some(copy))) = saved.get(name.as_str())
+            && copy.census.is_some()
+            && let Some(database) = covered.plan.as_ref().ok().and_then(|plan| plan.database.as_ref())
+            && database.has_recipe
+            && database.service == *service_name
+        {
+            twin.count = Some((covered.part.clone(), Recipe::of(database.kind).count()));
+        }
         let part = match saved.get(name.as_str()) {
             Some((covered, Some(copy))) if copy.method == Method::Dump => {
                 let commands = covered.plan.as_ref().ok().and_then(|plan| plan.dump.as_ref());
                 match commands {
                     Some(commands) if commands.service == *service_name && !copy.is_file && twin.load.is_none() => {
                         twin.load = Some((covered.part.clone(), commands.load.clone()));
+                        twin.loads_by_recipe = commands.is_of_recipe;
                     }
                     _ => return refuse(&format!("cannot load the dump of {name} into one new volume")),
                 }

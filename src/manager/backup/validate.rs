@@ -69,6 +69,7 @@ pub(super) fn check_state(old: Option<&BackupState>, new: Option<&BackupState>) 
         found_damage: old_or_empty.found_damage.clone().or_else(|| new.found_damage.clone()),
         awaited_source: new.awaited_source.clone(),
         loading_until: new.loading_until,
+        undone_jobs: new.undone_jobs.clone(),
         ..old_or_empty
     };
     if *new == allowed { Ok(()) } else { Err(refusal()) }

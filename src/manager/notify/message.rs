@@ -295,7 +295,7 @@ fn describe_end(alert: &Alert) -> String {
     if alert.is_moot {
         // The alert ended because its subject was removed or stopped, and not because it works again.
         return match alert.cause {
-            Cause::Backup | Cause::SlowBackup | Cause::UntriedBackup => {
+            Cause::Backup | Cause::SlowBackup | Cause::UntriedBackup | Cause::UnusedRecipe => {
                 format!("the backup of {name} was removed or stopped")
             }
             Cause::Certificate => format!("the certificate of {name} was removed, or its site stopped"),
@@ -350,6 +350,8 @@ fn describe_end(alert: &Alert) -> String {
         Cause::Backup => format!("the backups of {name} work again"),
         Cause::SlowBackup => format!("slow backups no longer limit {name} to daily backups"),
         Cause::UntriedBackup => format!("no trial of the backup of {name} is overdue any more"),
+        Cause::UnusedRecipe => format!("the database in {name} has the label skep.backup.database"),
+        Cause::LeftStopped => format!("{name} is no longer stopped by an unfinished command"),
         Cause::Certificate => format!("{name} has a good certificate"),
         Cause::LegoUnfit => format!("{name} has a lego for the DNS provider"),
         Cause::ReceiverFails => format!("{name} works again"),

@@ -8,10 +8,9 @@
 
 use crate::controller::Changed;
 use crate::{records, volumes};
-use skep_base::types::labels::BACKUP_LOAD;
 use skep_base::types::object::{Runtime, Service, Task, TaskState};
-use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupState, labels};
 use skep_base::types::workload::volumes::Claim;
 use skep_consensus::store::State;
 
@@ -63,7 +62,7 @@ pub(super) fn is_outdated(state: &State, task: &Task) -> bool {
 }
 
 pub(super) fn loads_dumps(service: &Service) -> bool {
-    !service.spec.mode.is_job() && service.spec.annotations.labels.contains_key(BACKUP_LOAD.key)
+    !service.spec.mode.is_job() && labels::loads_dumps(&service.spec.annotations.labels)
 }
 
 /// Whether the change may alter which volumes await a dump.

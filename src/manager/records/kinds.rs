@@ -19,6 +19,7 @@ use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::workload::left_stopped::LeftStopped;
 use skep_base::types::workload::network::PoolStart;
 use skep_base::types::workload::outdated::ImageReport;
 use skep_base::types::workload::protected::ProtectedStack;
@@ -61,6 +62,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Flaps>(),
     Entry::of::<Founding>(),
     Entry::of::<ImageReport>(),
+    Entry::of::<LeftStopped>(),
     Entry::of::<Pause>(),
     Entry::of::<PoolStart>(),
     Entry::of::<ProtectedStack>(),
@@ -101,6 +103,7 @@ impl Rules for Claim {
             real_path: _,
             container_hostnames: _,
             loss: _,
+            may_shrink: _,
         } = &self;
         self
     }
@@ -108,8 +111,9 @@ impl Rules for Claim {
     /// Lets a client accept a loss, and change nothing else.
     fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         if let Some(old) = old
+            && let Some(new) = new
             && old.loss.is_some()
-            && new == Some(&Self { loss: None, ..old.clone() })
+            && *new == (Self { loss: None, may_shrink: new.may_shrink, ..old.clone() })
         {
             return Ok(());
         }

@@ -19,6 +19,7 @@
 mod handover;
 mod history;
 mod leases;
+pub(crate) mod left_stopped;
 pub mod migrations;
 mod risks;
 pub mod rollback;
@@ -259,6 +260,7 @@ fn end_with(state: &State, lease: &StackLease, outcome: DeployOutcome, sequel: S
     } else {
         operations.extend(stacks::remember(state, &lease.stack));
     }
+    operations.extend(left_stopped::note(state, lease, outcome));
     operations.extend(records::remove::<StackLease>(state, &lease.stack));
     operations
 }

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::recipes::{self, Recipe};
 use skep_base::types::labels::{
-    BACKUP, BACKUP_DUMP, BACKUP_DUMP_VOLUME, BACKUP_EXCLUDE, BACKUP_LOAD, BACKUP_MAX_PAUSE, BACKUP_PATHS,
-    REPLICATED_VOLUMES,
+    BACKUP, BACKUP_DATABASE, BACKUP_DUMP, BACKUP_DUMP_VOLUME, BACKUP_EXCLUDE, BACKUP_LOAD, BACKUP_MAX_PAUSE,
+    BACKUP_PATHS, REPLICATED_VOLUMES,
 };
 use skep_base::types::object::{Mount, MountKind, ServiceSpec};
 use skep_base::types::workload::backup::Method;
-use skep_base::types::workload::backup::coverage::Commands;
+use skep_base::types::workload::backup::coverage::{Commands, KnownDatabase};
 use skep_base::types::workload::backup::labels::Choice;
 use skep_base::types::workload::volumes::{self, DIRECTORY_LABEL, STACK_LABEL, system};
 use skep_base::types::{Code, Status};
@@ -22,17 +23,20 @@ pub fn dump(spec: &ServiceSpec) -> Result<Option<(&Mount, Commands)>, Status> {
     };
     let choice = Choice::of(labels);
     let volume = BACKUP_DUMP_VOLUME.of(labels);
-    let (dump, load) = match (BACKUP_DUMP.of(labels), BACKUP_LOAD.of(labels)) {
-        (Some(dump), Some(load)) => (dump, load),
-        (Some(_), None) => {
+    let recipe = BACKUP_DATABASE.of(labels).map(Recipe::of);
+    let (dump, load) = match (BACKUP_DUMP.of(labels), BACKUP_LOAD.of(labels), recipe) {
+        (Some(dump), Some(load), _) => (dump, load),
+        (None, None, Some(recipe)) if choice == Choice::By(Method::Dump) => (recipe.dump(), recipe.load()),
+        (Some(_), None, _) => {
             let hint = "set skep.backup.load to the command that reads the dump from its standard input";
             return refuse(BACKUP_DUMP.key, "a dump cannot be restored without skep.backup.load", hint);
         }
-        (None, load) if load.is_some() || volume.is_some() || choice == Choice::By(Method::Dump) => {
-            let hint = "set it to the command that writes the dump to its standard output";
+        (None, load, _) if load.is_some() || volume.is_some() || choice == Choice::By(Method::Dump) => {
+            let hint = "set it to the command that writes the dump to its standard output, or name a recipe in \
+                        skep.backup.database";
             return refuse(BACKUP_DUMP.key, "it is missing, and the service's other labels need it", hint);
         }
-        (None, _) => return Ok(None),
+        (None, ..) => return Ok(None),
     };
     match choice {
         Choice::None => return Ok(None),
@@ -49,15 +53,33 @@ pub fn dump(spec: &ServiceSpec) -> Result<Option<(&Mount, Commands)>, Status> {
         }
     }
     let mut found = written(spec);
-    found.retain(|mount| volume.as_ref().is_none_or(|volume| is_named(labels, volume, mount)));
+    if let Some(volume) = &volume {
+        found.retain(|mount| is_named(labels, volume, mount));
+    } else if let Some(data) = recipe.and_then(|recipe| recipe.data(spec)) {
+        found = vec![data];
+    }
+    let is_of_recipe = !labels.contains_key(BACKUP_DUMP.key);
+    let commands = Commands { service: spec.annotations.name.clone(), dump, load, is_of_recipe };
     let hint = "set skep.backup.dump.volume to the path in the task of the volume that the dump stands for";
     match found.first() {
         Some(first) if found.iter().any(|other| other.source != first.source) => {
             refuse(BACKUP_DUMP.key, "the service writes to several volumes", hint)
         }
         None if volume.is_some() => refuse(BACKUP_DUMP_VOLUME.key, "the service writes to no such volume", hint),
-        first => Ok(first.map(|mount| (*mount, Commands { service: spec.annotations.name.clone(), dump, load }))),
+        first => Ok(first.map(|mount| (*mount, commands))),
     }
+}
+
+/// The mount that has the files of a known database, and that database. A service that has the label `none` has none.
+pub fn database(spec: &ServiceSpec) -> Option<(&Mount, KnownDatabase)> {
+    let labels = &spec.annotations.labels;
+    let has_recipe = labels.contains_key(BACKUP_DATABASE.key);
+    let kind = if has_recipe { BACKUP_DATABASE.of(labels)? } else { recipes::recognise(spec)? };
+    let mount = match BACKUP_DUMP_VOLUME.of(labels) {
+        Some(volume) => written(spec).into_iter().find(|mount| is_named(labels, &volume, mount))?,
+        None => Recipe::of(kind).data(spec)?,
+    };
+    Some((mount, KnownDatabase { service: spec.annotations.name.clone(), kind, has_recipe }))
 }
 
 pub fn is_excluded(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
@@ -100,6 +122,9 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     } else if matches!(choice, Choice::By(_)) && written(spec).is_empty() {
         ignored(first, "the service writes to no local named volume and no path");
     }
+    if BACKUP_DATABASE.of(labels).is_some() && database(spec).is_none() {
+        ignored(BACKUP_DATABASE.key, "no saved volume is at the database's directory");
+    }
     if choice == Choice::By(Method::Live) && labels.contains_key(BACKUP_MAX_PAUSE.key) {
         ignored(BACKUP_MAX_PAUSE.key, "a live backup pauses nothing");
     }
@@ -107,7 +132,7 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
 }
 
 /// The mounts with data that the service writes and that can have a backup.
-fn written(spec: &ServiceSpec) -> Vec<&Mount> {
+pub(super) fn written(spec: &ServiceSpec) -> Vec<&Mount> {
     let labels = &spec.annotations.labels;
     let container = spec.task.container();
     let named = container.into_iter().flat_map(|it| it.local_volumes());

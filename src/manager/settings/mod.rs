@@ -7,6 +7,7 @@ pub mod dependencies;
 pub mod gaps;
 pub mod limits;
 pub mod proxy_protocol;
+pub mod recipes;
 pub mod routes;
 pub mod warnings;
 

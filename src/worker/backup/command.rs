@@ -1,15 +1,20 @@
-//! Runs the commands of `skep.backup.dump` and `skep.backup.load` in a task, as `skep exec` would.
+//! Runs the commands that dump, load, flush and count a database in its task, as `skep exec` would.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
 
 use super::context::Context;
+use crate::docker::{Engine, Records};
+use crate::oci::bundle::Bundle;
 use crate::oci::job::{Job, send};
 use crate::restic::{FaultError, Repository, SnapshotOptions, Summary};
 use crate::shim::layout::Layout;
 use skep_base::sys::error::describe;
 use skep_base::sys::time::monotonic;
 use skep_base::types::ObjectId;
+use skep_base::types::workload::backup::database::{ARGUMENTS_VARIABLE, NO_LOGIN_EXIT_CODE};
 use skep_base::types::workload::backup::order::{Dump, Outcome, Phase};
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{Cause, Fault};
@@ -24,11 +29,10 @@ pub fn dump(
     dump: &Dump,
     options: &SnapshotOptions,
 ) -> Result<Summary, Fault> {
-    let command = TaskCommand::start(job, dump.task, "dump", argv(&dump.command))?;
+    let command = TaskCommand::start(job, dump.task, dump.task, "dump", argv(&dump.command))?;
     // Apply restic's time limit to the dump command too. Without a limit, a command that hangs would block the job even
     // after restic has ended.
-    let deadline = monotonic() + job.restic.time_limit();
-    command.stream.guard(move || if monotonic() < deadline { Ok(()) } else { Err("its time is over".to_owned()) });
+    command.limit_time(job.restic.time_limit());
     // Close the command's input. An error here is ignored: if the command has already ended, `Output` reports why.
     let _ = command.stream.send(&Message::End);
     let mut output = Output { command, chunk: io::Cursor::default(), bytes: 0, has_ended: false };
@@ -43,7 +47,7 @@ pub fn dump(
 /// is killed instead, so that it does not commit a partial dump.
 pub fn load(job: &Context<'_>, part: &Part, copy: &GoodCopy, task: ObjectId, script: &str) -> Result<Outcome, Fault> {
     let repository = job.restic.repository(part)?;
-    feed(job, TaskCommand::start(job, task, "load", argv(script))?, |input| {
+    feed(job, TaskCommand::start(job, task, task, "load", argv(script))?, |input| {
         repository.dump(copy, &mut *input, &mut |done, total| job.progress(Phase::Loading, done, total))?;
         if input.bytes != copy.size_bytes {
             let why = format!("the dump has {} bytes instead of {}", input.bytes, copy.size_bytes);
@@ -104,9 +108,18 @@ pub struct TaskCommand {
 
 impl TaskCommand {
     /// Asks the shim to start the command in the task. The shim runs it through a separate helper process, which kills
-    /// the command if this process dies.
-    pub fn start(job: &Context<'_>, task: ObjectId, role: &'static str, argv: Vec<String>) -> Result<Self, Fault> {
-        let spec = ExecSpec { argv, ..ExecSpec::default() };
+    /// the command if this process dies. `original` is `task`, or the task of which `task` is the twin.
+    pub fn start(
+        job: &Context<'_>,
+        task: ObjectId,
+        original: ObjectId,
+        role: &'static str,
+        argv: Vec<String>,
+    ) -> Result<Self, Fault> {
+        let mut spec = ExecSpec { argv, ..ExecSpec::default() };
+        if spec.argv.iter().any(|argument| argument.contains(ARGUMENTS_VARIABLE)) {
+            spec.env.push(format!("{ARGUMENTS_VARIABLE}={}", arguments_of(original).unwrap_or_default().join("\n")));
+        }
         let unreachable =
             |error: io::Error| Fault::new(Cause::Interrupted, format!("cannot reach the shim: {}", describe(&error)));
         let connection = UnixStream::connect(Layout::current().jobs_socket()).map_err(unreachable)?;
@@ -119,12 +132,31 @@ impl TaskCommand {
         Ok(Self { stream, role, stderr: Vec::new() })
     }
 
+    /// Kills the command after this time.
+    pub fn limit_time(&self, limit: Duration) {
+        let deadline = monotonic() + limit;
+        self.stream.guard(move || if monotonic() < deadline { Ok(()) } else { Err("its time is over".to_owned()) });
+    }
+
     /// Gives the command no input, and waits until it has exited with 0.
     pub fn finish(mut self) -> Result<(), Fault> {
         // If the command has already ended, `next` reports how.
         let _ = self.stream.send(&Message::End);
         while self.next()?.is_some() {}
         Ok(())
+    }
+
+    /// Does what [`Self::finish`] does, and returns what the command has printed.
+    pub fn output(mut self) -> Result<Vec<u8>, Fault> {
+        let _ = self.stream.send(&Message::End);
+        let mut output = Vec::new();
+        while let Some(bytes) = self.next()? {
+            output.extend(bytes);
+            if output.len() > MAX_OUTPUT_BYTES {
+                return Err(self.fault("has printed too much"));
+            }
+        }
+        Ok(output)
     }
 
     /// Returns the next piece of the command's output, or `None` once the command has exited with 0.
@@ -141,6 +173,9 @@ impl TaskCommand {
                     self.stderr.drain(..excess_bytes);
                 }
                 Message::Exited { code: 0 } => return Ok(None),
+                Message::Exited { code: NO_LOGIN_EXIT_CODE } => {
+                    return Err(Fault { cause: Cause::NoLogin, ..self.fault("cannot log in") }.with_hint(LOGIN_HINT));
+                }
                 Message::Exited { code } => return Err(self.fault(&format!("has exited with {code}"))),
                 Message::NotStarted(why) => return Err(self.fault(&format!("did not start: {why}"))),
                 _ => {}
@@ -158,7 +193,7 @@ impl TaskCommand {
         } else {
             format!("the {role} command {what}: {}", stderr_words.join(" "))
         };
-        let hint = format!("it is the service's label skep.backup.{role}; try it in the task with `skep exec`");
+        let hint = format!("the label skep.backup.{role} sets that command; try it in the task with `skep exec`");
         Fault::new(Cause::DumpFailed, message).with_hint(hint)
     }
 }
@@ -239,6 +274,21 @@ exec sh -c "$1""#;
     ["sh", "-c", choose, "sh", script].map(str::to_owned).to_vec()
 }
 
+/// Returns the entry point and the arguments of a container.
+fn arguments_of(task: ObjectId) -> Option<Vec<String>> {
+    if let Ok(plan) = Bundle(&Layout::current().task(task)).plan() {
+        return Some([plan.description.entrypoint, plan.description.args].concat());
+    }
+    let record = Records::of(Path::new("..")).peek(task)?;
+    let container = Engine::connect(&record.engine).ok()?.inspect_json(&record.container).ok()??;
+    let lists = ["Entrypoint", "Cmd"].map(|field| container["Config"][field].as_array());
+    Some(lists.into_iter().flatten().flatten().filter_map(|word| word.as_str().map(str::to_owned)).collect())
+}
+
+const LOGIN_HINT: &str = "a recipe takes the password from the variables of the official image; the labels \
+                          skep.backup.dump and skep.backup.load replace its commands";
+/// The count of about 100,000 tables fits.
+const MAX_OUTPUT_BYTES: usize = 8 << 20;
 /// The name of the dump's file in the snapshot.
 const DUMP_NAME: &str = "dump";
 const STDERR_BYTES: usize = 600;

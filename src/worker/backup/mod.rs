@@ -14,6 +14,8 @@
 //! | `upkeep` | the jobs that need only a repository |
 //! | `pause` | freezes the writers of volumes, and sees to it that they thaw |
 //! | `command` | runs the commands that dump and load in a task |
+//! | `database` | flushes and counts a known database around its backup |
+//! | `holes` | makes restored files sparse again, if restic cannot |
 //! | `save` | **saves volumes** |
 //! | `swarm` | saves the swarm's state and its pushed images |
 //! | `restore` | stages a copy beside its volume, and puts it in place |
@@ -21,6 +23,8 @@
 
 mod command;
 mod context;
+mod database;
+mod holes;
 mod pause;
 mod restore;
 mod retention;

@@ -71,6 +71,11 @@ fn stage_files(
     // Skip the size check if the snapshot has a new id: a person has then changed it, and may have removed files.
     let expected_bytes = if copy.has_new_id { 0 } else { copy.size_bytes };
     check(&top, &download, expected_bytes)?;
+    if !job.restic.restores_holes()
+        && let Err(error) = super::holes::dig(&top)
+    {
+        warn!("the zeros in the restored files of {} keep their space: {}", subject.name, describe(&error));
+    }
     let is_path = path_of(&subject.name).is_some();
     arrange(staged, &top, is_path).map_err(failed)?;
     // Give the files the SELinux label of the data that they replace. restic has restored the labels from the node that

@@ -73,6 +73,11 @@ impl Restic {
         show(self.version)
     }
 
+    /// Whether this version of restic has `restore --sparse` (restic's changelog of 0.15.0, issue 79).
+    pub fn restores_holes(&self) -> bool {
+        self.version >= [0, 15, 0]
+    }
+
     /// Whether this version of restic correctly saves symbolic links whose targets are not UTF-8. Before 0.16, restic
     /// replaces the invalid bytes (restic's changelog of 0.16.0, issue 3311).
     pub fn keeps_any_link_target(&self) -> bool {

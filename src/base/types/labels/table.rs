@@ -10,6 +10,7 @@ use super::schedule::{self, Schedule};
 use super::{Label, OnChange, Reader, duration};
 use crate::types::duration::any_duration;
 use crate::types::size;
+use crate::types::workload::backup::database::Database;
 use crate::types::workload::backup::labels::Choice;
 use crate::types::workload::backup::{self, Retention};
 use crate::types::workload::devices::{self, Device, PortAddress};
@@ -91,7 +92,7 @@ table! {
         syntax: "DURATION|never",
         example: "30m",
         default: "10m",
-        help: "During an update, a new task counts as failed if it is not running within this time.",
+        help: "During an update, a new task counts as failed if it is not running within this time. A database gets as long to start in a restore or a trial.",
         set_by: None,
         page: Some("reference/services.md#updates"),
     };
@@ -194,6 +195,20 @@ table! {
         page: Some("reference/volumes.md#backups"),
     };
 
+    BACKUP_DATABASE: Option<Database> = Label {
+        key: "skep.backup.database",
+        reader: Reader::new(Database::parse, || None),
+        level: backup::database::LEVEL,
+        node: None,
+        on_change: OnChange::Keeps,
+        syntax: "postgres|mysql|redis|none",
+        example: "postgres",
+        default: "a new service gets it from its image",
+        help: "Chooses the recipe with which skep flushes, dumps, loads and counts the service's database.",
+        set_by: None,
+        page: Some("reference/volumes.md#databases"),
+    };
+
     BACKUP_DUMP: Option<String> = Label {
         key: "skep.backup.dump",
         reader: Reader::new(backup::labels::command, || None),
@@ -202,7 +217,7 @@ table! {
         on_change: OnChange::Keeps,
         syntax: "COMMAND",
         example: "pg_dump -U postgres -Fc shop",
-        default: "no dump; skep backs up the volume's files",
+        default: "the recipe's, with `skep.backup=dump`",
         help: "The dump command, which runs in the task with `sh -c`. skep backs up the command's output instead of the volume's files.",
         set_by: None,
         page: Some("reference/volumes.md#backups"),
@@ -230,7 +245,7 @@ table! {
         on_change: OnChange::Keeps,
         syntax: "COMMAND|off",
         example: "psql -U postgres -d shop -c 'table orders limit 1'",
-        default: "only a dump starts a copy",
+        default: "no test",
         help: "The command that must succeed in a trial's copy of the service. It runs with `sh -c`, after a dump was loaded. With `off`, a trial starts no copy.",
         set_by: None,
         page: Some("reference/volumes.md#trials"),

@@ -33,6 +33,7 @@ pub mod https;
 pub mod image;
 pub mod inputs;
 pub mod instance;
+pub mod left_stopped;
 pub mod legacy;
 pub mod log_details;
 pub mod network;

@@ -329,29 +329,23 @@ impl StackHistory {
         self.revisions.iter().find(|revision| revision.number == number)
     }
 
-    /// Returns the last backup that a deploy has made while revision `number` was running. Among consecutive
-    /// failed deploys, the first one counts.
+    /// Returns the last [sound](Self::sound_backups) backup that a deploy has made while revision `number` was running,
+    /// or else the first of the others.
     pub fn backup_of(&self, number: u64) -> Option<&DeployBackup> {
-        self.backup_series(number).iter().find(|backup| backup.revision == number)
+        let is_of_revision = |backup: &&DeployBackup| backup.revision == number;
+        self.sound_backups().rfind(is_of_revision).or_else(|| self.backups.iter().find(is_of_revision))
     }
 
-    /// Returns the backups of the last run of consecutive attempts at a deploy that has saved revision `number`.
-    pub fn backup_series(&self, number: u64) -> &[DeployBackup] {
-        let mut all = self.backups.split_inclusive(|backup| !backup.is_unresolved);
-        all.rfind(|series| series.iter().any(|backup| backup.revision == number)).unwrap_or_default()
+    /// Returns the backups that follow no failed deploy which may have migrated the data, oldest first.
+    pub fn sound_backups(&self) -> impl DoubleEndedIterator<Item = &DeployBackup> {
+        // A leader before 0.7.0 has noted only that the deploy before has failed.
+        let series = self.backups.split_inclusive(|backup| !backup.is_unresolved);
+        series.filter_map(<[_]>::first).filter(|backup| !backup.follows_migration)
     }
 
     /// Returns the first backup of the deploys that have failed since the last success.
     pub fn backup_before_failures(&self) -> Option<&DeployBackup> {
         self.backups.rsplit(|backup| !backup.is_unresolved).next()?.first()
-    }
-
-    /// Returns the newest good revision from before the last deploy. Unlike [`Self::previous`], the result is the same
-    /// after a rollback, which may have brought back the code without its data.
-    pub fn before_last_deploy(&self) -> Option<u64> {
-        let is_deploy =
-            |revision: &&StackRevision| revision.restores.is_none() && revision.outcome != DeployOutcome::Found;
-        self.good_before(self.revisions.iter().rfind(is_deploy)?.number)
     }
 
     /// Returns the specs that the services have in revision `number`.

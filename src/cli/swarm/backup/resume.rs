@@ -17,12 +17,13 @@ use crate::workload::volume::restore::dump::load_dumps;
 use crate::workload::volume::restore::restore_claims;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Filter, Write};
-use skep_base::types::labels::BACKUP_LOAD;
-use skep_base::types::object::{Node, NodeState};
+use skep_base::types::object::{Node, NodeState, Service};
 use skep_base::types::record::Versioned;
+use skep_base::types::workload::backup::labels::loads_dumps;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::{BackupState, Standby};
 use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::{Code, Kind, Object, Role};
 use skep_deploy::command::context::CommandContext;
@@ -32,6 +33,7 @@ use skep_deploy::command::exit::{Ended, Exit, Failure};
 use skep_deploy::command::output::warn;
 use skep_deploy::command::progress::Progress;
 use skep_deploy::command::question;
+use skep_deploy::rewound::Rewound;
 use skep_deploy::stack::NODE_CONSTRAINT;
 use skep_deploy::wait::{Goal, Target, WaitOptions, Waiter};
 use skep_manager::constraint::host;
@@ -49,7 +51,11 @@ fn resume(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure
     let args = &ResumeArgs { without, ..args.clone() };
     let plan = swarm.plan(args)?;
     let volumes = sources::find(context, &swarm, &plan, &args.without)?;
+    let rewound = Rewound::find(context, volumes.iter().filter_map(|(name, volume)| Some((name, volume.copy()?))))?;
     show(context, &plan, &volumes)?;
+    for line in rewound.describe() {
+        warn(context.out.json, &clean(&line));
+    }
     if args.dry_run {
         return Ok(());
     }
@@ -72,7 +78,7 @@ fn resume(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure
     }
     await_services(context, &swarm, &plan)?;
     sites::announce(context, &Filter::default(), true, false);
-    Ok(())
+    rewound.visit_sites(context)
 }
 
 /// Reads the standby record. Fails if the swarm is not on standby.
@@ -250,31 +256,45 @@ fn rebuild(
 
 /// Starts the databases that await a dump, and loads the dumps. The volumes in `without` give up their dumps.
 ///
-/// All other services stay on standby meanwhile. An application that found an empty database might create its tables,
-/// and the dump would then fail to load.
+/// The other services of their stacks stay on standby meanwhile. An application that found an empty database might
+/// create its tables, and the dump would then fail to load. No other stack waits for these dumps.
 fn load_awaited_dumps(context: &mut CommandContext, swarm: &StandbySwarm, without: &[String]) -> Result<(), Failure> {
-    let states = context.client.records::<BackupState>("", false, context.timeout)?;
-    let mut awaiting = BTreeSet::new();
-    for state in states.into_iter().filter(|state| state.value.awaited_dump.is_some()) {
-        if without.iter().any(|name| Part::of_claim(name) == state.value.part) {
+    for state in context.client.records::<BackupState>("", false, context.timeout)? {
+        if state.value.awaited_dump.is_some() && without.iter().any(|name| Part::of_claim(name) == state.value.part) {
             // `awaits_load_from` stays set, so that the remains of a failed load are not saved as a good copy.
             context.client.update_record(state, |state| state.awaited_dump = None, context.timeout)?;
-        } else {
-            awaiting.insert(state.value.part);
         }
     }
-    if awaiting.is_empty() {
+    if !admit_services(context, swarm)? {
         return Ok(());
+    }
+    load_dumps(context).or_else(|failure| {
+        admit_services(context, swarm)?;
+        Err(failure)
+    })
+}
+
+/// Lets the databases run that await a dump, and the stacks that have no such database. Returns false, and admits
+/// nothing, if no dump is awaited.
+fn admit_services(context: &mut CommandContext, swarm: &StandbySwarm) -> Result<bool, Failure> {
+    let states = context.client.records::<BackupState>("", false, context.timeout)?;
+    let awaiting: BTreeSet<_> =
+        states.into_iter().filter(|state| state.value.awaited_dump.is_some()).map(|state| state.value.part).collect();
+    if awaiting.is_empty() {
+        return Ok(false);
     }
 
     let volumes = swarm.volumes.iter().filter(|volume| awaiting.contains(&Part::of_claim(&volume.claim.name)));
     let users: BTreeSet<_> = volumes.flat_map(|volume| &volume.services).collect();
-    let databases = swarm.services.iter().filter(|service| {
-        let annotations = &service.spec.annotations;
-        users.contains(&annotations.name) && annotations.labels.contains_key(BACKUP_LOAD.key)
+    let is_user = |service: &Service| users.contains(&service.spec.annotations.name);
+    // The services outside stacks count as one stack.
+    let stack_of = |service: &Service| service.spec.annotations.labels.get(STACK_LABEL).cloned();
+    let waiting: BTreeSet<_> = swarm.services.iter().filter(|service| is_user(service)).map(stack_of).collect();
+    let admitted = swarm.services.iter().filter(|service| {
+        !waiting.contains(&stack_of(service)) || (is_user(service) && loads_dumps(&service.spec.annotations.labels))
     });
-    change(context, |standby| standby.admitted.extend(databases.map(|service| service.id)))?;
-    load_dumps(context)
+    change(context, |standby| standby.admitted.extend(admitted.map(|service| service.id)))?;
+    Ok(true)
 }
 
 /// Waits until each former worker that is kept has reconnected.

@@ -205,6 +205,7 @@ fn newest_copy(
 
     let mut warnings: Vec<String> = pick::clock_warning(name, &copies).into_iter().collect();
     warnings.extend(own.and_then(|copy| copy.loss).map(|loss| loss.describe(name)));
+    warnings.extend(state.and_then(|state| state.trials.failure_warning(name)));
     if own.is_some_and(|copy| copy.has_new_id) {
         warnings.push(format!(
             "the backup of {name} has a new id from restic; after `rewrite` or `repair` it may lack files"

@@ -102,9 +102,10 @@ fn copies_table(status: &BackupStatus, part: &Part, copies: &[GoodCopy]) -> Stri
             "method": method,
             "node": copy.hostname,
             "swarm": swarm,
+            "contents": contents(copy),
         })
     };
-    let columns = [
+    let mut columns = vec![
         ("ID", "id"),
         ("TIME", "time"),
         ("MADE", "age"),
@@ -114,6 +115,9 @@ fn copies_table(status: &BackupStatus, part: &Part, copies: &[GoodCopy]) -> Stri
         ("NODE", "node"),
         ("SWARM", "swarm"),
     ];
+    if copies.iter().any(|copy| copy.census.is_some()) {
+        columns.push(("CONTENTS", "contents"));
+    }
     let rows: Vec<_> = copies.iter().map(row).collect();
     output::table(&columns, &rows)
 }
@@ -179,6 +183,7 @@ fn saved_part_json(status: &BackupStatus, part: &PartStatus) -> Value {
         "node": node(part),
         "services": part.services,
         "method": part.method,
+        "database": part.database.as_ref().filter(|database| database.has_recipe).map(|database| database.kind),
         "daily_because": part.daily_because,
         "state": state_word(status, part),
         "age_seconds": part.age_ms.map(|ms| ms / 1000),
@@ -220,6 +225,9 @@ pub fn copy_row(status: &BackupStatus, copy: &GoodCopy) -> Value {
         "run": copy.run,
         "lineage": copy.lineage,
         "own": copy.lineage == status.lineage,
+        "revision": copy.revision,
+        "counted": copy.census.as_ref().map(|census| census.totals),
+        "recipe_failure": copy.recipe_failure,
         "before_loss": copy.loss.map(|loss| json!({ "time": loss.saved_at, "size_bytes": loss.size_bytes })),
     })
 }
@@ -298,8 +306,19 @@ pub fn pause(copy: &GoodCopy) -> Option<String> {
     Some(format!("{:.1}s", copy.pause_ms as f64 / 1e3))
 }
 
+/// Says why the recipe of a volume's database has not worked for this copy, if it has not.
+pub fn recipe_note(name: &str, copy: &GoodCopy) -> Option<String> {
+    let why = copy.recipe_failure.as_ref()?;
+    Some(format!("{name} was saved without its recipe, so no trial counts its rows: {why}"))
+}
+
+/// Returns the tables and rows of a copy as text, if they were counted.
+fn contents(copy: &GoodCopy) -> Option<String> {
+    copy.census.as_ref().map(|census| census.totals.to_string())
+}
+
 /// Returns the `note:` lines of `skep backup ls`. A note says that a part is saved only daily, that a symbolic link was
-/// saved with a wrong target, or that data was recently lost.
+/// saved with a wrong target, that a recipe has failed, or that data was recently lost.
 fn notes(status: &BackupStatus) -> String {
     let mut notes = Vec::new();
     for part in status.saved() {
@@ -315,9 +334,11 @@ fn notes(status: &BackupStatus) -> String {
         let Some(state) = &part.state else { continue };
         let Some(copy) = &state.last_good else { continue };
         notes.extend(copy.link_warning());
+        notes.extend(recipe_note(&part.name, copy));
         // If the generation has changed since the loss, the user has already replaced the data.
         if let Some(loss) = copy.loss
             && loss.is_recent(status.now)
+            && !loss.is_harmless
             && loss.generation == state.generation
         {
             notes.push(loss.describe(&part.name));
@@ -328,7 +349,7 @@ fn notes(status: &BackupStatus) -> String {
 
 /// Returns the table of the parts that are saved. While backups are off, it has only the first three columns.
 fn table(status: &BackupStatus) -> String {
-    let columns = [
+    let mut columns = vec![
         ("NAME", "name"),
         ("NODE", "node"),
         ("METHOD", "method"),
@@ -339,6 +360,9 @@ fn table(status: &BackupStatus) -> String {
         ("TRIED", "trial"),
         ("STATE", "state"),
     ];
+    if status.saved().filter_map(PartStatus::last_good).any(|copy| copy.census.is_some()) {
+        columns.insert(columns.len() - 1, ("CONTENTS", "contents"));
+    }
     let shown_columns = if status.settings.is_some() { &columns[..] } else { &columns[..3] };
     let rows: Vec<_> = status.saved().map(|part| table_row(status, part)).collect();
     output::table(shown_columns, &rows)
@@ -370,6 +394,7 @@ fn table_row(status: &BackupStatus, part: &PartStatus) -> Value {
         "age": copy.map_or_else(|| "none".to_owned(), |copy| ago(copy.time, status.now)),
         "size": copy.map(|copy| binary_size(copy.size_bytes)),
         "pause": copy.and_then(pause),
+        "contents": copy.and_then(contents),
         "check": check_cell,
         "trial": tried::cell(status, part),
         "state": state_cell,

@@ -41,7 +41,7 @@ pub enum Command {
     Now {
         #[command(flatten)]
         args: request::RequestArgs,
-        /// Save a volume even if it has become empty, or its restored dump is not loaded yet
+        /// Save a volume even if its restored dump is not loaded yet, and report no loss of its data
         #[arg(long, requires = "names")]
         force: bool,
     },

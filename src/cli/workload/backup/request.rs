@@ -316,7 +316,13 @@ impl RequestOutcome {
         if let Some(pause) = list::pause(copy) {
             text += &format!(", paused for {pause}");
         }
-        if let Some(loss) = copy.loss.filter(|loss| loss.noticed_at == copy.time) {
+        if let Some(census) = &copy.census {
+            text += &format!("; {}", census.totals);
+        }
+        if let Some(note) = list::recipe_note(name, copy) {
+            text += &format!("; note: {note}");
+        }
+        if let Some(loss) = copy.loss.filter(|loss| loss.noticed_at == copy.time && !loss.is_harmless) {
             text += &format!("; note: {}", loss.describe(name));
         }
         match retention_fault {

@@ -40,6 +40,9 @@ pub fn cell(status: &BackupStatus, part: &PartStatus) -> String {
 pub fn notes(status: &BackupStatus) -> String {
     let mut notes = String::new();
     for part in status.saved() {
+        if last(part).is_some_and(|trial| trial.evidence.passes_without_dump) {
+            notes += &hollow_test_note(&part.name);
+        }
         let Some(Trial { result, reason: Some(reason), .. }) = last(part) else { continue };
         let what = match result {
             TrialResult::Failed => continue,
@@ -68,12 +71,21 @@ pub fn line(name: &str, trial: &Trial) -> String {
     let took = short_duration(trial.ended.0.saturating_sub(trial.began.0));
     let restored = format!("restored and verified {:.8}", trial.snapshot);
     let text = match (trial.result, &trial.reason) {
-        (TrialResult::Started, _) => format!("{restored}, and started a copy of its service on it, in {took}"),
+        (TrialResult::Started, _) => {
+            let counted = trial.evidence.counted.map(|totals| format!("; it has {totals}")).unwrap_or_default();
+            format!("{restored}, and started a copy of its service on it, in {took}{counted}")
+        }
         (TrialResult::Restored, Some(reason)) => {
             format!("{restored} in {took}, but started no copy of its service: {}", reason.message)
         }
         (result, Some(reason)) => format!("{}: {}", result.text(), reason.message),
         (_, None) => format!("{restored} in {took}"),
     };
-    with_hint(&format!("{name}: {text}"), trial.reason.as_ref().and_then(|reason| reason.hint.as_ref()))
+    let line = with_hint(&format!("{name}: {text}"), trial.reason.as_ref().and_then(|reason| reason.hint.as_ref()));
+    if trial.evidence.passes_without_dump { line + &hollow_test_note(name) } else { line }
+}
+
+fn hollow_test_note(name: &str) -> String {
+    let hint = "let skep.backup.test look for rows that no init script creates".to_owned();
+    with_hint(&format!("note: the test of {name} also passes without its dump, so it proves nothing"), Some(&hint))
 }

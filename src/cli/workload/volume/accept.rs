@@ -6,6 +6,7 @@ use super::{nodes, print_result};
 use skep_base::types::Code;
 use skep_base::types::workload::survey::{self, Query};
 use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::loss::SHRINK_LEVEL;
 use skep_base::types::workload::volumes::paths::Absence;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_deploy::command::context::CommandContext;
@@ -21,8 +22,13 @@ pub fn run(context: &mut CommandContext, reference: &str) -> Result<(), Failure>
             .with_hint("`skep volume ls` lists them"));
     };
     let claim = stored.value.clone();
-    if claim.loss.is_some() {
-        context.client.update_record(stored, |claim| claim.loss = None, context.timeout)?;
+    if let Some(loss) = claim.loss {
+        let may_shrink = loss.kind.is_of_size() && context.swarm_has_level(SHRINK_LEVEL)?;
+        let accept = |claim: &mut Claim| {
+            claim.loss = None;
+            claim.may_shrink |= may_shrink;
+        };
+        context.client.update_record(stored, accept, context.timeout)?;
     }
 
     let is_gone = claim.undecided_loss().is_none() && claim.exists && is_gone(context, &claim)?;

@@ -59,6 +59,7 @@ pub fn status(state: &State, now_ms: u64) -> BackupStatus {
             Ok(plan) => {
                 status.method = Some(plan.method);
                 status.daily_because = plan.daily_because;
+                status.database = plan.database;
                 schedules = plan.schedules;
             }
             Err(gap) => status.gap = Some(gap),

@@ -1,5 +1,6 @@
 //! The controller on a virtual clock. `tests/system` runs it with restic.
 
+mod databases;
 mod deploys;
 mod evidence;
 mod labels;
@@ -64,13 +65,12 @@ fn everything_is_saved_at_once_and_then_daily_whatever_is_declined() {
         let round = [SAVE, "forget data on n3", "save swarm on n1", "forget swarm on n1"];
         assert_eq!(swarm.run(MINUTE), round);
         assert_eq!(swarm.nodes().replies, [Reply::Pause { tasks: vec![task] }, Reply::Confirm]);
-        assert!(last_save(&swarm).volumes[0].may_be_empty);
         let writes = swarm.writes;
         swarm.change_leader();
         assert_eq!(swarm.run(19 * HOUR - 3 * MINUTE), NOTHING);
         assert_eq!(swarm.writes, writes);
         assert_eq!(swarm.run(2 * MINUTE), round);
-        assert!(!last_save(&swarm).volumes[0].may_be_empty);
+        assert!(last_save(&swarm).volumes[0].may_be_empty);
     }
 }
 

@@ -10,6 +10,7 @@ use super::services::{ServiceTroubles, is_switched_off, service_named};
 use crate::{backup, volumes};
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey};
+use skep_base::types::labels::BACKUP_DATABASE;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use skep_base::types::workload::backup::{self as backups, repository::Part};
 use skep_base::types::workload::volumes::paths::quoted;
@@ -71,6 +72,7 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {
         for (key, notice) in [
             (FindingKey::BackupSchedule(part.part.to_string()), slow_backup(state, part)),
             (FindingKey::BackupTrials(part.part.to_string()), untried_backup(state, &status, part)),
+            (FindingKey::BackupRecipe(part.part.to_string()), unused_recipe(state, part)),
         ] {
             if notice.is_some() || round.open.contains_key(&key) {
                 round.conclude_undated(key, notice);
@@ -207,6 +209,23 @@ fn untried_backup(state: &State, status: &BackupStatus, part: &PartStatus) -> Op
     Some(Finding { detail, ..Finding::new(Cause::UntriedBackup, subject_of(state, part), summary, hint) })
 }
 
+/// Returns the notice that offers a recipe to a database from before recipes. An upgrade changes no service by itself.
+fn unused_recipe(state: &State, part: &PartStatus) -> Option<Finding> {
+    let database = part.database.as_ref().filter(|database| !database.has_recipe)?;
+    if state.feature_level() < BACKUP_DATABASE.level {
+        return None;
+    }
+    let summary = format!("the backups of {} do not use skep's recipe for its database", database.service);
+    let hint = format!(
+        "`skep service update --label-add {}={} {}` restarts nothing, and lets trials count the rows; the value none \
+         ends this notice too",
+        BACKUP_DATABASE.key,
+        database.kind.name(),
+        database.service
+    );
+    Some(Finding::new(Cause::UnusedRecipe, subject_of(state, part), summary, hint))
+}
+
 fn subject_of(state: &State, part: &PartStatus) -> Subject {
     let mut subject = Subject::default();
     if !part.hostname.is_empty() {
@@ -253,10 +272,11 @@ const fn describe_cause(cause: backups::Cause) -> Option<&'static str> {
         OutOfMemory => "restic runs out of memory",
         DiskFull => "a disk is full",
         Incomplete => "some files or a file system inside it cannot be saved",
-        Vanished => "the volume is gone or empty",
+        Vanished => "the volume is gone",
         PauseTooLong => "its tasks would be paused for too long",
         Writer => "a task that writes to it cannot be paused",
         DumpFailed => "the dump command fails",
+        NoLogin => "the recipe cannot log in to the database",
         Damaged => "the repository is damaged",
         TwinFailed => "a copy of its service fails on the restored data",
         Busy | Interrupted | NodeDown | Held | AwaitsLoad | Untestable | Other => return None,

@@ -30,6 +30,7 @@ mod dns;
 mod flapping;
 mod images;
 mod keys;
+mod left_stopped;
 mod losses;
 mod mounted;
 mod network;
@@ -61,6 +62,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     nodes::judge_disks(round);
     deploys::judge_stacks(round, &troubles);
     backups::judge(round, &troubles);
+    left_stopped::judge(round);
     losses::judge(round);
     certificates::judge(round);
     mounted::judge(round);

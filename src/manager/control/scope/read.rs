@@ -417,10 +417,11 @@ fn rewrite<R: Record + Default>(mut page: RecordPage, change: impl Fn(&mut R)) -
 
 /// Keeps what a deploy must know of an unfinished restore. `skep service why` tells a deployer the same.
 fn reduce_to_awaited_dump(known: &mut BackupState) {
-    let BackupState { part, awaits_load_from, awaited_dump, awaited_source, .. } = std::mem::take(known);
+    let BackupState { part, awaits_load_from, awaited_dump, awaited_source, undone_jobs, .. } = std::mem::take(known);
     let awaited_dump =
         awaited_dump.map(|dump| GoodCopy { name: dump.name, snapshot: dump.snapshot, ..GoodCopy::default() });
-    *known = BackupState { part, awaits_load_from, awaited_dump, awaited_source, ..BackupState::default() };
+    *known =
+        BackupState { part, awaits_load_from, awaited_dump, awaited_source, undone_jobs, ..BackupState::default() };
 }
 
 /// Keeps what `skep route pause` waits for. The rest of a report is about the routes of all stacks.

@@ -85,6 +85,8 @@ const SPECIAL_PREFIXES: [&str; 10] = [
 /// The labels of skep that a deployer may set. They affect only the service's own tasks.
 const FREE: &[&Label] = &[
     &ASKS_FOR_ROLLBACK,
+    // The image decides this label anyway, and no value of it leaves data out of the backups.
+    &BACKUP_DATABASE,
     &COMPOSE_NAME,
     &RUN_ONLY,
     &CONCURRENT_VOLUMES,

@@ -25,11 +25,10 @@ use std::sync::OnceLock;
 
 use self::changes::ChangeTracker;
 use self::serial::NextSerial;
-use super::command;
 use super::context::Context;
 use super::pause::Pause;
+use super::{command, database};
 use crate::data::{BackupSource, Copies, INNER_COPY_PREFIX, Staged, Stores, anonymous_data};
-use crate::oci::volumes::disk_usage;
 use crate::restic::{Repository, SnapshotOptions, Summary};
 use skep_base::sys::error::describe;
 use skep_base::sys::time::wall_ms;
@@ -51,19 +50,24 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
         items.push(Item::open(job, save, volume, source)?);
     }
 
+    let mut databases = Vec::new();
+    for volume in &save.volumes {
+        databases.push(volume.recipe.as_ref().map(|recipe| database::Prepared::new(job, recipe)));
+    }
     let copied = copy_all(job, save, &items, reflink_copies.as_ref())?;
+    let mut copies = Vec::new();
+    for ((item, summary), database) in items.iter().zip(&copied.summaries).zip(databases) {
+        let mut copy = item.describe(save, summary, &copied);
+        if let Some(database) = database {
+            database.finish(job, &mut copy);
+        }
+        copies.push(copy);
+    }
 
     // Locate the volumes again, and refuse a volume that was replaced meanwhile.
     for (item, current) in items.iter().zip(locate(job, save)?) {
         if item.source.path != current.path || item.source.generation != current.generation {
             return Err(Fault::new(Cause::Writer, format!("{} was replaced during its backup", item.name)));
-        }
-    }
-    // Also refuse a volume that has only directories and empty files. If a disk is not mounted, a program may have
-    // created its directories on the bare mount point.
-    for (item, summary) in items.iter().zip(&copied.summaries) {
-        if summary.size_bytes == 0 && !item.volume.may_be_empty {
-            return Err(emptied(item.name));
         }
     }
 
@@ -74,18 +78,15 @@ pub fn run(job: &Context<'_>, save: &Save) -> Result<Outcome, Fault> {
     let Reply::Confirm = job.ask(&Event::Copied)? else { return Err(unexpected()) };
 
     // The leader has confirmed the copies, so mark each one as good.
-    let mut good_copies = Vec::new();
-    for (item, summary) in items.iter().zip(&copied.summaries) {
-        let mut copy = item.describe(save, summary, &copied);
+    for (item, copy) in items.iter().zip(&mut copies) {
         // Record the anonymous volumes of the services that write to this volume. The backup does not include them.
         let of_writers = anonymous_volumes.iter().filter(|anonymous| item.volume.writers.contains(&anonymous.service));
         for anonymous in of_writers.take(MAX_ANONYMOUS) {
             copy.anonymous.insert((anonymous.service.clone(), format!("{:.200}", anonymous.target)));
         }
-        item.mark(&mut copy)?;
-        good_copies.push(copy);
+        item.mark(copy)?;
     }
-    Ok(Outcome::Saved(good_copies))
+    Ok(Outcome::Saved(copies))
 }
 
 /// One volume of the job, with its open repository.
@@ -371,9 +372,7 @@ impl Item<'_> {
         let next = NextSerial::read(self.job.data_dir, self.volume, previous.and_then(|copy| copy.serial));
         let has_gone_back = next.as_ref().is_some_and(|next| next.has_gone_back);
         if let Some(previous) = previous {
-            copy.note_loss(previous, self.volume.continuity, self.volume.generation, has_gone_back);
-        } else if copy.method == Method::Dump {
-            copy.files_bytes = disk_usage(&self.source.path).ok();
+            copy.note_loss(previous, self.volume, has_gone_back);
         }
 
         // A number is stored before a marker has it, or a crash between the two would look like a loss. After a real
@@ -411,6 +410,7 @@ impl Item<'_> {
             settings: contents.settings.clone(),
             owners: contents.owners,
             follows: self.follows,
+            revision: self.volume.revision,
             garbled_link: self.garbled_link.get().cloned(),
             top: top_directory.map(|top| Ownership { uid: top.uid(), gid: top.gid(), mode: top.mode() & 0o7777 }),
             ..GoodCopy::default()
@@ -441,12 +441,9 @@ fn locate_one(stores: &Stores, volume: &Volume, method: Method) -> Result<Backup
     Ok(source)
 }
 
-/// Fails if the volume has become empty, has a file system mounted inside it, or has a writer that cannot be paused.
+/// Fails if the volume has a file system mounted inside it, or has a writer that cannot be paused.
 fn check(volume: &Volume, method: Method, BackupSource { contents, .. }: &BackupSource) -> Result<(), Fault> {
     let name = &volume.subject.name;
-    if contents.is_empty && !volume.may_be_empty {
-        return Err(emptied(name));
-    }
     if method != Method::Dump
         && let Some(point) = &contents.inner_mount
     {
@@ -494,16 +491,6 @@ fn in_parallel<T: Sync, R: Send>(
 /// volume or path that is a mount point.
 fn inner_copies() -> [String; 1] {
     [format!("{INNER_COPY_PREFIX}{}", "[0-9a-f]".repeat(16))]
-}
-
-/// Returns the fault of a volume that had data and is now empty.
-fn emptied(name: &str) -> Fault {
-    let hint = format!(
-        "if it is meant to be empty, run `skep backup now --force {0}`; else `skep volume restore --only {0}` brings back \
-         the last good backup",
-        quoted(name)
-    );
-    Fault::new(Cause::Vanished, format!("{name} has become empty")).with_hint(hint).of_volume(name)
 }
 
 fn unexpected() -> Fault {

@@ -86,6 +86,7 @@ impl Twin for Builtin {
 
 fn description(setting: &Setting<'_>, original: Description) -> io::Result<Description> {
     let memory_bytes = setting.memory_bytes.min(original.limits.memory_bytes.unwrap_or(u64::MAX));
+    let nano_cpus = Some(setting.nano_cpus.min(original.limits.nano_cpus.unwrap_or(u64::MAX)));
     Ok(Description {
         mounts: mounts(setting, original.mounts)?,
         entrypoint: original.entrypoint,
@@ -105,7 +106,7 @@ fn description(setting: &Setting<'_>, original: Description) -> io::Result<Descr
         ulimits: original.ulimits,
         privileges: Privileges { no_new_privileges: original.privileges.no_new_privileges, ..Privileges::default() },
         host_access: HostAccess { shm_bytes: original.host_access.shm_bytes, ..HostAccess::default() },
-        limits: Limits { memory_bytes: Some(memory_bytes), swap_bytes: Some(0), ..original.limits },
+        limits: Limits { memory_bytes: Some(memory_bytes), swap_bytes: Some(0), nano_cpus, ..original.limits },
         oom_score_adj: OOM_SCORE,
         ..Description::default()
     })

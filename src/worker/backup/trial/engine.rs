@@ -78,6 +78,7 @@ fn body(setting: &Setting<'_>, original: &Value) -> Value {
     let host_config = &original["HostConfig"];
     let own_limit = host_config["Memory"].as_u64().filter(|bytes| *bytes > 0);
     let memory_bytes = setting.memory_bytes.min(own_limit.unwrap_or(u64::MAX));
+    let own_cpus = host_config["NanoCpus"].as_u64().filter(|nano_cpus| *nano_cpus > 0);
     let names = setting.order.names.iter().map(String::as_str).chain(config["Hostname"].as_str());
     let (binds, volumes) = mounts(setting, original);
 
@@ -98,6 +99,7 @@ fn body(setting: &Setting<'_>, original: &Value) -> Value {
             "SecurityOpt": security,
             "Memory": memory_bytes,
             "MemorySwap": memory_bytes,
+            "NanoCpus": setting.nano_cpus.min(own_cpus.unwrap_or(u64::MAX)),
             "OomScoreAdj": OOM_SCORE,
             "LogConfig": { "Type": "json-file", "Config": { "max-size": "1m" } },
         },
@@ -151,6 +153,5 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-const COPIED_HOST_FIELDS: &str =
-    "CapAdd CapDrop GroupAdd Init NanoCpus PidsLimit ReadonlyRootfs ShmSize Sysctls Tmpfs Ulimits";
+const COPIED_HOST_FIELDS: &str = "CapAdd CapDrop GroupAdd Init PidsLimit ReadonlyRootfs ShmSize Sysctls Tmpfs Ulimits";
 const LOG_TIMEOUT: Duration = Duration::from_secs(10);

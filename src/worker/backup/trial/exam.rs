@@ -1,4 +1,4 @@
-//! Starts a twin, waits for its health check, loads its dump, and runs its test.
+//! Starts a twin, waits for its health check, loads its dump, counts its rows, and runs its test.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,6 +11,7 @@ use super::twin::{Restored, Setting, Twin};
 use super::{builtin, engine};
 use crate::backup::command::{self, TaskCommand};
 use crate::backup::context::Context;
+use crate::backup::database;
 use crate::data::capacity;
 use crate::executor::health::one_line;
 use crate::target::{Kind, Target};
@@ -18,9 +19,10 @@ use skep_base::sys::error::describe;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::ObjectId;
 use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::census::Count;
 use skep_base::types::workload::backup::order::Phase;
 use skep_base::types::workload::backup::repository::Part;
-use skep_base::types::workload::backup::trial::TwinOrder;
+use skep_base::types::workload::backup::trial::{Evidence, TwinOrder};
 use skep_base::types::workload::backup::{Cause, Fault};
 
 /// Fails with [`Cause::TwinFailed`] only if neither the node nor the original task explains the failure.
@@ -29,9 +31,11 @@ pub fn run(
     scratch: &Scratch,
     order: &TwinOrder,
     restored: &BTreeMap<Part, Restored<'_>>,
-) -> Result<(), Fault> {
+) -> Result<Evidence, Fault> {
     job.progress(Phase::Starting, 0, 0);
-    let setting = Setting { scratch, order, restored, memory_bytes: memory_bytes(job)? };
+    // The other half of the processors stays with production.
+    let nano_cpus = std::thread::available_parallelism().map_or(1, usize::from) as u64 * 500_000_000;
+    let setting = Setting { scratch, order, restored, memory_bytes: memory_bytes(job)?, nano_cpus };
     // The secrets and the image of a task that has ended may be deleted.
     let find_original = || {
         Target::find(order.task).map_err(|_| Fault::new(Cause::Interrupted, "the service's task has ended meanwhile"))
@@ -49,7 +53,7 @@ pub fn run(
     let mut directories = twin.directories();
     directories.push(scratch.dir.clone());
     let bounds = Bounds { directories, deadline: job.restic.deadline() };
-    let exam = Exam { job, id: scratch.id, twin: &*twin, bounds };
+    let exam = Exam { job, id: scratch.id, original: order.task, twin: &*twin, bounds };
     exam.run(&setting).or_else(|fault| {
         find_original()?;
         Err(fault)
@@ -59,6 +63,7 @@ pub fn run(
 struct Exam<'a> {
     job: &'a Context<'a>,
     id: ObjectId,
+    original: ObjectId,
     twin: &'a dyn Twin,
     bounds: Bounds,
 }
@@ -71,31 +76,76 @@ struct Bounds {
 }
 
 impl Exam<'_> {
-    fn run(&self, Setting { order, restored, .. }: &Setting<'_>) -> Result<(), Fault> {
-        let mut is_ready = false;
-        if let Some(check) = self.twin.health_check() {
-            let patience = check.start_period.saturating_add(check.interval.saturating_mul(check.retries));
-            let probe = || self.start("health check", check.argv.clone(), check.timeout)?.finish();
-            match self.repeat(patience.clamp(START_PATIENCE, LONGEST_STEP), probe) {
-                Ok(()) => is_ready = true,
-                // A restore loads a dump only into a healthy task. Without a dump the test decides, because a health
-                // check may need another service.
-                Err(fault) if order.load.is_some() => return Err(fault),
-                Err(_) => {}
-            }
+    fn run(&self, Setting { order, restored, .. }: &Setting<'_>) -> Result<Evidence, Fault> {
+        let mut evidence = Evidence::default();
+        let start_limit = order.start_limit_ms.map_or(START_PATIENCE, Duration::from_millis);
+        let mut is_ready = self.await_health(order, start_limit)?;
+        // Only the count of a recipe tells a server that runs its init scripts from one that is ready.
+        let mut found = None;
+        if let Some((_, script)) = &order.count {
+            found = Some(self.repeat(start_limit, READY_PATIENCE, || self.count(script))?);
+            is_ready = true;
         }
+
         if let Some((part, script)) = &order.load
             && let Some(dump) = restored.get(part)
         {
             self.job.progress(Phase::Loading, 0, 0);
-            self.repeat(START_PATIENCE, || self.load(script, &dump.path))
-                .map_err(|fault| Fault { part: Some(part.clone()), ..fault })?;
+            let patience = if order.count.is_some() || order.loads_by_recipe { READY_PATIENCE } else { start_limit };
+            let load = || {
+                // The test runs before each attempt, because the server may have refused the earlier ones.
+                evidence.passes_without_dump = order.test.as_ref().is_some_and(|test| self.test(test).is_ok());
+                self.load(script, &dump.path)
+            };
+            self.repeat(start_limit, patience, load).map_err(|fault| Fault { part: Some(part.clone()), ..fault })?;
+            found = None;
             is_ready = true;
         }
-        let Some(script) = &order.test else { return self.check() };
+
         self.job.progress(Phase::Testing, 0, 0);
-        let patience = if is_ready { READY_PATIENCE } else { START_PATIENCE };
-        self.repeat(patience, || self.start("test", command::argv(script), LONGEST_STEP)?.finish())
+        if let Some((part, script)) = &order.count
+            && let Some(census) = restored.get(part).and_then(|restored| restored.copy.census.as_ref())
+        {
+            let found = found.map_or_else(|| self.repeat(start_limit, READY_PATIENCE, || self.count(script)), Ok)?;
+            if let Some(lack) = census.lack(&found) {
+                return Err(Fault { part: Some(part.clone()), ..failure(format!("the backup lacks {lack}")) });
+            }
+            evidence.counted = Some(found.totals());
+        }
+        match &order.test {
+            Some(script) => {
+                let patience = if is_ready { READY_PATIENCE } else { start_limit };
+                self.repeat(start_limit, patience, || self.test(script))?;
+            }
+            None => self.check()?,
+        }
+        Ok(evidence)
+    }
+
+    /// Returns whether the twin has a health check, and passes it.
+    ///
+    /// A restore loads a dump only into a healthy task. Without a dump the count or the test decides, because a health
+    /// check may need another service.
+    fn await_health(&self, order: &TwinOrder, start_limit: Duration) -> Result<bool, Fault> {
+        let is_needed = order.load.is_some();
+        let Some(check) = self.twin.health_check().filter(|_| is_needed || order.count.is_none()) else {
+            return Ok(false);
+        };
+        let own = check.start_period.saturating_add(check.interval.saturating_mul(check.retries));
+        let patience = own.min(LONGEST_STEP).max(if is_needed { start_limit } else { START_PATIENCE.min(start_limit) });
+        let probe = || self.start("health check", check.argv.clone(), check.timeout)?.finish();
+        match self.repeat(patience, patience, probe) {
+            Err(fault) if is_needed => Err(fault),
+            result => Ok(result.is_ok()),
+        }
+    }
+
+    fn count(&self, script: &str) -> Result<Count, Fault> {
+        database::parse(&self.start("count", command::argv(script), LONGEST_STEP)?.output()?)
+    }
+
+    fn test(&self, script: &str) -> Result<(), Fault> {
+        self.start("test", command::argv(script), LONGEST_STEP)?.finish()
     }
 
     fn load(&self, script: &str, dump: &Path) -> Result<(), Fault> {
@@ -109,7 +159,7 @@ impl Exam<'_> {
 
     /// Starts a command in the twin. It is killed after `limit`, and at the twin's bounds.
     fn start(&self, role: &'static str, argv: Vec<String>, limit: Duration) -> Result<TaskCommand, Fault> {
-        let command = TaskCommand::start(self.job, self.id, role, argv)?;
+        let command = TaskCommand::start(self.job, self.id, self.original, role, argv)?;
         let bounds = self.bounds.clone();
         let deadline = monotonic() + limit;
         command.stream.guard(move || {
@@ -119,14 +169,28 @@ impl Exam<'_> {
         Ok(command)
     }
 
-    /// Repeats a step until it succeeds, because a server refuses connections while it starts.
-    fn repeat(&self, patience: Duration, step: impl Fn() -> Result<(), Fault>) -> Result<(), Fault> {
+    /// Repeats a step until it succeeds, because a server refuses connections while it starts. A step may fail to log
+    /// in for `start_limit`, and may then fail otherwise for `patience`.
+    fn repeat<T>(
+        &self,
+        start_limit: Duration,
+        patience: Duration,
+        mut step: impl FnMut() -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
         let began = monotonic();
+        let mut refused_at = began;
         // A load that has failed halfway fails differently the next time, so the error before the last is kept too.
         let mut earlier = String::new();
         let mut last = String::new();
         loop {
-            let Err(fault) = step() else { return Ok(()) };
+            let fault = match step() {
+                Ok(value) => return Ok(value),
+                Err(fault) => fault,
+            };
+            let is_starting = fault.cause == Cause::NoLogin;
+            if is_starting {
+                refused_at = monotonic();
+            }
             self.check()?;
             if fault.cause == Cause::Interrupted {
                 return Err(fault);
@@ -135,7 +199,8 @@ impl Exam<'_> {
                 earlier = std::mem::replace(&mut last, fault.message);
             }
             let waited = monotonic().since(began);
-            if waited >= patience {
+            let is_over = if is_starting { waited >= start_limit } else { monotonic().since(refused_at) >= patience };
+            if is_over {
                 let before = if earlier.is_empty() { earlier } else { format!("; before that, {earlier}") };
                 return Err(failure(format!("in a copy of its service, {last}{before}")));
             }
@@ -183,15 +248,15 @@ fn memory_bytes(job: &Context<'_>) -> Result<u64, Fault> {
 
 fn failure(why: String) -> Fault {
     Fault::new(Cause::TwinFailed, why).with_hint(
-        "check the service's labels skep.backup.dump, .load and .test, and make a new backup; if the service cannot run \
-         without a network, set skep.backup.test=off",
+        "check the service's labels skep.backup.dump, .load and .test, and make a new backup; skep.update.deadline gives \
+         the copy more time to start; if it cannot run without a network, set skep.backup.test=off",
     )
 }
 
 const MEMORY_HINT: &str = "the copy gets free memory up to the service's limit and that of `skep backup enable --memory`; \
                            with the label skep.backup.test=off only the files are tried";
 const LEAST_FREE_BYTES: u64 = 128 << 20;
-/// How long a server may refuse a command while it starts. A restore waits as long.
+/// How long a server may take to start, if the leader does not say.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 /// The same for a server that has already answered. The `postgres` image restarts its server once.
 const READY_PATIENCE: Duration = Duration::from_secs(10);

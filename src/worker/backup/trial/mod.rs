@@ -13,7 +13,7 @@
 //! | `twin` | what both kinds of twin are made from, and what they report |
 //! | `builtin` | starts the twin of a built-in container |
 //! | `engine` | starts the twin of an engine's container |
-//! | `exam` | waits for a twin, loads its dump, and runs its test |
+//! | `exam` | waits for a twin, loads its dump, counts its rows, and runs its test |
 //! | `swarm` | opens the swarm's own backup |
 
 mod builtin;
@@ -34,7 +34,7 @@ use super::restore;
 use skep_base::types::workload::backup::order::{Outcome, Phase};
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::trial::{TrialOrder, TrialResult, Verdict};
-use skep_base::types::workload::backup::{Cause, Fault};
+use skep_base::types::workload::backup::{Cause, Fault, Method};
 
 /// Returns the verdict on the swarm's own backup, which is the order's only copy.
 pub fn run_for_swarm(job: &Context<'_>, order: &TrialOrder) -> Outcome {
@@ -68,7 +68,7 @@ pub fn run(job: &Context<'_>, order: &TrialOrder) -> Result<Outcome, Fault> {
         && faults.is_empty()
     {
         match exam::run(job, &scratch, twin, &restored) {
-            Ok(()) => common.result = TrialResult::Started,
+            Ok(evidence) => common = Verdict { result: TrialResult::Started, reason: None, evidence },
             Err(fault) => match fault.part.clone() {
                 Some(part) => {
                     faults.insert(part, fault);
@@ -81,8 +81,15 @@ pub fn run(job: &Context<'_>, order: &TrialOrder) -> Result<Outcome, Fault> {
         common.reason = Some(Fault::new(Cause::Untestable, format!("its service also needs {}", copy.name)));
     }
     job.check()?;
-    let verdict = |(part, _): &(Part, GoodCopy)| faults.remove(part).map_or_else(|| common.clone(), Verdict::of_fault);
-    Ok(Outcome::Tried(order.copies.iter().map(verdict).collect()))
+    let mut verdicts = Vec::new();
+    for (part, copy) in &order.copies {
+        let mut verdict = faults.remove(part).map_or_else(|| common.clone(), Verdict::of_fault);
+        // The twin's other volumes have neither its rows nor its dump.
+        verdict.evidence.counted.take_if(|_| copy.census.is_none());
+        verdict.evidence.passes_without_dump &= copy.method == Method::Dump;
+        verdicts.push(verdict);
+    }
+    Ok(Outcome::Tried(verdicts))
 }
 
 /// Restores a copy into `dir`, and returns the path of its top directory or file.

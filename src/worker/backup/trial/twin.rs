@@ -29,6 +29,8 @@ pub struct Setting<'a> {
     pub restored: &'a BTreeMap<Part, Restored<'a>>,
     /// The most memory that the twin may get. Its original's limit applies too.
     pub memory_bytes: u64,
+    /// The most processor time that the twin may get, in billionths of a processor. Its original's limit applies too.
+    pub nano_cpus: u64,
 }
 
 /// A twin that was started. Its [`Scratch`] removes it.

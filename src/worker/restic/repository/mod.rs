@@ -246,8 +246,7 @@ impl Repository<'_> {
         if self.restic.trial_check.is_some() {
             arguments.push("--verify".into());
         }
-        // `--sparse` exists since restic 0.15 (restic's changelog of 0.15.0, issue 79).
-        if self.restic.version >= [0, 15, 0] {
+        if self.restic.restores_holes() {
             arguments.push("--sparse".into());
         }
         // Tell restic to leave SELinux labels alone. restic removes each extended attribute that the snapshot lacks

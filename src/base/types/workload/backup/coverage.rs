@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::database::Database;
 use super::repository::Part;
 use super::{Method, Retention};
 use crate::types::{NodeId, Timestamp};
@@ -39,6 +40,9 @@ pub struct Plan {
     pub method: Method,
     /// The dump and load commands, if the method is [`Method::Dump`].
     pub dump: Option<Commands>,
+    /// The known database that keeps its files in the data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database: Option<KnownDatabase>,
     /// The schedules, each as five cron fields. A backup is due whenever any of these schedules says so.
     pub schedules: BTreeSet<String>,
     /// Why the data is saved daily although the default is hourly.
@@ -52,6 +56,15 @@ pub struct Plan {
     pub group: String,
     /// The names of the services that can write to the data.
     pub writers: BTreeSet<String>,
+}
+
+/// A service that runs a database for which skep has a recipe.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownDatabase {
+    pub service: String,
+    pub kind: Database,
+    /// Whether the service has the recipe. One from before 0.7.0 is only offered it.
+    pub has_recipe: bool,
 }
 
 /// The reason why a backup is too costly to be made every hour.
@@ -112,7 +125,7 @@ pub const LONG_PAUSE_MS: u64 = 2000;
 const LONG_RUN_MS: u64 = 10 * 60_000;
 const GAP_MS: u64 = 2 * 3_600_000;
 
-/// The commands that make and load a dump, from the labels `skep.backup.dump` and `skep.backup.load`.
+/// The commands that make and load a dump, from the labels `skep.backup.dump` and `skep.backup.load`, or from a recipe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Commands {
@@ -120,6 +133,9 @@ pub struct Commands {
     pub service: String,
     pub dump: String,
     pub load: String,
+    /// Whether the commands are a recipe's. Only those tell a server that is starting from a dump that does not load.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_recipe: bool,
 }
 
 /// Explains why a volume or path has no backup of its own.

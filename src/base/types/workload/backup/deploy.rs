@@ -23,10 +23,13 @@ pub struct DeployBackup {
     pub began: Timestamp,
     /// The id of each snapshot, by the name of its volume or path.
     pub snapshots: BTreeMap<String, String>,
-    /// Whether no deploy has succeeded since, and no user's rollback before the next backup. That next backup may then
-    /// hold what a failed migration has left.
+    /// Whether no deploy has succeeded since, and no user's rollback before the next backup. The next backup clears it
+    /// too, unless a failed deploy may have migrated the data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unresolved: bool,
+    /// Whether a failed deploy before this backup may have migrated the data. Unlike `is_unresolved`, it never changes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_migration: bool,
 }
 
 /// How far the backup of a deploy has come. The stack's lease holds it.

@@ -37,6 +37,11 @@ impl Choice {
     }
 }
 
+/// Whether a service with these labels can load a dump: by a command of its own, or by its recipe.
+pub fn loads_dumps(labels: &BTreeMap<String, String>) -> bool {
+    labels.contains_key(BACKUP_LOAD.key) || BACKUP.of(labels) == Choice::By(Method::Dump)
+}
+
 /// Parses the value of `skep.backup.dump`, `skep.backup.load` or `skep.backup.test`.
 pub fn command(text: &str) -> Result<Option<String>, String> {
     let is_valid = (1..=MAX_COMMAND_BYTES).contains(&text.len()) && !text.contains('\0');

@@ -2,11 +2,13 @@
 //!
 //! A database writes files into a fresh volume at once, so skep cannot detect a loss by looking for an empty volume.
 //! Instead, each backup is compared with the one before it. It follows a loss if the volume was created again, has
-//! shrunk by more than half or has gone back in time, or if it is a first dump that is tiny beside the files.
+//! shrunk by more than half or has gone back in time. Size says little about content, so a shrink always keeps the
+//! earlier copy, but is often [harmless](Loss::is_harmless).
 
 use serde::{Deserialize, Serialize};
 
 use super::Method;
+use super::order::Volume;
 use super::repository::GoodCopy;
 use crate::types::size::binary_size;
 use crate::types::workload::volumes::loss::{LossKind, UnconfirmedLoss};
@@ -43,6 +45,10 @@ pub struct Loss {
     /// The generation that the volume's claim had when the data was lost. If the claim now has another generation, a
     /// person has since replaced or moved the data.
     pub generation: u64,
+    /// Whether the loss is a shrink that needs no notice: the volume was small, its rows remain, or a person has
+    /// accepted that it shrinks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_harmless: bool,
 }
 
 /// The number that a node has given to a copy. The node keeps its last number on its disk, so a disk that returns to a
@@ -85,7 +91,7 @@ impl Loss {
         format!(
             "{name} {}; `skep volume restore {} --at {copy_time}` brings back the last backup from before ({}), which \
              stays until {kept_until_date}",
-            self.kind.text(),
+            if self.is_harmless { "has shrunk" } else { self.kind.text() },
             quoted(name),
             binary_size(self.size_bytes),
         )
@@ -93,53 +99,53 @@ impl Loss {
 }
 
 impl GoodCopy {
-    /// Notes in this new copy whether the volume has lost data since `previous_copy`. `generation` is the current
-    /// generation of the volume's claim.
-    pub fn note_loss(&mut self, previous_copy: &Self, continuity: Continuity, generation: u64, has_gone_back: bool) {
-        let kind = if previous_copy.is_empty {
-            None
-        } else if continuity == Continuity::BegunAnew {
-            Some(LossKind::Shrunk)
+    /// Notes in this new copy of `volume` whether data was lost since the copy `previous`.
+    pub fn note_loss(&mut self, previous: &Self, volume: &Volume, has_gone_back: bool) {
+        let (kind, is_harmless) = if previous.is_empty {
+            (None, false)
+        } else if volume.continuity == Continuity::BegunAnew {
+            (Some(LossKind::Shrunk), false)
         } else if has_gone_back {
-            Some(LossKind::WentBack)
-        } else if previous_copy.method != Method::Dump && self.is_tiny_dump_of(previous_copy.size_bytes) {
-            Some(LossKind::TinyDump)
+            (Some(LossKind::WentBack), false)
+        } else if self.is_empty {
+            (Some(LossKind::Emptied), volume.may_shrink)
         } else {
-            self.has_shrunk_from(previous_copy).then_some(LossKind::Shrunk)
+            let is_harmless = volume.may_shrink || previous.size_bytes < NOTICED_BYTES || self.has_rows_of(previous);
+            (self.has_shrunk_from(previous).then_some(LossKind::Shrunk), is_harmless)
         };
-        self.may_follow_loss = kind.is_some() || continuity == Continuity::Unknown;
+        // The first dump may be that of the wrong database, so the last copy of the files stays for a while too.
+        let is_first_tiny_dump = previous.method != Method::Dump && self.is_tiny_dump_of(previous.size_bytes);
+        self.may_follow_loss = kind.is_some() || is_first_tiny_dump || volume.continuity == Continuity::Unknown;
 
-        self.loss = previous_copy.loss_to_pass_on(self.time, generation);
+        self.loss = previous.loss_to_pass_on(self.time, volume.generation);
         let Some(kind) = kind else { return };
 
-        // If a volume shrinks twice, the larger loss is reported. A second mistake may lose only a fresh database, and
+        // If a volume shrinks twice, the graver loss is reported. A second mistake may lose only a fresh database, and
         // must not hide the first mistake.
         let new_loss = Loss {
             kind,
-            saved_at: previous_copy.time,
-            size_bytes: previous_copy.size_bytes,
+            saved_at: previous.time,
+            size_bytes: previous.size_bytes,
             noticed_at: self.time,
-            generation,
+            generation: volume.generation,
+            is_harmless,
         };
-        let is_old_loss_larger = self
-            .loss
-            .is_some_and(|old_loss| old_loss.kind == LossKind::Shrunk && old_loss.size_bytes > new_loss.size_bytes);
-        if kind != LossKind::Shrunk || !is_old_loss_larger {
+        let gravity = |loss: &Loss| (!loss.is_harmless, loss.size_bytes);
+        let is_old_loss_graver =
+            self.loss.is_some_and(|old| old.kind.is_of_size() && gravity(&old) > gravity(&new_loss));
+        if !kind.is_of_size() || !is_old_loss_graver {
             self.loss = Some(new_loss);
         }
     }
 
-    /// Returns the loss that this copy reports, unless it was noticed by the time `known_until`.
+    /// Returns the loss that this copy reports, unless it is harmless, or was noticed by the time `known_until`.
     pub fn loss_after(&self, known_until: Timestamp) -> Option<UnconfirmedLoss> {
-        if let Some(Loss { kind, noticed_at, saved_at, .. }) = self.loss
-            && noticed_at > known_until
-        {
-            return Some(UnconfirmedLoss { kind, noticed_at, saved_at: Some(saved_at) });
-        }
-        // Without an earlier backup the database may be new, and its dump rightly tiny.
-        let files_bytes = self.files_bytes.filter(|bytes| *bytes > NEW_DATABASE_BYTES)?;
-        let loss = UnconfirmedLoss { kind: LossKind::TinyDump, noticed_at: self.time, saved_at: None };
-        self.is_tiny_dump_of(files_bytes).then_some(loss)
+        let loss = self.loss.filter(|loss| !loss.is_harmless && loss.noticed_at > known_until)?;
+        Some(UnconfirmedLoss { kind: loss.kind, noticed_at: loss.noticed_at, saved_at: Some(loss.saved_at) })
+    }
+
+    fn has_rows_of(&self, previous: &Self) -> bool {
+        self.census.as_ref().zip(previous.census.as_ref()).is_some_and(|(now, before)| now.has_rows_of(before))
     }
 
     fn is_tiny_dump_of(&self, files_bytes: u64) -> bool {
@@ -163,13 +169,14 @@ impl GoodCopy {
 
 /// A dump is tiny if the files are this many times as large. Indexes and logs explain a much smaller factor.
 const TINY_DUMP_RATIO: u64 = 1000;
-/// A bound on the files of a database server that has no rows yet.
-const NEW_DATABASE_BYTES: u64 = 512 << 20;
+/// The shrink of a smaller volume is harmless.
+const NOTICED_BYTES: u64 = 1 << 20;
 
 #[cfg(test)]
 mod tests {
     use super::Continuity::{BegunAnew, Continues, Unknown};
     use super::*;
+    use crate::types::workload::backup::census::{Census, Totals};
 
     /// Simulates a first copy of 100 bytes, followed by `copies`. Each tuple has a copy's day, size, continuity and
     /// generation. Returns the size of the loss that the last copy reports.
@@ -177,7 +184,7 @@ mod tests {
         let mut last = GoodCopy { size_bytes: 100, ..GoodCopy::default() };
         for &(day, size_bytes, continuity, generation) in copies {
             let mut copy = GoodCopy { time: Timestamp(day * 86_400_000), size_bytes, ..GoodCopy::default() };
-            copy.note_loss(&last, continuity, generation, false);
+            copy.note_loss(&last, &Volume { continuity, generation, ..Volume::default() }, false);
             last = copy;
         }
         last.loss.map(|loss| loss.size_bytes)
@@ -192,25 +199,43 @@ mod tests {
     }
 
     #[test]
-    fn a_first_dump_that_is_tiny_beside_the_files_is_reported_once() {
-        let dump = |time, size_bytes| GoodCopy {
+    fn a_shrink_always_keeps_the_earlier_copy_and_is_a_notice_only_if_nothing_excuses_it() {
+        let copy = |time, size_bytes, rows: Option<u64>| GoodCopy {
             time: Timestamp(time),
-            method: Method::Dump,
             size_bytes,
+            is_empty: size_bytes == 0,
+            census: rows
+                .map(|rows| Census { totals: Totals { rows, ..Totals::default() }, ..Census::default() }.into()),
             ..GoodCopy::default()
         };
-        let files = GoodCopy { size_bytes: 45 << 20, ..GoodCopy::default() };
-        for (size_bytes, expected) in [(1 << 10, Some(LossKind::TinyDump)), (1 << 20, None)] {
-            let mut first = dump(1, size_bytes);
-            first.note_loss(&files, Continues, 0, false);
-            assert_eq!(first.loss_after(files.time).map(|loss| loss.kind), expected);
-            assert_eq!(first.may_follow_loss, expected.is_some());
-            let mut second = dump(2, size_bytes);
-            second.note_loss(&first, Continues, 0, false);
-            assert_eq!(second.loss_after(first.time), None);
+        for former_bytes in [2000, NOTICED_BYTES] {
+            for size_bytes in [0, 89] {
+                for rows in [None, Some(49), Some(50)] {
+                    for may_shrink in [false, true] {
+                        let mut new = copy(2, size_bytes, rows);
+                        let volume = Volume { may_shrink, ..Volume::default() };
+                        new.note_loss(&copy(1, former_bytes, Some(100)), &volume, false);
+                        let is_grave = size_bytes == 0 || (former_bytes == NOTICED_BYTES && rows != Some(50));
+                        assert!(new.may_follow_loss && new.loss.is_some());
+                        assert_eq!(new.loss_after(Timestamp(1)).is_some(), is_grave && !may_shrink, "{new:?}");
+                    }
+                }
+            }
         }
-        let warns = |bytes| GoodCopy { files_bytes: Some(bytes), ..dump(1, 1000) }.loss_after(Timestamp(0)).is_some();
-        assert!(warns(1 << 30) && !warns(45 << 20));
+
+        // A rewritten log must not hide the smaller loss of all rows that follows it.
+        let mut rewritten = copy(2, 2 << 20, Some(100));
+        rewritten.note_loss(&copy(1, 38 << 20, Some(100)), &Volume::default(), false);
+        let mut flushed = copy(3, 89, Some(0));
+        flushed.note_loss(&rewritten, &Volume::default(), false);
+        assert_eq!(flushed.loss_after(rewritten.time).and_then(|loss| loss.saved_at), Some(rewritten.time));
+    }
+
+    #[test]
+    fn a_tiny_first_dump_keeps_the_files_and_is_no_loss() {
+        let mut dump = GoodCopy { method: Method::Dump, size_bytes: 1 << 10, ..GoodCopy::default() };
+        dump.note_loss(&GoodCopy { size_bytes: 45 << 20, ..GoodCopy::default() }, &Volume::default(), false);
+        assert_eq!((dump.may_follow_loss, dump.loss), (true, None));
     }
 
     #[test]

@@ -11,7 +11,9 @@
 //!
 //! All these types are encoded as JSON, so each can gain fields.
 
+pub mod census;
 pub mod coverage;
+pub mod database;
 pub mod deploy;
 pub mod labels;
 pub mod loss;
@@ -180,6 +182,10 @@ pub struct BackupState {
     /// Until this time a restore is known to be at work on the awaited dump. The restore renews it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loading_until: Option<Timestamp>,
+    /// The one-shot jobs whose work a restore has undone, each with the iteration that had completed. `skep up`
+    /// runs a job again while it has that iteration.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub undone_jobs: BTreeMap<ObjectId, u64>,
     /// Why a backup that is due cannot begin, such as a node that is down.
     pub blocked: Option<Fault>,
     /// A digest of the repository's address and key. When the digest changes, the leader forgets the part's copies and
@@ -292,8 +298,8 @@ pub enum Work {
 pub struct BackupRequest {
     pub part: Part,
     pub work: Work,
-    /// Whether `--force` was given. A volume is then saved even if it has become empty, or still waits for its dump to
-    /// be loaded.
+    /// Whether `--force` was given. A volume is then saved even if it still waits for its dump to be loaded, and a loss
+    /// of its data is not reported.
     pub is_forced: bool,
     /// Whether a trial is wanted. `work` is then [`Work::Check`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -406,7 +412,7 @@ pub enum Cause {
     DiskFull,
     /// Some files could not be read.
     Incomplete,
-    /// The volume is gone, or has become empty.
+    /// The volume is gone. A node before 0.7.0 also reports this for one that has become empty.
     Vanished,
     PauseTooLong,
     /// A task that writes to the volume cannot be frozen or stopped, or a new such task has started during the pause.
@@ -423,10 +429,12 @@ pub enum Cause {
     Held,
     /// The volume was emptied for a dump that has not been loaded.
     AwaitsLoad,
-    /// The twin of a trial has exited, or has failed its health check, its load command or its test.
+    /// The twin of a trial has exited, or has failed its health check, its load command, its count or its test.
     TwinFailed,
     /// A trial cannot go further with the present settings.
     Untestable,
+    /// A recipe cannot log in to its database, which may still be starting.
+    NoLogin,
     #[default]
     #[serde(other)]
     Other,

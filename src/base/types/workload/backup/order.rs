@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::database::RecipeOrder;
 use super::loss::Continuity;
 use super::repository::{GoodCopy, Location, Part};
 use super::trial::{TrialOrder, Verdict};
@@ -107,9 +108,16 @@ pub struct Volume {
     /// The generation of the volume's claim. The leader uses it to notice that the volume was replaced during the
     /// backup. The node cannot verify it, because a volume that was created after its claim stores no generation.
     pub generation: u64,
-    /// Whether the volume is saved even if it is empty. This is true if the volume has no good copy with data, or if a
-    /// user has forced the backup.
+    /// Always true. Without it, a node before 0.7.0 refuses a volume that is empty.
     pub may_be_empty: bool,
+    /// Whether a person has accepted that the volume shrinks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_shrink: bool,
+    /// The revision of the volume's stack.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipe: Option<RecipeOrder>,
     #[serde(skip_serializing_if = "Continuity::continues")]
     pub continuity: Continuity,
     /// The names of the services that write to the volume.

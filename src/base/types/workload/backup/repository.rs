@@ -10,6 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Method;
+use super::census::Census;
 use super::loss::{Loss, Serial};
 use crate::types::Timestamp;
 use crate::types::object::Sensitive;
@@ -161,7 +162,7 @@ pub struct GoodCopy {
     /// the node could not list all snapshots, or is older than 0.6.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follows: Option<Timestamp>,
-    /// The size of the volume's files. It is measured only for a dump that is the volume's first backup.
+    /// The size of the volume's files. Only 0.6.0 has measured it, for a dump that was the volume's first backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files_bytes: Option<u64>,
     /// Whether the snapshot has a new id because a person has changed it with restic. Such a change may have removed
@@ -176,6 +177,15 @@ pub struct GoodCopy {
     /// Each tuple has a service's name and the target of the mount.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub anonymous: BTreeSet<(String, String)>,
+    /// The revision of the volume's stack when the copy was made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// The tables and rows that the volume's database had during the backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub census: Option<Box<Census>>,
+    /// Why the database's recipe could not flush or count it. The copy is then as good as one without a recipe.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipe_failure: Option<String>,
 }
 
 impl GoodCopy {
@@ -191,6 +201,9 @@ impl GoodCopy {
             has_new_id: false,
             garbled_link: None,
             anonymous: BTreeSet::new(),
+            revision: None,
+            census: None,
+            recipe_failure: None,
             ..self.clone()
         }
     }

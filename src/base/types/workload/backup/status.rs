@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::coverage::{Cost, Gap};
+use super::coverage::{Cost, Gap, KnownDatabase};
 use super::repository::{GoodCopy, Part};
 use super::trial::{Trial, Trials};
 use super::{BackupSettings, BackupState, Cause, Method};
@@ -43,6 +43,8 @@ pub struct PartStatus {
     /// Why the part is saved daily although the default is hourly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub daily_because: Option<Cost>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database: Option<KnownDatabase>,
     /// The reason why backups skip this part. `None` means that the part is saved whenever backups are enabled.
     pub gap: Option<Gap>,
     pub state: Option<BackupState>,

@@ -1,14 +1,16 @@
 //! A *trial* restores a part's newest good copy into scratch directories, and deletes those afterwards. If the part
-//! has a dump or a test, the trial also starts a *twin* on them: a clone of the service's running container, which has
+//! has a dump, a test or a census, the trial also starts a *twin* on them: a clone of the service's running container, which has
 //! no network and none of the original's mounts.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::census::Totals;
 use super::order::Progress;
 use super::repository::{GoodCopy, Part};
 use super::{Cause, Fault};
+use crate::types::workload::volumes::paths::quoted;
 use crate::types::{ObjectId, Timestamp};
 
 /// The feature level that managers and nodes need for trials.
@@ -27,6 +29,9 @@ pub struct Trials {
     pub failed: Option<Trial>,
     /// When the last trial ended that has restored the part without failing.
     pub passed_at: Option<Timestamp>,
+    /// The snapshot of that trial. The retention policy spares it, because each later backup may fail its trial.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passed_snapshot: Option<String>,
     /// Since when each trial has stopped short of what the labels ask for, without failing.
     pub untried_since: Option<Timestamp>,
     /// The number of trials in a row that are worth repeating before the next scheduled one.
@@ -50,6 +55,20 @@ pub struct Trial {
     pub snapshot: String,
     pub began: Timestamp,
     pub ended: Timestamp,
+    #[serde(skip_serializing_if = "Evidence::is_empty")]
+    pub evidence: Evidence,
+}
+
+/// What a twin has shown, besides that it works.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Evidence {
+    /// The tables and rows of the twin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub counted: Option<Totals>,
+    /// Whether the user's test has passed before the dump was loaded. Such a test proves nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub passes_without_dump: bool,
 }
 
 /// How far a trial has got.
@@ -73,6 +92,8 @@ pub enum TrialResult {
 pub struct Verdict {
     pub result: TrialResult,
     pub reason: Option<Fault>,
+    #[serde(skip_serializing_if = "Evidence::is_empty")]
+    pub evidence: Evidence,
 }
 
 /// The order to try some copies. There are several if the twin mounts several parts.
@@ -96,6 +117,15 @@ pub struct TwinOrder {
     /// The part whose copy is a dump, and the command that loads it.
     pub load: Option<(Part, String)>,
     pub test: Option<String>,
+    /// The part whose copy has a census, and the command that counts the twin's rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<(Part, String)>,
+    /// Whether the load command is a recipe's.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub loads_by_recipe: bool,
+    /// How long the twin may take to start. A leader before 0.7.0 does not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_limit_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +145,12 @@ impl TrialOrder {
     }
 }
 
+impl Evidence {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 impl Trials {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -122,6 +158,7 @@ impl Trials {
 
     /// Notes a trial that has ended.
     pub fn add(&mut self, trial: Trial) {
+        self.passed_snapshot = self.last_passed().map(str::to_owned);
         match trial.result {
             TrialResult::Failed => self.failed = Some(trial.clone()),
             TrialResult::NotTried => {}
@@ -131,6 +168,7 @@ impl Trials {
                 let has_twin_failed = self.failed.as_ref().is_some_and(|it| it.cause() == Some(Cause::TwinFailed));
                 if trial.reason.is_none() || !has_twin_failed {
                     self.failed = None;
+                    self.passed_snapshot = Some(trial.snapshot.clone());
                 }
             }
         }
@@ -140,6 +178,24 @@ impl Trials {
         self.setbacks = if is_setback { self.setbacks.saturating_add(1) } else { 0 };
         self.has_new_recipe = false;
         self.last = Some(trial);
+    }
+
+    /// Returns the snapshot of the last backup that has passed its trial.
+    pub fn last_passed(&self) -> Option<&str> {
+        // A leader before 0.7.0 has stored it only as part of the last trial.
+        let last = self.last.as_ref().filter(|last| self.failed.is_none() && Some(last.ended) == self.passed_at);
+        last.map(|last| last.snapshot.as_str()).or(self.passed_snapshot.as_deref())
+    }
+
+    /// Returns a warning about the volume `name` while a failed trial stands. It names the last backup that has passed.
+    pub fn failure_warning(&self, name: &str) -> Option<String> {
+        let Trial { snapshot, reason, .. } = self.failed.as_ref()?;
+        let why = reason.as_ref().map_or("", |reason| &reason.message);
+        let mut warning = format!("the backup {snapshot:.8} of {name} has failed its trial: {why:.300}");
+        if let Some(passed) = self.passed_snapshot.as_ref().filter(|passed| *passed != snapshot) {
+            warning += &format!("; `skep volume restore {} --at {passed:.8}` takes the last that passed", quoted(name));
+        }
+        Some(warning)
     }
 
     /// Returns the trial that says most about the part: a failure that still stands, or else the last one.
@@ -166,16 +222,16 @@ impl TrialResult {
 }
 
 impl Verdict {
-    pub const fn reached(result: TrialResult) -> Self {
-        Self { result, reason: None }
+    pub fn reached(result: TrialResult) -> Self {
+        Self { result, ..Self::default() }
     }
 
-    pub const fn because(result: TrialResult, reason: Fault) -> Self {
-        Self { result, reason: Some(reason) }
+    pub fn because(result: TrialResult, reason: Fault) -> Self {
+        Self { result, reason: Some(reason), ..Self::default() }
     }
 
     /// Judges a trial that `fault` has ended. A fault of the node or of the network says nothing about the backup.
-    pub const fn of_fault(fault: Fault) -> Self {
+    pub fn of_fault(fault: Fault) -> Self {
         use Cause::{DiskFull, Interrupted, Locked, OutOfMemory, TimedOut, Unreachable, Untestable};
         let result = match fault.cause {
             Unreachable | Locked | TimedOut | OutOfMemory | DiskFull | Interrupted => TrialResult::NotTried,

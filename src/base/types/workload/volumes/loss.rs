@@ -8,6 +8,8 @@ use crate::types::Timestamp;
 
 /// The feature level from which claims record losses.
 pub const LEVEL: u32 = 7;
+/// The feature level from which a claim records that its volume may shrink.
+pub const SHRINK_LEVEL: u32 = 8;
 
 /// A loss that waits for a person's decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +30,11 @@ pub enum LossKind {
     NodeRolledBack,
     /// The repository has a backup that was made after the state to which the volume's disk has returned.
     WentBack,
-    /// The first dump is tiny beside the volume's files, so it may be the dump of the wrong database.
+    /// The first dump is tiny beside the volume's files, so it may be the dump of the wrong database. Only
+    /// 0.6.0 reports this.
     TinyDump,
+    /// The volume had data, and has none now.
+    Emptied,
     /// The volume has less than half of its former size.
     #[default]
     #[serde(other)]
@@ -43,12 +48,18 @@ impl LossKind {
         matches!(self, Self::NodeRolledBack | Self::WentBack)
     }
 
+    /// Whether only the size of a backup shows the loss. A queue or a cache has such losses all the time.
+    pub const fn is_of_size(self) -> bool {
+        matches!(self, Self::Emptied | Self::Shrunk)
+    }
+
     /// Returns what has happened, as the rest of a sentence that begins with the volume.
     pub const fn text(self) -> &'static str {
         match self {
             Self::NodeRolledBack => "may have lost its latest writes, because its node runs from an older disk",
             Self::WentBack => "has gone back in time, and a backup has newer data",
             Self::TinyDump => "has a first dump that is tiny beside its files",
+            Self::Emptied => "has become empty",
             Self::Shrunk => "has begun anew or lost most of its data",
         }
     }
@@ -75,6 +86,7 @@ impl UnconfirmedLoss {
             }
             (_, None) => format!("`skep volume restore {name}` brings back its last backup, if it has one"),
         };
-        format!("{remedy}; `skep volume accept {name}` goes on with the data as it is")
+        let effect = if self.kind.is_of_size() { ", and ends such notices" } else { "" };
+        format!("{remedy}; `skep volume accept {name}` goes on with the data as it is{effect}")
     }
 }

@@ -76,6 +76,9 @@ pub struct Claim {
     /// A loss of data that nobody has confirmed yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<UnconfirmedLoss>,
+    /// Whether a person has accepted a shrink of the volume. Later ones are then no notice.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_shrink: bool,
 }
 
 /// A claim as `skep volume ls` gets it, with facts that are not stored in the claim.
@@ -120,6 +123,8 @@ struct ListedClaim {
     real_path: Option<String>,
     #[serde(skip)]
     loss: Option<UnconfirmedLoss>,
+    #[serde(skip)]
+    may_shrink: bool,
 }
 
 impl Claim {

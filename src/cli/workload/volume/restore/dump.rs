@@ -9,7 +9,7 @@ use super::super::nodes::{Peer, claim_of};
 use super::super::session::Session;
 use super::job;
 use skep_base::sys::time::monotonic;
-use skep_base::types::labels::STOPPED;
+use skep_base::types::labels::{STOPPED, UPDATE_DEADLINE};
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::backup::coverage::Commands;
@@ -97,7 +97,7 @@ pub(super) fn loader<'p>(plan: &'p Plan, name: &str) -> Result<&'p Commands, Fai
         let why =
             format!("the backup of {name} is a dump, and no service that mounts it has the label skep.backup.load");
         Failure::refused(Code::FailedPrecondition, why).with_hint(
-            "deploy its service with skep.backup.dump and skep.backup.load, or get the dump as a file with --as",
+            "deploy its service with the labels that made the dump, such as skep.backup=dump, or get the dump as a file with --as",
         )
     })
 }
@@ -188,7 +188,7 @@ pub(super) fn left_empty(context: &mut CommandContext, name: &str, failure: Fail
 /// Waits until the leader has stopped the task that was cut off from its clients to load the dump. While that task
 /// runs, the service looks ready but is unreachable. Returns at once if the task still awaits another dump.
 pub(super) fn await_release(context: &mut CommandContext, service: &str, name: &str) -> Result<(), Failure> {
-    let deadline = monotonic() + START_WAIT;
+    let deadline = monotonic() + RELEASE_WAIT;
     while let Some(task) = serving_task(context, service, name)?.filter(isolation::is_isolated) {
         if awaits_dump(context, &task)? {
             break;
@@ -215,12 +215,15 @@ fn awaits_dump(context: &mut CommandContext, task: &Task) -> Result<bool, Failur
 
 /// Runs the service's load command with the dump as its input, and returns the name of the service.
 ///
-/// It retries for a while, because a database may still refuse connections after its task has started. The `postgres`
-/// image is an example.
+/// A database may refuse connections for minutes after its task has started, while it runs its init scripts. So the
+/// command is repeated until the service's `skep.update.deadline`, unless a recipe has logged in and has then failed.
 fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, peer: &Peer) -> Result<String, Failure> {
-    let Commands { service, load, .. } = &commands(session.context, name, peer)?;
+    let Commands { service, load, is_of_recipe, .. } = &commands(session.context, name, peer)?;
     session.await_services(&[service.clone()].into())?;
-    let deadline = monotonic() + START_WAIT;
+    let spec = session.context.client.service(service, false, session.context.timeout)?.service.spec;
+    let start_limit = Duration::from_millis(UPDATE_DEADLINE.of(&spec.annotations.labels));
+    let began = monotonic();
+    let mut starting_at = began;
     let mut is_first_retry = true;
     loop {
         let outcome = match serving_task(session.context, service, name)?.map(|task| task.id) {
@@ -233,17 +236,25 @@ fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, pee
             }
             None => Err(Fault::new(Cause::Other, format!("no task of {service} runs with it"))),
         };
-        match outcome {
-            Ok(()) => return Ok(service.clone()),
-            Err(fault) if matches!(fault.cause, Cause::DumpFailed | Cause::Other) && monotonic() < deadline => {
-                if is_first_retry {
-                    is_first_retry = false;
-                    session.note(&format!("{name}: {}; trying again while {service} starts", fault.message));
-                }
-                std::thread::sleep(RETRY_PAUSE);
+        let Err(fault) = outcome else { return Ok(service.clone()) };
+        let is_retried = match fault.cause {
+            Cause::DumpFailed if *is_of_recipe => monotonic().since(starting_at) < STARTED_WAIT,
+            Cause::DumpFailed | Cause::NoLogin | Cause::Other => {
+                starting_at = monotonic();
+                starting_at.since(began) < start_limit
             }
-            Err(fault) => return Err(failure_on(&peer.hostname, fault)),
+            _ => false,
+        };
+        if !is_retried {
+            return Err(failure_on(&peer.hostname, fault));
         }
+        if is_first_retry {
+            is_first_retry = false;
+            let why = &fault.message;
+            session
+                .note(&format!("{name}: {why}; trying again while {service} starts, until its skep.update.deadline"));
+        }
+        std::thread::sleep(RETRY_PAUSE);
     }
 }
 
@@ -287,8 +298,10 @@ pub(super) fn change(
     }
 }
 
-/// How long a database may take to accept its dump, and how long the leader may take to end its isolation.
-const START_WAIT: Duration = Duration::from_secs(60);
+/// How long a recipe's load may keep failing after it has logged in. A health check may be in its way for a moment.
+const STARTED_WAIT: Duration = Duration::from_secs(20);
+/// How long the leader may take to end the isolation of a database.
+const RELEASE_WAIT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const RELEASE_POLL: Duration = Duration::from_millis(100);
 const CONFLICTS: [Code; 3] = [Code::Aborted, Code::AlreadyExists, Code::NotFound];

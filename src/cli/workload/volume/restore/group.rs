@@ -14,9 +14,9 @@ use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::short_duration;
 use skep_base::types::object::NodeState;
 use skep_base::types::size::binary_size;
-use skep_base::types::workload::backup::Method;
 use skep_base::types::workload::backup::order::Job;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::{BackupRequest, BackupState, Method, Work};
 use skep_base::types::workload::volumes::transfer::{Action, Intent, Plan, RELOAD_LEVEL, Staging, Subject};
 use skep_base::types::workload::volumes::{Claim, path_of};
 use skep_base::types::{Code, NodeId, Timestamp};
@@ -24,6 +24,7 @@ use skep_deploy::command::backup_jobs::nodes;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::Failure;
+use skep_deploy::rewound::Rewound;
 
 /// The claims that are restored together on one node.
 pub struct Group {
@@ -41,6 +42,10 @@ pub struct Group {
     unattended: Vec<NodeId>,
     /// The nodes that are down, and resume their tasks if they boot without a leader.
     may_resume: Vec<NodeId>,
+    /// What the restore means for the stacks that use the data.
+    pub rewound: Rewound,
+    /// The warnings about failed trials of the volumes' backups.
+    failed_trials: Vec<String>,
     _loading: Option<Loading>,
 }
 
@@ -108,6 +113,8 @@ impl Group {
                 .filter(|it| it.status.state == NodeState::Down && it.description.facts().boots_alone)
                 .map(|it| it.id)
                 .collect(),
+            rewound: Rewound::default(),
+            failed_trials: Vec::new(),
             _loading: None,
         };
         let mut members = Vec::new();
@@ -117,6 +124,15 @@ impl Group {
             }
         }
         group.members = members;
+        let mut failed_trials = Vec::new();
+        for source in group.members.iter().filter(|member| member.copy().is_some()).map(|it| group.source_of(it)) {
+            failed_trials.extend(dump::state_of(session.context, source)?.trials.failure_warning(source));
+        }
+        group.failed_trials = failed_trials;
+        // A rollback brings the code that belongs to the data.
+        if matches!(group.mode, Mode::Own | Mode::From(_)) {
+            group.rewound = Rewound::find(session.context, group.copies())?;
+        }
         Ok(group)
     }
 
@@ -281,6 +297,7 @@ impl Group {
         if !self.plan.users.is_empty() && !matches!(self.mode, Mode::Rollback) {
             lines.push(format!("Once the data is downloaded, it restarts {}.", listed(&self.plan.users)));
         }
+        lines.extend(self.rewound.describe());
         lines
     }
 
@@ -288,7 +305,7 @@ impl Group {
     pub fn warnings(&self) -> Vec<String> {
         let hostname = &self.target.hostname;
         let named_copy = self.copies().find(|(name, _)| **name == self.intent.name).map(|(_, copy)| copy);
-        let mut warnings = Vec::new();
+        let mut warnings = self.failed_trials.clone();
         for Member { claim, new_data, has_data, .. } in &self.members {
             let name = &claim.name;
             if self.unattended.contains(&claim.node) {
@@ -356,6 +373,10 @@ impl Group {
                 dump::mark(session, &member.claim.name, self.source_of(member), copy, empty_from)?;
             }
         }
+        for (name, jobs) in self.rewound.undone_jobs() {
+            let note = |state: &mut BackupState| state.undone_jobs.extend(jobs.clone());
+            dump::change(&mut session.context.client, session.context.timeout, name, note)?;
+        }
         self._loading = Loading::announce(session.context, self.dumps().map(|(name, _)| name.clone()).collect())?;
 
         self.kept = session.commit(staged, self.rebound())?;
@@ -365,6 +386,21 @@ impl Group {
             }
         }
         Ok(())
+    }
+
+    /// Asks for a backup of each volume whose newest backup has the data that the restore has rejected. A recovery would
+    /// otherwise bring that data back. It does not wait, and stops no service. Returns whether it has asked for any.
+    pub fn save_again(&self, context: &mut CommandContext) -> bool {
+        let mut has_asked = false;
+        for (name, copy) in self.copies() {
+            let newest = dump::state_of(context, name).ok().and_then(|state| state.last_good);
+            if newest.is_some_and(|newest| newest.snapshot != copy.snapshot && newest.method != Method::Stop) {
+                // If the request fails, the leader makes the backup a few minutes later.
+                let request = BackupRequest::new(Part::of_claim(name), Work::Save, false);
+                has_asked |= context.client.put_record(&request, None, context.timeout).is_ok();
+            }
+        }
+        has_asked
     }
 
     /// Returns whether [`Self::put_back`] would give every database of an installed group its former data.
@@ -484,7 +520,10 @@ fn can_reload(context: &mut CommandContext, target: &Peer) -> Result<bool, Failu
 fn describe_copy(copy: &GoodCopy) -> String {
     let kind = if copy.method == Method::Dump { "dump" } else { "backup" };
     let age = short_duration(wall_ms().saturating_sub(copy.time.0));
-    let size = binary_size(copy.size_bytes);
+    let mut size = binary_size(copy.size_bytes);
+    if let Some(census) = &copy.census {
+        size += &format!(" with {}", census.totals);
+    }
     format!(
         "the {kind} {:.8} of {:.19}Z ({age} ago), {size}, from {}",
         copy.snapshot,

@@ -7,7 +7,7 @@ use super::super::session::Session;
 use super::group::Group;
 use super::pick::Moment;
 use super::sets::{self, ReplicaSet};
-use super::{RestoreArgs, Siblings, confirm, install, prepare, start};
+use super::{RestoreArgs, Siblings, conclude, confirm, install, prepare, start};
 use skep_base::types::Code;
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::repository::Part;
@@ -84,9 +84,7 @@ pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<
     if let Some((name, failure)) = failures.pop_first() {
         return Err(cannot("restore volume", name)(failure));
     }
-    if !args.detach {
-        session.await_services(&services)?;
-    }
+    conclude(session, &groups, &services, args)?;
     let out = &mut session.context.out;
     if out.json {
         return out.document(&groups.iter().map(Group::document).collect()).map(drop);

@@ -116,7 +116,30 @@ fn finish(session: &mut Session<'_>, groups: &[Group], args: &RestoreArgs) -> Re
     if let Some(failure) = first_failure {
         return Err(failure);
     }
-    if args.detach || services.is_empty() { Ok(()) } else { session.await_services(&services) }
+    conclude(session, groups, &services, args)
+}
+
+/// Waits for the `services` of groups whose data is complete, has that data saved, and visits the sites that use it.
+fn conclude(
+    session: &mut Session<'_>,
+    groups: &[Group],
+    services: &BTreeSet<String>,
+    args: &RestoreArgs,
+) -> Result<(), Failure> {
+    if args.detach || services.is_empty() {
+        return Ok(());
+    }
+    session.await_services(services)?;
+    for group in groups {
+        if group.save_again(session.context) {
+            session.note(&format!(
+                "{} is saved again, because its newest backup has the replaced data",
+                group.intent.name
+            ));
+        }
+    }
+    session.clear();
+    groups.iter().try_for_each(|group| group.rewound.visit_sites(session.context))
 }
 
 /// Loads the dumps of an installed group, and returns the services that can run now. There are none after a restore

@@ -7,6 +7,8 @@ use super::group::{Group, Mode};
 use super::{dump, find_target};
 use skep_base::types::Code;
 use skep_base::types::workload::backup::deploy::DeployBackup;
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupRequest, Work};
 use skep_base::types::workload::volumes::transfer::Intent;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
@@ -88,6 +90,14 @@ impl DataRestore for StackRestore {
             }
         }
         Ok(())
+    }
+
+    fn save_again(&self, context: &mut CommandContext) {
+        for group in &self.groups {
+            group.save_again(context);
+        }
+        // A recovery must not put the rejected code on this data either. The schedule makes up for a failed request.
+        let _ = context.client.put_record(&BackupRequest::new(Part::swarm(), Work::Save, false), None, context.timeout);
     }
 
     fn can_put_back(&self) -> bool {

@@ -1,0 +1,55 @@
+//! The databases that skep knows. `manager::settings::recipes` has the commands for each.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::ObjectId;
+
+/// The feature level from which services have recipes, and trials count rows.
+pub const LEVEL: u32 = 8;
+/// A recipe's command exits with this code, `EX_TEMPFAIL` of sysexits(3), if it cannot log in.
+pub const NO_LOGIN_EXIT_CODE: i32 = 75;
+/// A command that names this variable finds the arguments of its task in it, one on each line. Redis may have its
+/// password only there, and overwrites its own command line.
+pub const ARGUMENTS_VARIABLE: &str = "SKEP_TASK_ARGUMENTS";
+
+/// A family of databases that share one recipe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Database {
+    Postgres,
+    /// MySQL and MariaDB.
+    Mysql,
+    /// Redis and Valkey.
+    Redis,
+}
+
+/// The commands of a recipe that run around a backup, as scripts for `sh -c`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecipeOrder {
+    /// The database's running task.
+    pub task: ObjectId,
+    /// Writes to the files what the database has only in memory.
+    pub flush: Option<String>,
+    /// Prints a [`Count`](super::census::Count). It is `None` if the backup will not be tried.
+    pub count: Option<String>,
+}
+
+impl Database {
+    /// Parses the value of the label `skep.backup.database`.
+    pub fn parse(text: &str) -> Result<Option<Self>, String> {
+        match [Self::Postgres, Self::Mysql, Self::Redis].into_iter().find(|database| database.name() == text) {
+            None if text != "none" => Err("it must be postgres, mysql, redis or none".into()),
+            found => Ok(found),
+        }
+    }
+
+    /// Returns the value of the label.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Postgres => "postgres",
+            Self::Mysql => "mysql",
+            Self::Redis => "redis",
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Which services get a recipe, and what it adds to their backups and trials.
+
+use super::*;
+use crate::backup::judge;
+use crate::settings::{backup, recipes};
+use skep_base::types::labels::BACKUP_DATABASE;
+use skep_base::types::object::{Runtime, Service, ServiceSpec};
+use skep_base::types::workload::backup::repository::GoodCopy;
+use skep_base::types::workload::backup::trial::{Trial, TrialResult};
+
+const REDIS: &str = "skep.backup.database=redis";
+
+fn spec(image: &str, args: &str, labels: &[&str]) -> ServiceSpec {
+    let mut spec = service("db", &["data"], labels).spec;
+    let Runtime::Container(container) = &mut spec.task.runtime else { unreachable!() };
+    container.image = image.to_owned();
+    container.args = args.split_whitespace().map(str::to_owned).collect();
+    spec
+}
+
+/// Returns the label that `new` has after it was written over `old`.
+fn label(old: Option<&ServiceSpec>, mut new: ServiceSpec) -> Option<String> {
+    recipes::add_default(old, &mut new);
+    new.annotations.labels.remove(BACKUP_DATABASE.key)
+}
+
+#[test]
+fn a_new_service_gets_the_recipe_of_the_server_that_it_runs() {
+    for (image, args, expected) in [
+        ("postgres", "", Some("postgres")),
+        ("mirror.test:5000/postgis/postgis:17-3.5@sha256:00", "-c fsync=on", Some("postgres")),
+        ("mariadb:11", "mariadbd --port=1", Some("mysql")),
+        ("valkey/valkey", "sh -c /usr/bin/valkey-server", Some("redis")),
+        ("redis", "/etc/redis.conf", Some("redis")),
+        ("redis", "redis-sentinel", None),
+        ("postgres", "sh -c pg_dump", None),
+        ("postgres/exporter", "", None),
+        ("shop:postgres", "", None),
+    ] {
+        assert_eq!(label(None, spec(image, args, &[])).as_deref(), expected, "{image} {args}");
+    }
+    assert_eq!(label(None, spec("redis", "", &["skep.backup=none"])), None);
+}
+
+#[test]
+fn an_earlier_database_gets_no_recipe_unless_it_asks_and_the_users_label_wins() {
+    let none = "skep.backup.database=none";
+    for old_labels in [&[][..], &[REDIS], &[none]] {
+        for new_labels in [&[][..], &[none], &["skep.backup=dump"], &DUMP] {
+            let expected = match (old_labels, new_labels) {
+                (_, [label]) if *label == none => Some("none"),
+                ([], [] | [_, _]) => None,
+                _ => Some("redis"),
+            };
+            let found = label(Some(&spec("redis:7", "", old_labels)), spec("redis:8", "", new_labels));
+            assert_eq!(found.as_deref(), expected, "{old_labels:?} {new_labels:?}");
+        }
+    }
+}
+
+#[test]
+fn a_recipe_dumps_the_volume_at_its_directory_unless_the_user_has_commands() {
+    for (labels, is_of_recipe) in [(&["skep.backup=dump"][..], true), (&DUMP, false)] {
+        let mut spec =
+            service("db", &["outer", "inner", "logs"], &[labels, &["skep.backup.database=postgres"]].concat()).spec;
+        let Runtime::Container(container) = &mut spec.task.runtime else { unreachable!() };
+        container.mounts[0].target = "/var/lib/postgresql".to_owned();
+        container.mounts[1].target = "/var/lib/postgresql/data".to_owned();
+        let (mount, commands) = backup::dump(&spec).unwrap().unwrap();
+        assert_eq!((mount.source.as_str(), commands.is_of_recipe), ("inner", is_of_recipe));
+    }
+}
+
+#[test]
+fn a_database_is_always_flushed_and_is_counted_only_for_a_trial() {
+    for tries in [false, true] {
+        for is_requested in [false, true] {
+            for is_off in [false, true] {
+                let (swarm, task) = &mut deployed(&[REDIS, if is_off { "skep.backup.test=off" } else { "a=b" }]);
+                swarm.put(&BackupSettings { trial_limit_bytes: tries.then_some(1000), ..settings() });
+                swarm.run(MINUTE);
+                if is_requested {
+                    swarm.ask("data", Work::Save, false);
+                    swarm.run(MINUTE);
+                }
+                let save = last_save(swarm);
+                let recipe = save.volumes[0].recipe.as_ref().unwrap();
+                assert_eq!((save.method, recipe.task, recipe.flush.is_some()), (Method::Freeze, *task, true));
+                assert_eq!(recipe.count.is_some(), (tries || is_requested) && !is_off);
+            }
+        }
+    }
+}
+
+#[test]
+fn only_a_counted_backup_gets_a_twin_and_the_last_that_passed_outlives_later_failures() {
+    let (swarm, _) = &mut deployed(&[REDIS]);
+    swarm.put(&BackupSettings { trial_limit_bytes: Some(1000), ..settings() });
+    swarm.run(2 * MINUTE);
+    let save = |swarm: &mut Swarm, snapshot: &str| {
+        let copy = GoodCopy { snapshot: snapshot.to_owned(), census: Some(Box::default()), ..GoodCopy::default() };
+        swarm.nodes().next_copy = Some(copy);
+        swarm.ask("data", Work::Save, false);
+        swarm.run(2 * MINUTE);
+    };
+    save(swarm, "passed");
+    let twins = |job: &Job| match job {
+        Job::Trial(order) if !order.is_of_swarm() => Some(order.twin.as_ref().is_some_and(|twin| twin.count.is_some())),
+        _ => None,
+    };
+    assert_eq!(swarm.nodes().orders.iter().filter_map(|order| twins(&order.job)).collect::<Vec<_>>(), [false, true]);
+
+    let mut state = swarm.of("data");
+    let failed =
+        Trial { result: TrialResult::Failed, snapshot: "failed".to_owned(), ..state.trials.last.clone().unwrap() };
+    state.trials.add(Trial { reason: Some(Fault::new(Cause::TwinFailed, "it lacks rows")), ..failed });
+    swarm.put(&state);
+    swarm.nodes().trial_ms = HOUR;
+    swarm.change_leader();
+    save(swarm, "later");
+    let spared = |job: &Job| match job {
+        Job::Forget { part: own, spared, .. } if *own == part("data") => Some(spared.clone()),
+        _ => None,
+    };
+    assert_eq!(
+        swarm.nodes().orders.iter().rev().find_map(|order| spared(&order.job)),
+        Some(["passed".to_owned()].into())
+    );
+    assert!(swarm.of("data").trials.failure_warning("data").unwrap().contains("--at passed"));
+}
+
+#[test]
+fn an_upgrade_only_offers_the_recipe() {
+    let mut swarm = Swarm::new();
+    let service = Service { spec: spec("redis", "", &[]), ..service("db", &[], &[]) };
+    swarm.commit(vec![Operation::Create(service.into())]);
+    swarm.pin("data", 3);
+    swarm.start_task("db", 3);
+    swarm.run(MINUTE);
+    swarm.put(&settings());
+    assert_eq!(swarm.saves(MINUTE), [SAVE]);
+    let save = last_save(&swarm);
+    assert_eq!((save.method, &save.volumes[0].recipe), (Method::Freeze, &None));
+    assert!(!judge::status(&swarm.state(), 0).parts[1].database.as_ref().unwrap().has_recipe);
+}

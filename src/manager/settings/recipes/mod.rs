@@ -1,0 +1,138 @@
+//! The recipes for the databases that skep knows, and which service gets which.
+//!
+//! A recipe is a row of [`RECIPES`], and a script for the `sh` of the database's own image. The script defines the
+//! functions `login`, `dump`, `load` and `count`, and `flush` if a crash loses acknowledged writes. `login` fails until
+//! the server has finished its init scripts, and leaves the reason in `$why`.
+//!
+//! Invariants: a script passes passwords only in the environment. It quotes each name that it puts into SQL, and prints
+//! names in hexadecimal. It changes no data, except in `load`.
+//!
+//! Not here: when the commands run (`backup`), and what their counts mean (`base::types::workload::backup::census`).
+
+use std::path::Path;
+
+use super::backup::written;
+use skep_base::types::labels::{BACKUP, BACKUP_DATABASE, BACKUP_DUMP};
+use skep_base::types::object::{ContainerSpec, Mount, ServiceSpec};
+use skep_base::types::workload::backup::Method;
+use skep_base::types::workload::backup::census::ROW_LIMIT;
+use skep_base::types::workload::backup::database::{Database, NO_LOGIN_EXIT_CODE};
+use skep_base::types::workload::backup::labels::Choice;
+
+/// What skep knows of one family of databases.
+pub struct Recipe {
+    database: Database,
+    /// The last components of the names of its images.
+    images: &'static [&'static str],
+    /// The programs that are its server. A service that runs another program uses the image as a client.
+    servers: &'static [&'static str],
+    /// Where the official images keep their data, and the variable that moves it.
+    directory: &'static str,
+    directory_variable: Option<&'static str>,
+    needs_flush: bool,
+    script: &'static str,
+}
+
+impl Recipe {
+    pub fn of(database: Database) -> &'static Self {
+        RECIPES.iter().find(|recipe| recipe.database == database).expect("each database has a recipe")
+    }
+
+    pub fn flush(&self) -> Option<String> {
+        self.needs_flush.then(|| self.command("flush"))
+    }
+
+    pub fn dump(&self) -> String {
+        self.command("dump")
+    }
+
+    pub fn load(&self) -> String {
+        self.command("load")
+    }
+
+    pub fn count(&self) -> String {
+        self.command("count")
+    }
+
+    /// Returns the mount that has the database's files: the innermost around its directory, or else the only one.
+    pub fn data<'s>(&self, spec: &'s ServiceSpec) -> Option<&'s Mount> {
+        let mut variables = spec.task.container()?.env.iter().filter_map(|entry| entry.split_once('='));
+        let moved = variables.rfind(|(name, _)| Some(*name) == self.directory_variable);
+        let directory = Path::new(moved.map_or(self.directory, |(_, value)| value));
+        let mounts = written(spec);
+        let around = mounts.iter().filter(|mount| directory.starts_with(&mount.target));
+        let only = if mounts.len() == 1 { mounts.first() } else { None };
+        around.max_by_key(|mount| mount.target.len()).or(only).copied()
+    }
+
+    /// Returns the script that logs in, and then calls `function`.
+    fn command(&self, function: &str) -> String {
+        let login = format!("login </dev/null || {{ printf '%s\\n' \"$why\" >&2; exit {NO_LOGIN_EXIT_CODE}; }}");
+        format!("ROW_LIMIT={ROW_LIMIT}\n{}{}{login}\n{function}\n", include_str!("common.sh"), self.script)
+    }
+
+    fn recognises(&self, container: &ContainerSpec) -> bool {
+        let file_name = container.image.split('@').next().and_then(|name| name.rsplit('/').next());
+        let name = file_name.and_then(|name| name.split(':').next()).unwrap_or_default();
+        let mut words = container.command.iter().chain(&container.args).flat_map(|it| it.split_whitespace()).peekable();
+        // The entry scripts give flags and a file of settings to the server.
+        let runs_server = words.peek().is_none_or(|first| first.starts_with('-') || first.ends_with(".conf"))
+            || words.any(|word| self.servers.contains(&word.rsplit('/').next().unwrap_or_default()));
+        self.images.contains(&name) && runs_server
+    }
+}
+
+/// Returns the database that a service runs according to its image, if it has files of it that can be backed up.
+pub fn recognise(spec: &ServiceSpec) -> Option<Database> {
+    let container = spec.task.container().filter(|container| !container.is_host())?;
+    let recipe = RECIPES.iter().find(|recipe| recipe.recognises(container))?;
+    let can_be_saved =
+        !spec.mode.is_job() && !spec.mode.is_global() && Choice::of(&spec.annotations.labels) != Choice::None;
+    recipe.data(spec).filter(|_| can_be_saved).map(|_| recipe.database)
+}
+
+/// Gives a spec without the label `skep.backup.database` the one of its image. `old` is the deployed spec, if any.
+///
+/// A database from before recipes stays as it is, unless it asks for a dump that only a recipe can make.
+pub fn add_default(old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
+    let has_label = |spec: &ServiceSpec| spec.annotations.labels.contains_key(BACKUP_DATABASE.key);
+    let labels = &new.annotations.labels;
+    let needs_recipe = BACKUP.of(labels) == Choice::By(Method::Dump) && !labels.contains_key(BACKUP_DUMP.key);
+    let predates_recipes = old.is_some_and(|old| !has_label(old) && recognise(old).is_some());
+    if !has_label(new)
+        && (needs_recipe || !predates_recipes)
+        && let Some(database) = recognise(new)
+    {
+        new.annotations.labels.insert(BACKUP_DATABASE.key.to_owned(), database.name().to_owned());
+    }
+}
+
+static RECIPES: [Recipe; 3] = [
+    Recipe {
+        database: Database::Postgres,
+        images: &["postgres", "postgis", "pgvector"],
+        servers: &["postgres"],
+        directory: "/var/lib/postgresql/data",
+        directory_variable: Some("PGDATA"),
+        needs_flush: false,
+        script: include_str!("postgres.sh"),
+    },
+    Recipe {
+        database: Database::Mysql,
+        images: &["mariadb", "mysql"],
+        servers: &["mariadbd", "mysqld"],
+        directory: "/var/lib/mysql",
+        directory_variable: None,
+        needs_flush: false,
+        script: include_str!("mysql.sh"),
+    },
+    Recipe {
+        database: Database::Redis,
+        images: &["redis", "valkey"],
+        servers: &["redis-server", "valkey-server"],
+        directory: "/data",
+        directory_variable: None,
+        needs_flush: true,
+        script: include_str!("redis.sh"),
+    },
+];

@@ -1,0 +1,97 @@
+# shellcheck shell=sh disable=SC2034 # The caller of `login` prints $why.
+
+# MariaDB 11 has only its own names for these programs.
+client=$(command -v mariadb || echo mysql)
+dumper=$(command -v mariadb-dump || echo mysqldump)
+system="'information_schema', 'mysql', 'performance_schema', 'sys'"
+
+as_user() {
+    program=$1
+    shift
+    "$program" --user="$user" --host="$host" --default-character-set=utf8mb4 --max-allowed-packet=1G "$@"
+}
+
+sql() { as_user "$client" --batch --raw --skip-column-names --connect-timeout=10 "$@"; }
+
+try() {
+    user=$1
+    export MYSQL_PWD="$2"
+    for host in localhost 127.0.0.1; do
+        # While the official images run their init scripts, the server has no network (docker-entrypoint.sh).
+        case $(sql -e 'select @@skip_networking + 0' 2>/dev/null) in
+        0) return 0 ;;
+        1) why="the server is still being initialised" && return 1 ;;
+        esac
+    done
+    why=$(sql -e 'do 0' 2>&1)
+    return 1
+}
+
+# Without root's password, the application's account reaches the application's database.
+login() {
+    if [ -z "$(setting MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD)" ]; then
+        try root "$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD)" && return 0
+    else
+        why="root has a random password, and MYSQL_USER names no other account"
+    fi
+    user=$(setting MARIADB_USER MYSQL_USER)
+    [ -n "$user" ] && try "$user" "$(setting MARIADB_PASSWORD MYSQL_PASSWORD)"
+}
+
+export_with() {
+    case $("$dumper" --help) in *set-gtid-purged*) set -- --set-gtid-purged=OFF "$@" ;; esac
+    as_user "$dumper" --single-transaction --no-tablespaces --hex-blob --skip-comments "$@" || exit 1
+}
+
+# The accounts come first, because views need their definers. root and the image's health check keep their passwords.
+# shellcheck disable=SC2086 # The names of the tables are words.
+dump_accounts() {
+    tables=$(sql -e "select table_name from information_schema.tables where table_schema = 'mysql'
+        and table_type = 'BASE TABLE' and table_name in ('global_priv', 'user', 'db', 'tables_priv', 'columns_priv',
+        'procs_priv', 'roles_mapping', 'role_edges', 'default_roles', 'global_grants')") || exit 1
+    case $tables in *global_priv*) accounts=global_priv ;; *) accounts=user ;; esac
+    set -- --no-create-info --complete-insert --skip-triggers --skip-add-locks --skip-disable-keys
+    echo 'USE mysql;'
+    export_with "$@" --replace --where="User not in ('root', 'healthcheck')" mysql $accounts
+    export_with "$@" --insert-ignore mysql $tables
+    echo 'FLUSH PRIVILEGES;'
+}
+
+dump() {
+    databases=$(sql -e "select schema_name from information_schema.schemata where schema_name not in ($system)
+        and schema_name not like '#mysql50#%'") || exit 1
+    [ "$user" != root ] || dump_accounts
+    set --
+    while [ -n "$databases" ]; do
+        name=${databases%%"$newline"*}
+        set -- "$@" "$name"
+        databases=${databases#"$name"}
+        databases=${databases#"$newline"}
+    done
+    [ $# = 0 ] || export_with --routines --events --add-drop-database --databases -- "$@"
+    echo '-- Dump completed'
+}
+
+# shellcheck disable=SC2016 # The backticks are MySQL's.
+load() {
+    # A dump by the labels of skep 0.6.0 would replace the password that the image makes for its health check.
+    edit='/^GRANT .* TO .healthcheck.@/d'
+    # Only root may create a view or a trigger in the name of another account.
+    [ "$user" = root ] || edit='/^\/\*!5/s/DEFINER=`[^`]*`@`[^`]*`//;s/^CREATE DEFINER=`[^`]*`@`[^`]*`/CREATE/'
+    load_whole '$' "$edit" as_user "$client" --binary-mode --comments
+}
+
+# Leaves out the engines that keep their rows in memory or on another server.
+count() {
+    queries=$(sql -e "
+        select concat('select concat(''', hex(table_schema), ':', hex(table_name), ':'', count(*)) from (select 1 from \`',
+            replace(table_schema, '\`', '\`\`'), '\`.\`', replace(table_name, '\`', '\`\`'), '\` limit $ROW_LIMIT) bounded;')
+        from information_schema.tables
+        where table_schema not in ($system) and engine in ('InnoDB', 'MyISAM', 'Aria', 'ROCKSDB', 'ARCHIVE')") || exit 1
+    # A table that is locked or dropped meanwhile is passed over, with an error message.
+    printf 'set lock_wait_timeout = 2;\n%s\n' "$queries" | sql --force --binary-mode
+    sql -e 'do 0'
+}
+
+newline='
+'

@@ -1,0 +1,69 @@
+//! Runs the commands of a database's recipe around its backup. Their failure never fails the backup.
+
+use std::time::Duration;
+
+use super::command::{self, TaskCommand};
+use super::context::Context;
+use skep_base::types::workload::backup::census::{Census, Count};
+use skep_base::types::workload::backup::database::RecipeOrder;
+use skep_base::types::workload::backup::repository::GoodCopy;
+use skep_base::types::workload::backup::{Cause, Fault};
+
+/// A database that has been counted and flushed for its backup.
+pub struct Prepared<'a> {
+    recipe: &'a RecipeOrder,
+    /// The count from before the backup, if one was ordered.
+    before: Result<Option<Count>, Fault>,
+}
+
+impl<'a> Prepared<'a> {
+    /// Counts first, so that the files have all rows of that count.
+    pub fn new(job: &Context<'_>, recipe: &'a RecipeOrder) -> Self {
+        let mut before = count(job, recipe);
+        if let Some(script) = &recipe.flush
+            && let Err(fault) = run(job, recipe, "flush", script, FLUSH_LIMIT)
+        {
+            before = Err(fault);
+        }
+        Self { recipe, before }
+    }
+
+    /// Counts again, and notes the census or the failure in the new copy.
+    pub fn finish(self, job: &Context<'_>, copy: &mut GoodCopy) {
+        match self.before {
+            Ok(Some(before)) => {
+                // The method `stop` has ended the task, so the first count may be the only one.
+                let after = count(job, self.recipe).ok().flatten();
+                copy.census = Some(Box::new(Census::of(&before, after.as_ref().unwrap_or(&before))));
+            }
+            Ok(None) => {}
+            Err(fault) => copy.recipe_failure = Some(format!("{:.500}", fault.message)),
+        }
+    }
+}
+
+/// Reads the output of a count command.
+pub fn parse(output: &[u8]) -> Result<Count, Fault> {
+    Count::parse(output).map_err(|why| Fault::new(Cause::DumpFailed, format!("the count command has failed: {why}")))
+}
+
+fn count(job: &Context<'_>, recipe: &RecipeOrder) -> Result<Option<Count>, Fault> {
+    let Some(script) = &recipe.count else { return Ok(None) };
+    parse(&run(job, recipe, "count", script, COUNT_LIMIT)?).map(Some)
+}
+
+fn run(
+    job: &Context<'_>,
+    recipe: &RecipeOrder,
+    role: &'static str,
+    script: &str,
+    limit: Duration,
+) -> Result<Vec<u8>, Fault> {
+    let command = TaskCommand::start(job, recipe.task, recipe.task, role, command::argv(script))?;
+    command.limit_time(limit);
+    command.output()
+}
+
+/// With the limit of rows for each table, this bounds the load on the live database.
+const COUNT_LIMIT: Duration = Duration::from_secs(60);
+const FLUSH_LIMIT: Duration = Duration::from_secs(10 * 60);
