@@ -54,6 +54,8 @@ jobs:
       - run: .ci/run --all "$PART"
         env:
           PART: ${{ matrix.part }}
+          # The tests of recipes then take the databases' images from Docker Hub.
+          SKEP_TEST_OFFICIAL_IMAGES: 1
       - if: failure() && (matrix.part == 'compat' || matrix.part == 'life')
         uses: actions/upload-artifact@v7
         with:

@@ -33,7 +33,7 @@ time.sleep(1000)";
     check();
 
     m.sh(&format!("rm {DATA}/*; mkdir {DATA}/lost+found")).ok();
-    let said = m.sh("! skep backup now data 2>&1").ok();
+    let said = m.sh("skep backup now data 2>&1").ok();
     assert!(said.contains("data has become empty"), "{said}");
 }
 

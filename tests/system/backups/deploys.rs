@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::recipes::{self, Recipe};
 use crate::frame::{Host, IMAGE, Image, Lan};
 use crate::needs;
 
@@ -25,7 +24,7 @@ fn a_migration_drops_a_column_and_one_command_brings_back_the_code_and_the_rows(
     m.until_says("status", "shop_data has no backup");
     shop(&format!("{second} --backup")).refused_with_hint(3, &["makes no backups", "--yes"]);
     m.skep("backup enable --schedule @weekly --keep last=1 $PWD/repository --key-file key").ok();
-    shop("skep rollback --with-data --yes").refused_with_hint(3, &["no backup from before"]);
+    shop("skep rollback --with-data --yes").refused_with_hint(3, &["no deploy has made a backup"]);
 
     let break_and_undo = |flags: &str| {
         m.until_eq("1 milk", page);
@@ -40,7 +39,7 @@ fn a_migration_drops_a_column_and_one_command_brings_back_the_code_and_the_rows(
     break_and_undo("--backup");
 
     // The second round has a dump, and a protected stack that needs no flag.
-    m.write("shop/compose.override.yaml", recipes::of_guide(Recipe::Postgres));
+    m.write("shop/compose.override.yaml", "services: {db: {deploy: {labels: {skep.backup: dump}}}}");
     shop(&format!("{first}; skep stack protect")).ok();
     break_and_undo("");
 
@@ -153,6 +152,6 @@ services:
     stop_signal: SIGKILL
     environment: {V: "${V:-}"}
     volumes: ["data:/data"]
-    deploy: {labels: {skep.backup.dump: cat /data/rows, skep.backup.load: "false"}}
+    deploy: {labels: {skep.backup.dump: cat /data/rows, skep.backup.load: "false", skep.update.deadline: 20s}}
 volumes: {data: {}}
 "#;

@@ -23,7 +23,7 @@ fn the_real_copy_outlives_a_fresh_volume_an_emptied_inbox_and_new_ids() {
     let said = up(&m, "shop", project);
     assert!(said.contains("shop_data will be empty, and has a backup"), "{said}");
     m.skep("exec shop_app sh -c 'echo fresh >/data/rows'").ok();
-    m.skep("backup now shop_data shop:/srv/shop/inbox").refused(4, &["of shop:/srv/shop/inbox failed"]);
+    assert!(m.skep("backup now shop_data shop:/srv/shop/inbox").ok().contains("shop:/srv/shop/inbox has become empty"));
     assert_eq!(row(&m, "shop_data")["last_good"]["size_bytes"], 6);
 
     let before = copies(&m, "shop_data");

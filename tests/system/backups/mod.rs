@@ -11,6 +11,7 @@ mod loading;
 mod losses;
 mod mistakes;
 mod recipes;
+mod rewinding;
 mod speed;
 mod trials;
 

@@ -1,155 +1,272 @@
-//! The guide's labels for dumps, against real PostgreSQL and MariaDB servers.
+//! Guarantee 19 for the databases that skep knows: real servers get their recipes, and trials count their rows.
 
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::row;
 use crate::command::Ended;
-use crate::frame::{Host, Image, Lan, Receiver, quote};
+use crate::frame::{Host, Lan, Official, Receiver, quote};
 use crate::needs;
 
-#[derive(Clone, Copy)]
-pub(super) enum Recipe {
-    Postgres,
-    MariaDb,
-}
-
-/// Returns the guide's override file for the service `db`.
-pub(super) fn of_guide(recipe: Recipe) -> &'static str {
-    let program = match recipe {
-        Recipe::Postgres => "pg_dumpall",
-        Recipe::MariaDb => "mariadb-dump",
-    };
-    let blocks = include_str!("../../../docs/guides/back-up.md").split("```");
-    blocks.filter_map(|block| block.strip_prefix("yaml\n")).find(|block| block.contains(program)).unwrap()
+#[test]
+#[ignore = "slow"]
+fn postgresql_with_a_renamed_user_and_a_template_outlives_all_machines() {
+    check_life(Official::Postgres, &postgres(), "2 tables, 50,001 rows");
 }
 
 #[test]
 #[ignore = "slow"]
-fn the_labels_for_postgresql_pass_their_trial_and_bring_all_databases_and_roles_to_staging() {
-    let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
-    let Some(m) = postgres(&lan) else { return };
-    psql(&m, "shop", "postgres", "create table second as select 'tea'");
-    save_and_test(&m).ok();
-    assert_eq!(row(&m, "shop_data")["trial"]["result"], "started");
-
-    // The load must cope with a database and a role that exist, as they do after the scripts of the official image.
-    let repeat = r#"label() { skep --json service inspect shop_db | jq -r "first(.. | .[\"skep.backup.$1\"]? | strings)"; }
-        skep exec db sh -c "$(label dump)" >../dump; skep exec db sh -c "$(label load)" <../dump"#;
-    assert!(in_shop(&m, repeat).ok().contains("COPY 1"));
-
-    in_shop(&m, "skep up staging").ok();
-    psql(&m, "shop", "shop", "update notes set body = 'newer'");
-    println!("{}", in_shop(&m, "skep volume restore --yes staging_data --from shop_data 2>&1").ok());
-    assert_eq!(psql(&m, "staging", "shop -U reports", "select body from notes"), "milk");
-    assert_eq!(psql(&m, "staging", "postgres", "table second"), "tea");
-    assert_eq!(psql(&m, "shop", "shop", "select body from notes"), "newer");
+fn mariadb_with_a_random_root_password_outlives_all_machines() {
+    let environment = mysql_environment("MYSQL_RANDOM_ROOT_PASSWORD", "yes");
+    check_life(Official::MariaDb, &json!({"environment": environment}), "2 tables, 50,001 rows");
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_dump_of_the_wrong_database_sends_a_message() {
+fn mysql_with_its_password_in_a_file_outlives_all_machines() {
+    let environment = mysql_environment("MYSQL_ROOT_PASSWORD_FILE", "/run/secrets/password");
+    check_life(Official::Mysql, &json!({"environment": environment}), "2 tables, 50,001 rows");
+}
+
+#[test]
+#[ignore = "slow"]
+fn redis_with_its_password_as_an_argument_outlives_all_machines() {
+    check_life(Official::Redis, &json!({"command": ["--requirepass", PASSWORD]}), "50,001 keys");
+}
+
+#[test]
+#[ignore = "slow"]
+fn valkey_with_a_log_and_its_password_in_a_script_outlives_all_machines() {
+    let script = r#"exec valkey-server --appendonly yes --requirepass "$$(cat /run/secrets/password)""#;
+    check_life(Official::Valkey, &json!({"command": ["sh", "-c", script]}), "50,001 keys");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_wrong_a_truncated_and_an_incomplete_dump_fail_their_trials_and_the_last_good_one_stays() {
     let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
     let Some(receiver) = Receiver::start(&lan) else { return };
-    let Some(m) = postgres(&lan) else { return };
-    check_reported(&m, &receiver, "postgres", "database \"shop\" does not exist");
+    let Some(m) = deploy(&lan, Official::Postgres, &postgres(), &["dump"]) else { return };
+    m.skep(&format!("alert add hook {}; skep alert update --after 2s", Receiver::url("hook"))).ok();
+    m.skep("backup enable --keep last=1").ok();
+    let saved = checksum(&m, Official::Postgres, "dump");
+    save_and_try(&m, "shop_dump").ok();
+    let passed = row(&m, "shop_dump")["last_good"]["snapshot"].as_str().unwrap()[..8].to_owned();
+
+    for (dump, cause) in [
+        ("pg_dump -U shop postgres", r#"lacks the table "public.odd \"name\"; $(x)" of the database "shop""#),
+        ("pg_dump -U shop --clean shop | sed 1000,60000d", r#"lacks most rows of the database "shop""#),
+        ("pg_dump -U shop --clean -t users shop", "lacks the table"),
+    ] {
+        let dump = quote(&format!("skep.backup.dump={dump}"));
+        m.skep(&format!("service update -q --label-add {dump} --label-add 'skep.backup.load=psql -U shop' shop_dump"))
+            .ok();
+        let tried = save_and_try(&m, "shop_dump");
+        assert!(tried.code == Some(5) && tried.stdout.contains(cause), "{}{}", tried.stdout, tried.stderr);
+    }
+    m.until_eq(true, || receiver.bodies("hook").concat().contains("skep backup test shop_dump"));
+
+    let advice = format!("skep volume restore shop_dump --at {passed}");
+    let plan = m.sh("cd shop; skep up 2>&1").ok();
+    assert!(plan.contains("has failed its trial") && plan.contains(&advice), "{plan}");
+    // The recipe's load refuses the newest dump, which is not one of all databases.
+    let refused = m.skep("volume restore --yes shop_dump");
+    assert!(refused.stderr.contains(&advice), "{}", refused.stderr);
+    refused.refused_with_hint(3, &["cut short", "the former data is back"]);
+    query(&m, Official::Postgres, "dump", "delete from users");
+    m.sh(&format!("{advice} --yes")).ok();
+    assert_eq!(checksum(&m, Official::Postgres, "dump"), saved);
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_dump_that_lacks_a_role_sends_a_message_and_its_restore_puts_the_former_data_back() {
+fn twenty_trials_of_a_busy_database_with_a_queue_raise_no_alarm() {
     let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
-    let Some(receiver) = Receiver::start(&lan) else { return };
-    let Some(m) = postgres(&lan) else { return };
-    let cause = "role \"reports\" does not exist";
-    check_reported(&m, &receiver, "shop", cause);
-
-    psql(&m, "shop", "shop", "update notes set body = 'newer'");
-    in_shop(&m, "skep volume restore --yes shop_data").refused_with_hint(3, &[cause, "the former data is back"]);
-    assert_eq!(psql(&m, "shop", "shop", "select body from notes"), "newer");
-    // The load was repeated for a minute, which is far longer than the delay of alerts.
-    let messages = receiver.bodies("hook").concat();
-    assert!(!messages.contains("emptied for a dump"), "{messages}");
+    let Some(m) = deploy(&lan, Official::Postgres, &postgres(), &["files"]) else { return };
+    // The queue is at times far larger than the rest, and at times empty.
+    query(&m, Official::Postgres, "files", "delete from users where id > 200; create table queue (id int)");
+    let work = "insert into queue select generate_series(1, (random() * 2000)::int); select pg_sleep(0.2);
+        insert into users select max(id) + 1 from users; delete from users where id = (select min(id) from users);
+        delete from queue; select pg_sleep(0.1);";
+    m.write("work.sql", work);
+    m.spawn("work", "sh -c 'while cat work.sql; do :; done | skep exec -i shop_files psql -qU shop -o /dev/null'");
+    for round in 0..20 {
+        if round == 10 {
+            m.skep("service update -q --label-add skep.backup=dump shop_files").ok();
+        }
+        assert!(save_and_try(&m, "shop_files").ok().contains("it has 3 tables"));
+    }
+    assert_ne!(query(&m, Official::Postgres, "files", "select min(id) from users"), "1");
+    assert_eq!(m.skep("--json status").json()["findings"], json!([]));
 }
 
 #[test]
 #[ignore = "slow"]
-fn the_labels_for_mariadb_pass_their_trial_and_bring_back_all_databases_and_accounts() {
+fn a_slow_init_script_is_awaited_and_a_failed_login_leaves_the_files_saved() {
     let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
-    let Some(image) = Image::mariadb() else { return };
-    let m = deploy(&lan, &image, Recipe::MariaDb, "mariadb --defaults-file=/data/.my-healthcheck.cnf -e 'select 1'");
-    let query = |user: &str, sql: &str| {
-        m.skep(&format!("exec shop_db.1 mariadb -h 127.0.0.1 -u {user} -psecret -Ne {}", quote(sql))).ok()
-    };
-    query(
-        "root",
-        "create table shop.notes as select 'milk' body; create database second;
-         create function second.drink() returns text return 'tea';
-         create role reader; grant select on shop.* to reader; grant execute on second.* to reader;
-         create user reports identified by 'secret'; grant reader to reports; set default role reader for reports;
-         grant select on shop.* to reports;
-         create definer=reports view shop.a as select * from shop.notes; create definer=reports view shop.b as select * from shop.a",
-    );
-    save_and_test(&m).ok();
-    assert_eq!(row(&m, "shop_data")["trial"]["result"], "started");
+    let mut service = postgres();
+    service["environment"]["INIT_SECONDS"] = json!("70");
+    service["healthcheck"] = json!({"test": "pg_isready", "interval": "1s", "start_period": "2m"});
+    let Some(m) = deploy(&lan, Official::Postgres, &service, &["dump"]) else { return };
+    let saved = checksum(&m, Official::Postgres, "dump");
+    save_and_try(&m, "shop_dump").ok();
+    m.skep("volume restore --yes shop_dump").ok();
+    assert_eq!(checksum(&m, Official::Postgres, "dump"), saved);
 
-    query("root", "drop database shop; drop database second; drop user reports; drop role reader");
-    in_shop(&m, "skep volume restore --yes shop_data").ok();
-    assert_eq!(query("reports", "select body, second.drink() from shop.notes"), "milk\ttea");
+    m.skep("service update -q --label-rm skep.backup --env-add POSTGRES_USER=nobody shop_dump").ok();
+    m.skep("backup now shop_dump").ok();
+    let listed = m.skep("backup ls").ok();
+    assert!(listed.contains("saved without its recipe") && listed.contains(r#""nobody" does not exist"#), "{listed}");
+    assert_eq!(row(&m, "shop_dump")["state"], "ok");
 }
 
-/// Dumps only `database`, and expects a failed trial with this `cause`, and a message about it.
-#[track_caller]
-fn check_reported(m: &Host, receiver: &Receiver<'_>, database: &str, cause: &str) {
-    let dump = format!("--label-add 'skep.backup.dump=pg_dump -h 127.0.0.1 -Fc {database}'");
-    let load = "--label-add 'skep.backup.load=pg_restore -h 127.0.0.1 -d postgres --single-transaction'";
-    m.skep(&format!("service update -q {dump} {load} shop_db")).ok();
-    m.skep(&format!("alert add hook {}; skep alert update --after 5s", Receiver::url("hook"))).ok();
-    let tested = save_and_test(m);
-    assert_eq!(tested.code, Some(5), "{}{}", tested.stdout, tested.stderr);
-    assert!(tested.stdout.contains(cause), "{}", tested.stdout);
-    m.until_eq(true, || receiver.bodies("hook").iter().any(|body| body.contains("skep backup test shop_data")));
+/// Takes two services of a database through a backup, a trial, the loss of their machine and a recovery. `files` has no
+/// label, and `dump` only `skep.backup: dump`.
+fn check_life(database: Official, service: &Value, contents: &str) {
+    let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
+    let Some(m) = deploy(&lan, database, service, &["files", "dump"]) else { return };
+    let saved = checksum(&m, database, "files");
+    for name in ["shop_files", "shop_dump"] {
+        assert!(save_and_try(&m, name).ok().contains(&format!("it has {contents}")));
+    }
+    let listed = m.skep("backup ls").ok();
+    println!("{listed}");
+    assert_eq!(listed.matches(contents).count(), 2);
+    assert_eq!(m.skep("--json status").json()["findings"], json!([]));
+    assert_eq!(m.sh(&format!("skep --json backup ls | cat - node.log | grep -c '{PASSWORD}' || true")).ok(), "0");
+    m.skep("backup now swarm").ok();
+    drop(m);
+
+    let mut new = lan.host("new");
+    new.patience = PATIENCE;
+    new.skep(&format!("backup restore --yes --from {}", repository(&lan))).ok();
+    new.start_node("--containers builtin");
+    new.until("skep backup resume --dry-run");
+    println!("{}", new.skep("backup resume --yes 2>&1").ok());
+    for name in ["files", "dump"] {
+        new.until(&client(database, name, "select 1"));
+        assert_eq!(checksum(&new, database, name), saved, "{name}");
+    }
 }
 
-/// Deploys PostgreSQL with the database `shop`, whose table the role `reports` may read.
-fn postgres(lan: &Lan) -> Option<Host> {
-    let m = deploy(lan, &Image::postgres()?, Recipe::Postgres, "pg_isready -h 127.0.0.1");
-    psql(&m, "shop", "postgres", "create database shop");
-    let rows = "create table notes as select 'milk' body; create role reports login; grant select on notes to reports";
-    psql(&m, "shop", "shop", rows);
+/// Starts a node with backups, deploys the stack `shop` with services of these names, and gives each 50,001 rows.
+fn deploy(lan: &Lan, database: Official, service: &Value, names: &[&str]) -> Option<Host> {
+    let mut m = lan.host("m");
+    m.patience = PATIENCE;
+    m.start_node("--containers builtin");
+    database.push(&m)?;
+    let mut services = json!({});
+    for name in names {
+        let mut service = service.clone();
+        service["image"] = json!(database.name());
+        service["restart"] = json!("always");
+        service["secrets"] = json!(["password"]);
+        service["volumes"] =
+            json!([format!("{name}:{}", directory(database)), "./init:/docker-entrypoint-initdb.d:ro"]);
+        if *name == "dump" {
+            service["deploy"] = json!({"labels": {"skep.backup": "dump"}});
+        }
+        services[name] = service;
+    }
+    let secrets = json!({"password": {"file": "password"}});
+    let project = json!({"services": services, "secrets": secrets, "volumes": {"files": {}, "dump": {}}});
+    m.write("shop/compose.yaml", project.to_string());
+    m.write("shop/password", PASSWORD);
+    m.write("shop/init/1.sql", "create table users (id int primary key); insert into users values (1);");
+    m.write("shop/init/2.sh", "sleep ${INIT_SECONDS:-0}");
+    if database == Official::Postgres {
+        m.write("shop/init/3.sql", "create database template_postgis is_template true;");
+    }
+    let plan = m.sh("cd shop; skep up 2>&1").ok();
+    assert!(plan.contains(&format!("shop_{} gets the backup recipe", names[0])), "{plan}");
+    assert_eq!(m.sh("cd shop; skep up 2>&1 | grep -c -e recipe -e updated || true").ok(), "0");
+
+    for name in names {
+        m.until(&client(database, name, "select 1"));
+        query(&m, database, name, rows(database));
+    }
+    m.skep(&format!("backup enable --schedule @yearly --test-up-to 0 {}", repository(lan))).ok();
     Some(m)
 }
 
-/// Starts a node, and deploys the stack `shop` with the guide's labels.
-fn deploy(lan: &Lan, image: &Image, recipe: Recipe, health_check: &str) -> Host {
-    let m = lan.host("m");
-    m.start_node("--containers builtin");
-    m.skep(&format!("image push -q {}", image.archive("database:latest"))).ok();
-    let db = json!({
-        "image": "database",
-        "restart": "always",
-        "environment": {"POSTGRES_DB": "shop", "MARIADB_DATABASE": "shop", "MARIADB_ROOT_PASSWORD": "secret"},
-        "volumes": ["data:/data"],
-        "healthcheck": {"test": health_check, "interval": "2s", "start_period": "2m"},
-    });
-    m.write("shop/compose.yaml", json!({"services": {"db": db}, "volumes": {"data": {}}}).to_string());
-    m.write("shop/compose.override.yaml", of_guide(recipe).replace("0 * * * *", "@yearly"));
-    in_shop(&m, "skep up").ok();
-    m
+fn postgres() -> Value {
+    json!({"environment": {"POSTGRES_USER": "shop", "POSTGRES_PASSWORD_FILE": "/run/secrets/password"}})
 }
 
-fn save_and_test(m: &Host) -> Ended {
-    m.skep("backup enable --schedule @weekly $PWD/repository --key-file key").ok();
-    in_shop(m, "skep backup now shop_data").ok();
-    in_shop(m, "skep backup test shop_data")
+fn mysql_environment(root_variable: &str, value: &str) -> Value {
+    json!({root_variable: value, "MYSQL_DATABASE": "shop", "MYSQL_USER": "shop", "MYSQL_PASSWORD": PASSWORD})
 }
 
-fn in_shop(m: &Host, script: &str) -> Ended {
-    m.sh_within(Duration::from_secs(300), &format!("cd shop; {script}"))
+const fn directory(database: Official) -> &'static str {
+    match database {
+        Official::Postgres => "/var/lib/postgresql/data",
+        Official::MariaDb | Official::Mysql => "/var/lib/mysql",
+        Official::Redis | Official::Valkey => "/data",
+    }
+}
+
+/// Returns the statements that fill a new database. Besides its rows it gets data that does not count.
+const fn rows(database: Official) -> &'static str {
+    match database {
+        Official::Postgres => {
+            r#"insert into users select generate_series(2, 50001); create table "odd ""name""; $(x)" (id int);
+               create unlogged table sessions as select generate_series(1, 90000)"#
+        }
+        Official::MariaDb | Official::Mysql => {
+            "create table `odd ``name``; $(x)` (id int); create table sessions (id int) engine=memory;
+             insert into sessions values (0), (1), (2), (3), (4), (5), (6), (7), (8), (9);
+             insert into users select 2 + a.id + 10 * b.id + 100 * c.id + 1000 * d.id + 10000 * e.id
+             from sessions a, sessions b, sessions c, sessions d, sessions e where e.id < 5"
+        }
+        Official::Redis | Official::Valkey => {
+            r#"eval "for n = 1, 50001 do redis.call('set', n, n) end; redis.call('setex', 'session', 9000, 1)" 0"#
+        }
+    }
 }
 
 #[track_caller]
-fn psql(m: &Host, stack: &str, database: &str, sql: &str) -> String {
-    m.skep(&format!("exec {stack}_db.1 psql -h 127.0.0.1 -d {database} -tAc {}", quote(sql))).ok()
+fn checksum(m: &Host, database: Official, service: &str) -> String {
+    let sum = if matches!(database, Official::Redis | Official::Valkey) {
+        let sum = "local all = {}; for n = 1, 50001 do all[n] = redis.call('get', n) end";
+        query(m, database, service, &format!(r#"eval "{sum}; return redis.sha1hex(table.concat(all, ','))" 0"#))
+    } else {
+        m.sh(&format!("{} | md5sum", client(database, service, "select id from users order by id"))).ok()
+    };
+    assert!(sum.len() >= 32 && !sum.contains("ERR"), "{sum}");
+    sum
 }
+
+#[track_caller]
+fn query(m: &Host, database: Official, service: &str, statements: &str) -> String {
+    m.sh(&client(database, service, statements)).ok()
+}
+
+/// Returns the command that sends statements over TCP, as an application would.
+fn client(database: Official, service: &str, statements: &str) -> String {
+    let program = match database {
+        Official::Postgres => "psql -h 127.0.0.1 -U shop -tA -v ON_ERROR_STOP=1".to_owned(),
+        Official::MariaDb => format!("mariadb -h 127.0.0.1 -u shop -p{PASSWORD} -N shop"),
+        Official::Mysql => format!("mysql -h 127.0.0.1 -u shop -p{PASSWORD} -N shop"),
+        Official::Redis => format!("env REDISCLI_AUTH={PASSWORD} redis-cli"),
+        Official::Valkey => format!("env REDISCLI_AUTH={PASSWORD} valkey-cli"),
+    };
+    let command = format!("printf '%s\\n' {} | skep exec -i shop_{service} {program}", quote(statements));
+    // `select 1` asks whether the server is ready, and Redis refuses it with the exit code 0 while it loads.
+    if statements == "select 1" { command + " | grep -x -e 1 -e OK" } else { command }
+}
+
+fn save_and_try(m: &Host, name: &str) -> Ended {
+    println!("{}", m.skep(&format!("backup now {name}")).ok());
+    let tried = m.skep(&format!("backup test {name}"));
+    print!("{}", tried.stdout);
+    tried
+}
+
+/// Returns the address and the flag for the key. Both outlive the nodes.
+fn repository(lan: &Lan) -> String {
+    format!("{0}/repository --key-file {0}/key", lan.outside.path().display())
+}
+
+const PASSWORD: &str = "password-of-the-shop";
+const PATIENCE: Duration = Duration::from_secs(600);

@@ -6,6 +6,8 @@
 //! host.skep(&format!("image push -q {}", nginx.archive("web:latest"))).ok();
 //! ```
 
+mod official;
+
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
@@ -14,6 +16,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+pub use self::official::Official;
 use super::{Lan, REGISTRY, WebApp};
 use crate::needs;
 

@@ -43,7 +43,7 @@ pub use self::guest::Guest;
 use self::host::{BUSYBOX_FILES, Kind, OUTSIDE};
 pub use self::host::{Container, Host, Network, REGISTRY, Runtime, binary, quote};
 pub use self::https::Https;
-pub use self::images::Image;
+pub use self::images::{Image, Official};
 pub use self::load::Load;
 pub use self::mirror::Mirror;
 pub use self::pebble::Pebble;
