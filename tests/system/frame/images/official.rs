@@ -39,7 +39,8 @@ impl Official {
     pub fn push(self, manager: &Host) -> Option<()> {
         let name = self.name();
         if std::env::var_os("SKEP_TEST_OFFICIAL_IMAGES").is_none_or(|value| value.is_empty()) {
-            manager.skep(&format!("image push -q {}", self.stand_in()?.archive(name))).ok();
+            let image = self.stand_in()?;
+            manager.skep(&format!("image push -q {}", image.archive(name))).ok();
             return Some(());
         }
         let archive = needs::tool("skopeo").then(|| manager.path().join("official.tar"))?;
