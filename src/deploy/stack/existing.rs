@@ -126,9 +126,7 @@ impl Adapter<'_> {
         warnings: &mut Warnings,
     ) -> Result<(), Status> {
         self.swarm.defaults.apply(old, &mut service.spec);
-        if !self.swarm.lacks_recipes {
-            settings::recipes::add_default(old, &mut service.spec);
-        }
+        settings::recipes::add_default(old, &mut service.spec, self.swarm.lacks_recipes);
         // The other defaults are only for a service in Compose's dialect.
         let Some(compose_options) = service.compose_options.take() else { return Ok(()) };
 

@@ -23,7 +23,8 @@ pub fn dump(spec: &ServiceSpec) -> Result<Option<(&Mount, Commands)>, Status> {
     };
     let choice = Choice::of(labels);
     let volume = BACKUP_DUMP_VOLUME.of(labels);
-    let recipe = BACKUP_DATABASE.of(labels).map(Recipe::of);
+    // A client checks a spec before it has its defaults, so the label of the recipe may still be missing.
+    let recipe = Recipe::of_service(spec);
     let (dump, load) = match (BACKUP_DUMP.of(labels), BACKUP_LOAD.of(labels), recipe) {
         (Some(dump), Some(load), _) => (dump, load),
         (None, None, Some(recipe)) if choice == Choice::By(Method::Dump) => (recipe.dump(), recipe.load()),
@@ -57,6 +58,12 @@ pub fn dump(spec: &ServiceSpec) -> Result<Option<(&Mount, Commands)>, Status> {
         found.retain(|mount| is_named(labels, volume, mount));
     } else if let Some(data) = recipe.and_then(|recipe| recipe.data(spec)) {
         found = vec![data];
+    } else {
+        // The volumes that a project has named for the image, such as mongo's second, count only if the file lists none.
+        let generated = format!("{}.{{{{.Task.Slot}}}}-", spec.annotations.name);
+        if found.iter().any(|mount| !mount.source.starts_with(&generated)) {
+            found.retain(|mount| !mount.source.starts_with(&generated));
+        }
     }
     let is_of_recipe = !labels.contains_key(BACKUP_DUMP.key);
     let commands = Commands { service: spec.annotations.name.clone(), dump, load, is_of_recipe };

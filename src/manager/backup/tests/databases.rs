@@ -20,7 +20,7 @@ fn spec(image: &str, args: &str, labels: &[&str]) -> ServiceSpec {
 
 /// Returns the label that `new` has after it was written over `old`.
 fn label(old: Option<&ServiceSpec>, mut new: ServiceSpec) -> Option<String> {
-    recipes::add_default(old, &mut new);
+    recipes::add_default(old, &mut new, false);
     new.annotations.labels.remove(BACKUP_DATABASE.key)
 }
 
@@ -69,6 +69,14 @@ fn a_recipe_dumps_the_volume_at_its_directory_unless_the_user_has_commands() {
         let (mount, commands) = backup::dump(&spec).unwrap().unwrap();
         assert_eq!((mount.source.as_str(), commands.is_of_recipe), ("inner", is_of_recipe));
     }
+}
+
+#[test]
+fn a_dump_needs_no_label_besides_the_image_and_passes_over_the_images_other_volumes() {
+    assert!(backup::dump(&spec("redis", "", &["skep.backup=dump"])).unwrap().unwrap().1.is_of_recipe);
+    assert!(backup::dump(&spec("redis", "", &["skep.backup=dump", "skep.backup.database=none"])).is_err());
+    let mongo = service("db", &["db.{{.Task.Slot}}-0123abcd", "data"], &DUMP).spec;
+    assert_eq!(backup::dump(&mongo).unwrap().unwrap().0.source, "data");
 }
 
 #[test]

@@ -299,9 +299,11 @@ fn checked_spec(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) ->
         spec.task.networks = deprecated;
     }
     records::get::<ServiceDefaults>(state, ServiceDefaults::KEY).unwrap_or_default().apply(old, &mut spec);
-    if state.feature_level() >= skep_base::types::labels::BACKUP_DATABASE.level {
-        settings::recipes::add_default(old, &mut spec);
-    }
+    settings::recipes::add_default(
+        old,
+        &mut spec,
+        state.feature_level() < skep_base::types::labels::BACKUP_DATABASE.level,
+    );
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
     encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;

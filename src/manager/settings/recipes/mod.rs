@@ -38,6 +38,15 @@ impl Recipe {
         RECIPES.iter().find(|recipe| recipe.database == database).expect("each database has a recipe")
     }
 
+    /// Returns the recipe that a service's label names, or without the label the one of its image.
+    pub fn of_service(spec: &ServiceSpec) -> Option<&'static Self> {
+        if spec.annotations.labels.contains_key(BACKUP_DATABASE.key) {
+            return BACKUP_DATABASE.of(&spec.annotations.labels).map(Self::of);
+        }
+        let container = spec.task.container().filter(|container| !container.is_host())?;
+        RECIPES.iter().find(|recipe| recipe.recognises(container))
+    }
+
     pub fn flush(&self) -> Option<String> {
         self.needs_flush.then(|| self.command("flush"))
     }
@@ -82,10 +91,9 @@ impl Recipe {
     }
 }
 
-/// Returns the database that a service runs according to its image, if it has files of it that can be backed up.
+/// Returns the database that a service runs, if it has files of it that can be backed up.
 pub fn recognise(spec: &ServiceSpec) -> Option<Database> {
-    let container = spec.task.container().filter(|container| !container.is_host())?;
-    let recipe = RECIPES.iter().find(|recipe| recipe.recognises(container))?;
+    let recipe = Recipe::of_service(spec)?;
     let can_be_saved =
         !spec.mode.is_job() && !spec.mode.is_global() && Choice::of(&spec.annotations.labels) != Choice::None;
     recipe.data(spec).filter(|_| can_be_saved).map(|_| recipe.database)
@@ -93,12 +101,13 @@ pub fn recognise(spec: &ServiceSpec) -> Option<Database> {
 
 /// Gives a spec without the label `skep.backup.database` the one of its image. `old` is the deployed spec, if any.
 ///
-/// A database from before recipes stays as it is, unless it asks for a dump that only a recipe can make.
-pub fn add_default(old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
+/// A database from before recipes stays as it is, and so does each in a swarm that `lacks_recipes`. The exception asks
+/// for a dump that only a recipe can make, which such a swarm must refuse.
+pub fn add_default(old: Option<&ServiceSpec>, new: &mut ServiceSpec, lacks_recipes: bool) {
     let has_label = |spec: &ServiceSpec| spec.annotations.labels.contains_key(BACKUP_DATABASE.key);
     let labels = &new.annotations.labels;
     let needs_recipe = BACKUP.of(labels) == Choice::By(Method::Dump) && !labels.contains_key(BACKUP_DUMP.key);
-    let predates_recipes = old.is_some_and(|old| !has_label(old) && recognise(old).is_some());
+    let predates_recipes = lacks_recipes || old.is_some_and(|old| !has_label(old) && recognise(old).is_some());
     if !has_label(new)
         && (needs_recipe || !predates_recipes)
         && let Some(database) = recognise(new)
