@@ -13,6 +13,7 @@ use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::output::warn;
+use skep_transport::client::ClientError;
 
 /// Accepts the loss that the volume's claim records. Without one, it accepts that the volume is gone or was emptied.
 pub fn run(context: &mut CommandContext, reference: &str) -> Result<(), Failure> {
@@ -35,7 +36,11 @@ pub fn run(context: &mut CommandContext, reference: &str) -> Result<(), Failure>
     if is_gone {
         // A new claim on the same node lets a task start without data, and keeps the last backup from before.
         let write = WorkloadWrite::ReleaseVolume { name: name.clone(), node: Some(claim.node.to_string()) };
-        context.client.write_workload(write, None, context.timeout)?;
+        match context.client.write_workload(write, None, context.timeout) {
+            // A task still uses the volume, and has drained it. Only the backup's notice was to be accepted.
+            Err(ClientError::Refused(status)) if status.code == Code::FailedPrecondition && claim.loss.is_some() => {}
+            written => _ = written?,
+        }
     }
 
     let is_accepted = is_gone || claim.loss.is_some();
