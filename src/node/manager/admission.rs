@@ -140,7 +140,8 @@ fn without_leader(members: &[MemberReport]) -> Refusal {
     if reachable > members.len() / 2 {
         return Refusal::NeedsTime("its managers are electing a leader".to_owned());
     }
-    Refusal::NeedsPerson(format!(
+    // Nothing is wrong with the box, so it stays installed, and joins once the swarm has a leader again.
+    Refusal::NeedsTime(format!(
         "the swarm has no majority: {reachable} of its {} managers answer; start the others, or, if their disks are lost, stop \
          the remaining one and run `skep recover` there",
         members.len()

@@ -340,8 +340,9 @@ impl<'a> Explainer<'a> {
                 groups.iter().take(REASONS).map(|(count, it)| it.describe(*count, now_ms)).collect();
             match needs.ties.claims.first() {
                 Some(Claim { name, hostname, .. }) if total == 0 => format!(
-                    "volume {name} is pinned to node {hostname}, which was removed; `skep volume release {name} --node \
-                     NODE` binds it to another"
+                    "volume {name} is pinned to node {hostname}, which was removed from the swarm; `skep volume restore \
+                     {name} --node NODE` brings back its backup; `skep volume release {name} --node NODE` starts with what \
+                     that node has, which is nothing unless you have copied the old files there"
                 ),
                 Some(Claim { name, hostname, .. }) => {
                     format!(
