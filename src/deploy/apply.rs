@@ -157,7 +157,7 @@ impl<'a> PlanRun<'a> {
         if let Some(targets) = unfinished
             && undo::may_spare(&taken.comparison.borrow(), &facts.stack, &taken.written)
         {
-            taken.comparison.borrow_mut().go_on(&facts.stack);
+            taken.comparison.borrow_mut().go_on(&facts);
             // The deploy has failed already, and the comparison notes what else does.
             let _ = self.wait(context, &taken.comparison, targets, true);
             let _ = sites.finish(context, self.waiter.as_ref());

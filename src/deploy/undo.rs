@@ -111,7 +111,7 @@ fn take_back(
 }
 
 fn describe_spared(spared: &BTreeSet<String>) -> String {
-    format!("{}, whose sites work now and might not with the former version", name_list(spared))
+    format!("{}, whose new version works and whose former version may not", name_list(spared))
 }
 
 /// Describes an error in one clause.

@@ -226,6 +226,7 @@ fn a_failed_up_returns_to_what_ran_before_it_and_fails_no_request() {
     let client = Https::new(&lan.outside, m.address, &lan.outside.path().join("root.pem").display().to_string());
     let load = Load::posts(&client, "shop.internal");
 
+    let after_job = ", depends_on: {migrate: {condition: service_completed_successfully}}";
     for broken in [
         vec![program("worker", "echo boom; exit 1", "")],
         vec![program("worker", "echo boom; exit 1", ", restart: always")],
@@ -237,6 +238,7 @@ fn a_failed_up_returns_to_what_ran_before_it_and_fails_no_request() {
         )],
         vec![good(), program("new", "echo boom; exit 1", "")],
         vec![good(), program("new", "sleep 3; echo boom; exit 1", ", restart: always")],
+        vec![program("migrate", "echo boom; exit 1", ""), program("worker", "exec sleep 2000", after_job)],
     ] {
         let ended = up(&[vec![web(2)], broken.clone()].concat());
         println!("{:?}\n{}{}", ended.took, ended.stdout, ended.stderr);
@@ -245,14 +247,6 @@ fn a_failed_up_returns_to_what_ran_before_it_and_fails_no_request() {
         assert_eq!((m.rows("stack services").len(), m.processes("sleep 1000")), (2, 1), "{broken:?}");
         load.check(&format!("{broken:?}"));
     }
-
-    // Even a job that fails may have changed the data, so the site that works is spared.
-    let after_job = ", depends_on: {migrate: {condition: service_completed_successfully}}";
-    up(&[web(2), program("migrate", "echo boom; exit 1", ""), program("worker", "exec sleep 2000", after_job)])
-        .refused_with_hint(7, &["boom", "the stack was rolled back", "except shop_web"]);
-    assert!(client.post("shop.internal").unwrap().starts_with("2 "));
-    assert_eq!((m.rows("stack services").len(), m.processes("sleep 1000")), (2, 1));
-    load.check("a job fails");
 
     let with_data = |image: &str, script: &str| {
         let db = format!("image: {image}, init: true, command: [sh, -c, '{script}'], volumes: ['data:/data']");

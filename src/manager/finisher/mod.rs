@@ -228,7 +228,7 @@ impl Run {
         let culprit = self.failed_at.get_or_insert(service).clone();
         let may_spare = verdict::undo::may_spare(&self.comparison, &sites.stack, &look.written());
         if may_spare && matches!(self.stage, Stage::Services(_)) && !self.comparison.is_lenient() {
-            self.comparison.go_on(&sites.stack);
+            self.comparison.go_on(&sites);
             self.stage = Stage::Services(Services::new(Rules::UP));
         } else {
             let spared = verdict::undo::spared(&self.comparison, &sites, &look.written());

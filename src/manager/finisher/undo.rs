@@ -160,11 +160,7 @@ fn check_harmless(look: &Look<'_>, plan: &RollbackPlan<'_>, present: &SwarmSnaps
     let mut writes: Vec<_> = plan.restores.iter().filter(|restore| restore.is_write()).map(restoration).collect();
     writes.extend(plan.removed_first.iter().chain(&plan.removed_last).map(|service| removal(service)));
     if writes.is_empty() {
-        let why = if present.spared.is_empty() {
-            "it has changed no spec"
-        } else {
-            "the former version may not serve its sites"
-        };
+        let why = if present.spared.is_empty() { "it has changed no spec" } else { "its former version may not work" };
         return Err(why.to_owned());
     }
     for (name, write) in writes {

@@ -8,13 +8,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{Fault, Goal, ServiceFacts, Target, Verdict};
+use super::{Fault, Goal, ServiceFacts, SiteFacts, Target, Verdict};
 use crate::settings::dependencies;
 use skep_base::types::Revision;
-use skep_base::types::object::{ServiceSpec, UpdateState};
+use skep_base::types::object::UpdateState;
 use skep_base::types::workload::Convergence;
 use skep_base::types::workload::handover::Baseline;
-use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::SiteVisit;
 use skep_base::types::workload::readiness::Outage;
 
@@ -83,17 +82,22 @@ impl Comparison {
         }
     }
 
-    /// Goes on after the deploy has failed, to find out which sites work. Only the services of those that still can are
-    /// waited for.
-    pub fn go_on(&mut self, stack: &[ServiceSpec]) {
+    /// Goes on after the deploy has failed, to find out what else works. If a site is down with its service, the undo is
+    /// urgent, and only the services of the other sites are waited for.
+    pub fn go_on(&mut self, facts: &SiteFacts) {
         self.is_lenient = true;
+        let mut is_urgent = false;
         let mut needed = BTreeSet::new();
-        for spec in stack.iter().filter(|spec| route::is_routed(&spec.annotations.labels)) {
-            if !self.is_lost(&spec.annotations.name) {
-                needed.extend(dependencies::behind_sites_of(&spec.annotations.name, stack));
+        for (route, visit) in facts.visited() {
+            if self.is_lost(&route.service) {
+                is_urgent |= visit.failure.is_some();
+            } else {
+                needed.extend(dependencies::behind_sites_of(&route.service, &facts.stack));
             }
         }
-        self.ignored.extend(self.changed.difference(&needed).cloned());
+        if is_urgent {
+            self.ignored.extend(self.changed.difference(&needed).cloned());
+        }
     }
 
     /// Returns the first service that has got worse, itself or at one of its sites.

@@ -156,7 +156,7 @@ impl Sites {
             Before::Unknown => format!("{url} does not work: {failure}"),
         };
         if waited_ms < LASTING_MS && !comparison.is_lost(&service) {
-            return Verdict::Waiting { service, obstacle: reason };
+            return Verdict::Waiting { service, obstacle: format!("{reason}; waiting whether that passes") };
         }
         if let Some(outage) = comparison.new_outage(&facts.outages) {
             self.warnings.push(format!("{reason}; the deploy is not blamed, because {}", outage.text));
@@ -172,10 +172,12 @@ impl Sites {
             return Verdict::Waiting { service, obstacle };
         }
         let all_changed = comparison.changed.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-        let hint = format!(
-            "see `skep service logs` of what has changed ({all_changed}); if that answer is intended, \
-             set the label skep.probe of {service} to another path, or to off"
-        );
+        let mut hint = format!("see `skep service logs` of what has changed ({all_changed}); ");
+        if visit.status.is_some() && suggests_start(visit.status) {
+            hint += "if it needs longer to start, raise the `start_period` of its health check; ";
+        }
+        hint +=
+            &format!("if that answer is intended, set the label skep.probe of {service} to another path, or to off");
         comparison.weigh(Fault { service, reason, task: None, hint: Some(hint) }, before)
     }
 }

@@ -1,8 +1,8 @@
 //! Decides how far a failed deploy is undone, so that the undo takes no working site down.
 //!
 //! Old code may fail on data that a job has migrated, and it fails for certain on a site that only the deploy has mended.
-//! The undo spares what serves such a site. A task can also migrate as it starts, which nothing shows. If the undo then
-//! breaks a site, it is taken back.
+//! The undo then spares what works. A task can also migrate as it starts, which nothing shows. If the undo then breaks a
+//! site, it is taken back.
 
 use std::collections::BTreeSet;
 
@@ -12,37 +12,38 @@ use skep_base::types::labels::SCHEDULE;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::https::route;
 
-/// Returns whether the undo depends on which sites work. A failed deploy must then first wait for its other services.
+/// Returns whether the undo depends on what else works. A failed deploy must then first wait for its other services.
 pub fn may_spare(comparison: &Comparison, stack: &[ServiceSpec], written: &BTreeSet<String>) -> bool {
-    has_run_job(stack, written) || !comparison.before.failing_sites.is_empty()
+    has_completed_job(comparison, stack, written) || !comparison.before.failing_sites.is_empty()
 }
 
-/// Returns whether one of the `written` services of the `stack` is a job that runs with the deploy.
-fn has_run_job(stack: &[ServiceSpec], written: &BTreeSet<String>) -> bool {
-    let is_one_shot = |spec: &ServiceSpec| spec.mode.is_job() && !spec.annotations.labels.contains_key(SCHEDULE.key);
-    stack.iter().any(|spec| is_one_shot(spec) && written.contains(&spec.annotations.name))
+/// Returns whether one of the `written` services of the `stack` is a job that has run with the deploy, and has not failed.
+fn has_completed_job(comparison: &Comparison, stack: &[ServiceSpec], written: &BTreeSet<String>) -> bool {
+    let is_one_shot = |spec: &&ServiceSpec| spec.mode.is_job() && !spec.annotations.labels.contains_key(SCHEDULE.key);
+    let mut jobs = stack.iter().filter(is_one_shot).map(|spec| &spec.annotations.name);
+    jobs.any(|job| written.contains(job) && !comparison.is_lost(job))
 }
 
-/// Returns the services that the undo leaves as they are. They run, all their sites work, and one of those may not work
-/// with the former version.
+/// Returns the services that the undo leaves as they are. They run, they serve no site that fails, and their former version
+/// may not work.
 pub fn spared(comparison: &Comparison, facts: &SiteFacts, written: &BTreeSet<String>) -> BTreeSet<String> {
-    let has_run_job = has_run_job(&facts.stack, written);
-    let mut behind_endangered = BTreeSet::new();
+    let mut behind_mended = BTreeSet::new();
     let mut behind_failing = BTreeSet::new();
     for (route, visit) in facts.visited() {
         let services = dependencies::behind_sites_of(&route.service, &facts.stack);
         if comparison.site_failure(&route.address, facts.probe_of(route), visit).is_some() {
             behind_failing.extend(services);
-        } else if has_run_job || comparison.before.failing_sites.contains(&route.address) {
-            behind_endangered.extend(services);
+        } else if comparison.before.failing_sites.contains(&route.address) {
+            behind_mended.extend(services);
         }
     }
 
+    let has_migrated = has_completed_job(comparison, &facts.stack, written);
     let mut spared = BTreeSet::new();
     for spec in facts.stack.iter().filter(|spec| !spec.mode.is_job()) {
         let name = &spec.annotations.name;
-        let serves_working_sites = behind_endangered.contains(name) && !behind_failing.contains(name);
-        if serves_working_sites && written.contains(name) && !comparison.is_lost(name) {
+        let works = !comparison.is_lost(name) && !comparison.ignored.contains(name) && !behind_failing.contains(name);
+        if works && written.contains(name) && (has_migrated || behind_mended.contains(name)) {
             spared.insert(name.clone());
         }
     }

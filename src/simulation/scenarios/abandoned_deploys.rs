@@ -321,3 +321,19 @@ fn a_rollback_ends_a_deploy_and_no_other_rollback() {
         send(&mut world, &DeployStep::new(3, LeaseAction::Renew));
     }
 }
+
+#[test]
+fn after_a_job_that_has_completed_the_undo_spares_each_service_that_works() {
+    for (job_code, version) in [(0, "V=2"), (1, "V=1")] {
+        let mut world = shop();
+        let job = migration(100, job_code).restart(RestartCondition::None, 0, 0).env("V=2");
+        let mut specs = vec![job, app("2")];
+        if job_code == 0 {
+            specs.push(in_shop(Spec::replicated("added", 1)).runs(CRASH));
+        }
+        let planned: Vec<&str> = specs.iter().map(|spec| spec.0.annotations.name.as_str()).collect();
+        killed_deploy(&mut world, &planned, &specs);
+        assert_eq!(finish(&mut world), [Failed, Succeeded]);
+        assert_eq!((served(&world), world.serving("added").len()), (vec![version.to_owned()], 0));
+    }
+}

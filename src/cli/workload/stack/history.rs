@@ -130,7 +130,8 @@ fn row(history: &StackHistory, revision: &StackRevision) -> Value {
     }
     let outcome_suffix = match revision {
         StackRevision { has_recovered: true, .. } => ", then ran",
-        StackRevision { is_still_failing: true, .. } => ", still failing",
+        StackRevision { is_still_failing: true, outcome: DeployOutcome::Found, .. } => ", still failing",
+        StackRevision { is_still_failing: true, .. } => ", then failed a rollback",
         _ => "",
     };
     json!({

@@ -55,7 +55,8 @@ impl<'a> Command<'a> {
         }
         let written = self.comparison.changed.clone();
         if !has_converged && undo::may_spare(&self.comparison, &specs, &written) {
-            self.comparison.go_on(&specs);
+            let facts = self.site_facts();
+            self.comparison.go_on(&facts);
             self.await_services();
             self.await_sites();
         }
