@@ -51,7 +51,6 @@ pub enum Reply {
     /// Why the manager does not admit the box now. It may need a person, or only time.
     NotYet {
         why: String,
-        needs_person: bool,
     },
     Membership(Option<Membership>),
 }

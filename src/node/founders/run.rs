@@ -55,7 +55,7 @@ pub fn wait(
     let mut pause = Duration::ZERO;
     loop {
         let answers = ask_all(founders, progress)?;
-        let mut warnings = mismatches(addresses, &answers);
+        let warnings = mismatches(addresses, &answers);
         let decision = machine.step(&answers);
         server.is_founding.store(matches!(decision, Decision::Confirm | Decision::Found), SeqCst);
         let awaited = match decision {
@@ -74,11 +74,7 @@ pub fn wait(
                         progress.set_warnings(Vec::new());
                         return Ok(Outcome { own_address: addresses[own].clone(), join: Some((address, token)) });
                     }
-                    Ok(Reply::NotYet { why, needs_person: true }) => {
-                        warnings.push(why);
-                        format!("the swarm at {address} to admit it")
-                    }
-                    Ok(Reply::NotYet { why, .. }) => format!("the swarm at {address} to admit it: {why}"),
+                    Ok(Reply::NotYet { why }) => format!("the swarm at {address} to admit it: {why}"),
                     Ok(_) | Err(_) => format!("the swarm at {address} to admit it"),
                 }
             }

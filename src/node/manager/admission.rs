@@ -51,15 +51,12 @@ struct Admission {
     net: NetHandle<Completion>,
 }
 
-/// Why a box is not admitted now.
-enum Refusal {
-    NeedsTime(String),
-    NeedsPerson(String),
-}
+/// Why a box is not admitted now. Nothing is wrong with the box, so it asks again.
+struct Refusal(String);
 
 impl From<ClientError> for Refusal {
     fn from(error: ClientError) -> Self {
-        Self::NeedsTime(error.into_status().message)
+        Self(error.into_status().message)
     }
 }
 
@@ -76,12 +73,11 @@ impl Admission {
         };
         let admitted = match self.founders.addresses().get(place).filter(answers_there) {
             Some(address) => self.admit(address),
-            None => Err(Refusal::NeedsTime("the manager cannot reach this box at its address".to_owned())),
+            None => Err(Refusal("the manager cannot reach this box at its address".to_owned())),
         };
         match admitted {
             Ok(token) => Reply::Admitted(token),
-            Err(Refusal::NeedsTime(why)) => Reply::NotYet { why, needs_person: false },
-            Err(Refusal::NeedsPerson(why)) => Reply::NotYet { why, needs_person: true },
+            Err(Refusal(why)) => Reply::NotYet { why },
         }
     }
 
@@ -117,11 +113,11 @@ impl Admission {
         // A member that has never voted is a join that was interrupted.
         if member.role == MemberRole::Voter && self.silence_of(member.node_id).is_none_or(|silence| silence < wait) {
             let wait = short_duration(wait.as_millis() as u64);
-            return Err(Refusal::NeedsTime(format!("it replaces {name} once that has been silent for {wait}")));
+            return Err(Refusal(format!("it replaces {name} once that has been silent for {wait}")));
         }
         client.write(Write::RemoveNode { node: member.node_id.to_string(), force: true }, TIMEOUT)?;
         warn!("an empty founder at {} replaces {name}; services that need its volumes wait for them", member.addr);
-        Err(Refusal::NeedsTime(format!("{name} is being removed")))
+        Err(Refusal(format!("{name} is being removed")))
     }
 
     /// How long this manager has had no connection to a member. `None` if it has one.
@@ -138,10 +134,9 @@ impl Admission {
 fn without_leader(members: &[MemberReport]) -> Refusal {
     let reachable = members.iter().filter(|member| member.reachable).count();
     if reachable > members.len() / 2 {
-        return Refusal::NeedsTime("its managers are electing a leader".to_owned());
+        return Refusal("its managers are electing a leader".to_owned());
     }
-    // Nothing is wrong with the box, so it stays installed, and joins once the swarm has a leader again.
-    Refusal::NeedsTime(format!(
+    Refusal(format!(
         "the swarm has no majority: {reachable} of its {} managers answer; start the others, or, if their disks are lost, stop \
          the remaining one and run `skep recover` there",
         members.len()
@@ -149,7 +144,7 @@ fn without_leader(members: &[MemberReport]) -> Refusal {
 }
 
 fn unexpected() -> Refusal {
-    Refusal::NeedsTime("the manager has sent an unexpected answer".to_owned())
+    Refusal("the manager has sent an unexpected answer".to_owned())
 }
 
 const TIMEOUT: Duration = Duration::from_secs(8);
