@@ -24,6 +24,23 @@ fn mariadb_with_a_random_root_password_outlives_all_machines() {
 
 #[test]
 #[ignore = "slow"]
+fn a_dump_without_roots_password_fails_rather_than_lacks_a_database() {
+    let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
+    let environment = mysql_environment("MYSQL_ROOT_PASSWORD", "root");
+    let Some(m) = deploy(&lan, Official::MariaDb, &json!({"environment": environment}), &["dump"]) else { return };
+    m.skep("exec shop_dump mariadb -uroot -proot -e 'create database crm'").ok();
+    for (variable, cause) in
+        [("MYSQL_ROOT_PASSWORD=stale", "Access denied"), ("MYSQL_RANDOM_ROOT_PASSWORD=yes", "only 1 of 2 databases")]
+    {
+        m.skep(&format!("service update -q --env-add {variable} shop_dump")).ok();
+        m.until(&client(Official::MariaDb, "dump", "select 1"));
+        let saved = m.skep("backup now shop_dump 2>&1");
+        assert!(saved.code != Some(0) && saved.stdout.contains(cause), "{}", saved.stdout);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn mysql_with_its_password_in_a_file_outlives_all_machines() {
     let environment = mysql_environment("MYSQL_ROOT_PASSWORD_FILE", "/run/secrets/password");
     check_life(Official::Mysql, &json!({"environment": environment}), "2 tables, 50,001 rows");
@@ -32,7 +49,8 @@ fn mysql_with_its_password_in_a_file_outlives_all_machines() {
 #[test]
 #[ignore = "slow"]
 fn redis_with_its_password_as_an_argument_outlives_all_machines() {
-    check_life(Official::Redis, &json!({"command": ["--requirepass", PASSWORD]}), "50,001 keys");
+    let command = ["--requirepass", PASSWORD, "--masterauth", r#"a "quoted" one"#];
+    check_life(Official::Redis, &json!({"command": command}), "50,001 keys");
 }
 
 #[test]

@@ -63,15 +63,20 @@ impl Recipe {
         self.command("count")
     }
 
-    /// Returns the mount that has the database's files: the innermost around its directory, or else the only one.
+    /// Returns the mount that has the database's files, if that is saved: the innermost around its directory, or else
+    /// the only one.
     pub fn data<'s>(&self, spec: &'s ServiceSpec) -> Option<&'s Mount> {
-        let mut variables = spec.task.container()?.env.iter().filter_map(|entry| entry.split_once('='));
+        let container = spec.task.container()?;
+        let mut variables = container.env.iter().filter_map(|entry| entry.split_once('='));
         let moved = variables.rfind(|(name, _)| Some(*name) == self.directory_variable);
         let directory = Path::new(moved.map_or(self.directory, |(_, value)| value));
-        let mounts = written(spec);
-        let around = mounts.iter().filter(|mount| directory.starts_with(&mount.target));
-        let only = if mounts.len() == 1 { mounts.first() } else { None };
-        around.max_by_key(|mount| mount.target.len()).or(only).copied()
+        let saved = written(spec);
+        let around = container.mounts.iter().filter(|mount| directory.starts_with(&mount.target));
+        match (around.max_by_key(|mount| mount.target.len()), saved.as_slice()) {
+            (Some(innermost), _) => saved.contains(&innermost).then_some(innermost),
+            (None, [only]) => Some(only),
+            (None, _) => None,
+        }
     }
 
     /// Returns the script that logs in, and then calls `function`.

@@ -27,20 +27,46 @@ try() {
     return 1
 }
 
-# Without root's password, the application's account reaches the application's database.
+# The application's account may not reach all databases, so it is used only if nobody knows root's password.
 login() {
-    if [ -z "$(setting MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD)" ]; then
-        try root "$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD)" && return 0
-    else
-        why="root has a random password, and MYSQL_USER names no other account"
+    if [ -z "$(setting MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD MARIADB_ROOT_PASSWORD_HASH)" ]; then
+        try root "$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD)"
+        return
     fi
+    why="root's password is not known, and MYSQL_USER names no other account"
     user=$(setting MARIADB_USER MYSQL_USER)
     [ -n "$user" ] && try "$user" "$(setting MARIADB_PASSWORD MYSQL_PASSWORD)"
 }
 
 export_with() {
     case $("$dumper" --help) in *set-gtid-purged*) set -- --set-gtid-purged=OFF "$@" ;; esac
-    as_user "$dumper" --single-transaction --no-tablespaces --hex-blob --skip-comments "$@" || exit 1
+    as_user "$dumper" --single-transaction --no-tablespaces --hex-blob --skip-comments "$@" && return 0
+    [ "$user" = root ] || fail_without_root "cannot read everything"
+    exit 1
+}
+
+fail_without_root() {
+    fail "the account $user $1; use skep.backup=freeze, or give root's real password in MYSQL_ROOT_PASSWORD alone"
+}
+
+# Fails if the dump of an account that sees $1 databases would lack one, or could not be loaded by that account.
+check_account() {
+    data=$(sql -e 'select @@datadir') || exit 1
+    # Each database is a directory. Those whose names begin with # are the server's own.
+    stored=0
+    for directory in "$data"*/; do
+        case ${directory#"$data"} in
+        mysql/ | performance_schema/ | sys/ | lost+found/ | '#'* | '*/') ;;
+        *) stored=$((stored + 1)) ;;
+        esac
+    done
+    [ $stored -le "$1" ] || fail_without_root "reaches only $1 of $stored databases"
+    # With a binary log, which MySQL has by default, only root may create these (error 1419).
+    unloadable=$(sql -e "select @@log_bin and not @@log_bin_trust_function_creators and (
+        exists (select 1 from information_schema.triggers where trigger_schema not in ($system)) or
+        exists (select 1 from information_schema.routines where routine_schema not in ($system)
+            and routine_type = 'FUNCTION'))") || exit 1
+    [ "$unloadable" = 0 ] || fail_without_root "could not load its triggers and functions again"
 }
 
 # The accounts come first, because views need their definers. root and the image's health check keep their passwords.
@@ -60,7 +86,6 @@ dump_accounts() {
 dump() {
     databases=$(sql -e "select schema_name from information_schema.schemata where schema_name not in ($system)
         and schema_name not like '#mysql50#%'") || exit 1
-    [ "$user" != root ] || dump_accounts
     set --
     while [ -n "$databases" ]; do
         name=${databases%%"$newline"*}
@@ -68,6 +93,7 @@ dump() {
         databases=${databases#"$name"}
         databases=${databases#"$newline"}
     done
+    if [ "$user" = root ]; then dump_accounts; else check_account $#; fi
     [ $# = 0 ] || export_with --routines --events --add-drop-database --databases -- "$@"
     echo '-- Dump completed'
 }
@@ -78,6 +104,8 @@ load() {
     edit='/^GRANT .* TO .healthcheck.@/d'
     # Only root may create a view or a trigger in the name of another account.
     [ "$user" = root ] || edit='/^\/\*!5/s/DEFINER=`[^`]*`@`[^`]*`//;s/^CREATE DEFINER=`[^`]*`@`[^`]*`/CREATE/'
+    # With --binary-mode, some clients of MariaDB refuse this line of their own dumps (MDEV-34203).
+    edit="$edit$newline"'/^\/\*M\{0,1\}!999999\\- enable the sandbox mode/d'
     load_whole '$' "$edit" as_user "$client" --binary-mode --comments
 }
 

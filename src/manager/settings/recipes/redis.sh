@@ -12,7 +12,7 @@ config() { ask config get "$1" | sed -n 2p; }
 # script, in which the value is a variable or the contents of a file.
 # shellcheck disable=SC2016 # The dollars are for sed.
 option() {
-    arguments=$(printf '%s\n' "${SKEP_TASK_ARGUMENTS:-}")
+    arguments=$(printf '%s\n' "${SKEP_TASK_ARGUMENTS:-}" "${VALKEY_EXTRA_FLAGS:-}")
     value=$(printf '%s\n' "$arguments" | sed -n "/^--$1\$/{n;p;}")
     if [ -z "$value" ]; then
         files=$(printf '%s\n' "$arguments" | tr ' ' '\n' | grep '^/.*\.conf$')
@@ -91,15 +91,18 @@ load() {
     set -- --bind 127.0.0.1 --port $source_port --dir "$scratch" --save '' --repl-diskless-sync-delay 0
     databases=$(config databases)
     for module in $(ask module list | sed -n '/^path$/{n;/^\//p;}'); do set -- "$@" --loadmodule "$module"; done
-    "$family-server" "$@" --databases "${databases:-16}" >"$scratch/log" 2>&1 &
+    # A replica always sends this password, and gives up if its primary wants none.
+    escaped=$(config masterauth | tr -d '\n' | od -An -v -tx1 | tr -d '\n' | sed 's/  */\\x/g')
+    printf 'requirepass "%s"\n' "$escaped" >"$scratch/conf"
+    "$family-server" "$scratch/conf" "$@" --databases "${databases:-16}" >"$scratch/log" 2>&1 &
     helper=$!
     answer=$(ask replicaof 127.0.0.1 $source_port 2>&1)
     case $answer in OK*) ;; *) fail "REPLICAOF has failed: $answer" ;; esac
     idle=0
     until [ "$(info replication master_link_status)" = up ]; do
-        if [ "$("$family-cli" -p $source_port ping 2>/dev/null)$(info replication master_sync_in_progress)" = PONG0 ]; then
-            idle=$((idle + 1))
-        fi
+        case $("$family-cli" -p $source_port ping 2>/dev/null)$(info replication master_sync_in_progress) in
+        PONG0 | NOAUTH*0) idle=$((idle + 1)) ;;
+        esac
         if ! kill -0 $helper 2>/dev/null || [ $idle -gt 300 ]; then
             ask replicaof no one >/dev/null
             fail "the server has not taken the dump: $(tail -n 5 "$scratch/log")"
