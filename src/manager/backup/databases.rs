@@ -4,8 +4,10 @@ use super::pass::Pass;
 use super::queue::is_running_replica;
 use super::{twin, writers};
 use crate::settings::recipes::Recipe;
+use skep_base::types::NodeId;
 use skep_base::types::workload::backup::coverage::Covered;
-use skep_base::types::workload::backup::database::RecipeOrder;
+use skep_base::types::workload::backup::database::{LEVEL, RecipeOrder};
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupSettings, Method, Work};
 
 impl Pass<'_> {
@@ -26,5 +28,14 @@ impl Pass<'_> {
         let recipe = Recipe::of(database.kind);
         let flush = if plan.method == Method::Dump { None } else { recipe.flush() };
         Some(RecipeOrder { task: task.id, flush, count: is_counted.then(|| recipe.count()) })
+    }
+
+    /// Notes in a new copy of a known database that its node is too old for the recipe, and has ignored it.
+    pub fn note_ignored_recipe(&self, part: &Part, node: NodeId, copy: &mut GoodCopy) {
+        let plan = self.covered.iter().find(|covered| covered.part == *part).and_then(|it| it.plan.as_ref().ok());
+        let has_recipe = plan.and_then(|plan| plan.database.as_ref()).is_some_and(|database| database.has_recipe);
+        if has_recipe && self.state.node(node).is_some_and(|node| node.description.feature_level() < Some(LEVEL)) {
+            copy.recipe_failure = Some(format!("{} has a skep before 0.7.0", self.hostname(node)));
+        }
     }
 }

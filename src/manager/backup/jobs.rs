@@ -227,7 +227,8 @@ impl Pass<'_> {
         for part in &job.parts {
             self.record(part, work, job.began, fault.clone());
         }
-        for (part, copy) in job.parts.iter().zip(copies) {
+        for (part, mut copy) in job.parts.iter().zip(copies) {
+            self.note_ignored_recipe(part, job.node, &mut copy);
             self.note_copy(&job, part, copy);
             self.note_recipe(part);
         }

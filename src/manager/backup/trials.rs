@@ -67,7 +67,7 @@ impl<'a> Pass<'a> {
             // A service has only just asked for dumps if its twin has nothing to do.
             Some(Ok(twin)) if twin.load.is_some() || twin.test.is_some() || twin.count.is_some() => (Some(twin), None),
             Some(Err(obstacle)) => (None, Some(obstacle)),
-            _ => (None, None),
+            _ => (None, self.missing_count(part)),
         };
 
         // The twin judges each part that it mounts, unless another service's twin does.
@@ -84,6 +84,20 @@ impl<'a> Pass<'a> {
         let with_copy = |part: &Part| Some((part.clone(), self.newest_copy(part)?.clone()));
         let copies = parts.iter().chain(&companions).filter_map(with_copy).collect();
         (TrialOrder { copies, twin }, Trying { parts, obstacle })
+    }
+
+    /// Returns why restored files prove too little, if they are those of a known database and were not counted. Such a
+    /// database may have been broken during its backup.
+    fn missing_count(&self, part: &Part) -> Option<Fault> {
+        let covered = self.covered_of(part)?;
+        let copy = self.newest_copy(part)?;
+        let is_counted = true;
+        if covered.plan.as_ref().ok()?.dump.is_some() || twin::tester(self.state, covered, is_counted).is_none() {
+            return None;
+        }
+        let cause = copy.recipe_failure.as_ref().map(|failure| format!(": {failure}")).unwrap_or_default();
+        let hint = "once the database runs, make a backup with `skep backup now`, and try that";
+        Some(Fault::new(Cause::NoLogin, format!("its rows were not counted for this backup{cause}")).with_hint(hint))
     }
 
     /// Cancels the trials that must give way to a candidate.

@@ -33,8 +33,11 @@ impl<'a> Prepared<'a> {
         match self.before {
             Ok(Some(before)) => {
                 // The method `stop` has ended the task, so the first count may be the only one.
-                let after = count(job, self.recipe).ok().flatten();
-                copy.census = Some(Box::new(Census::of(&before, after.as_ref().unwrap_or(&before))));
+                let census = match count(job, self.recipe) {
+                    Ok(Some(after)) => Census::of(&before, &after),
+                    Ok(None) | Err(_) => Census::of_one(&before),
+                };
+                copy.census = Some(Box::new(census));
             }
             Ok(None) => {}
             Err(fault) => copy.recipe_failure = Some(format!("{:.500}", fault.message)),

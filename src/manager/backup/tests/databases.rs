@@ -105,6 +105,7 @@ fn only_a_counted_backup_gets_a_twin_and_the_last_that_passed_outlives_later_fai
     let (swarm, _) = &mut deployed(&[REDIS]);
     swarm.put(&BackupSettings { trial_limit_bytes: Some(1000), ..settings() });
     swarm.run(2 * MINUTE);
+    assert_eq!(swarm.of("data").trials.last.unwrap().cause(), Some(Cause::NoLogin));
     let save = |swarm: &mut Swarm, snapshot: &str| {
         let copy = GoodCopy { snapshot: snapshot.to_owned(), census: Some(Box::default()), ..GoodCopy::default() };
         swarm.nodes().next_copy = Some(copy);
@@ -150,4 +151,12 @@ fn an_upgrade_only_offers_the_recipe() {
     let save = last_save(&swarm);
     assert_eq!((save.method, &save.volumes[0].recipe), (Method::Freeze, &None));
     assert!(!judge::status(&swarm.state(), 0).parts[1].database.as_ref().unwrap().has_recipe);
+}
+
+#[test]
+fn a_database_whose_own_volume_is_left_out_is_not_expected_in_another() {
+    let mut spec = service("db", &["data", "exports"], &[REDIS, "skep.backup.exclude=data"]).spec;
+    let Runtime::Container(container) = &mut spec.task.runtime else { unreachable!() };
+    container.mounts[0].target = "/data".to_owned();
+    assert!(backup::database(&spec).is_none());
 }

@@ -217,8 +217,8 @@ fn unused_recipe(state: &State, part: &PartStatus) -> Option<Finding> {
     }
     let summary = format!("the backups of {} do not use skep's recipe for its database", database.service);
     let hint = format!(
-        "`skep service update --label-add {}={} {}` restarts nothing, and lets trials count the rows; the value none \
-         ends this notice too",
+        "`skep service update --label-add {}={} {}` restarts nothing, and lets trials count the rows; the value none, \
+         also in the Compose file, declines it",
         BACKUP_DATABASE.key,
         database.kind.name(),
         database.service

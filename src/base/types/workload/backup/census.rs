@@ -106,6 +106,15 @@ impl Census {
         census
     }
 
+    /// Returns what a single count promises. It cannot tell a queue from a steady table, so that is only the tables.
+    pub fn of_one(count: &Count) -> Self {
+        let mut census = Self::of(count, count);
+        for expected in census.databases.values_mut() {
+            expected.steady_rows = 0;
+        }
+        census
+    }
+
     /// Returns what a copy with the count `found` lacks, as the object of a sentence, or `None` if it lacks nothing.
     pub fn lack(&self, found: &Count) -> Option<String> {
         for (database, expected) in &self.databases {
@@ -238,6 +247,13 @@ mod tests {
         assert_eq!(lack(&[]), r#"the table "t\u{1b}" of the database "a:\n""#);
         let seeded = [("a:\n", "t\u{1b}", 0), ("logs", "lines", 90_000), ("shop", "users", 1)];
         assert_eq!(lack(&seeded), r#"most rows of the database "shop": it has 1 of 50,001"#);
+    }
+
+    #[test]
+    fn a_single_count_promises_its_tables_and_no_rows() {
+        let census = Census::of_one(&count(&[("shop", "queue", 5000)]));
+        assert_eq!(census.lack(&count(&[("shop", "queue", 0)])), None);
+        assert!(census.lack(&count(&[])).is_some());
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! The databases that skep knows. `manager::settings::recipes` has the commands for each.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::types::ObjectId;
+use crate::types::labels::UPDATE_DEADLINE;
 
 /// The feature level from which services have recipes, and trials count rows.
 pub const LEVEL: u32 = 8;
@@ -11,6 +14,17 @@ pub const NO_LOGIN_EXIT_CODE: i32 = 75;
 /// A command that names this variable finds the arguments of its task in it, one on each line. Redis may have its
 /// password only there, and overwrites its own command line.
 pub const ARGUMENTS_VARIABLE: &str = "SKEP_TASK_ARGUMENTS";
+
+/// Returns how long a service with these labels may take to start on an empty volume, in a restore or a trial.
+///
+/// That is its `skep.update.deadline`, but never less than a minute. A load that keeps failing must end, so that the
+/// former data comes back. So `never` means the default.
+pub fn start_limit_ms(labels: &BTreeMap<String, String>) -> u64 {
+    match UPDATE_DEADLINE.of(labels) {
+        u64::MAX => UPDATE_DEADLINE.of(&BTreeMap::new()),
+        deadline_ms => deadline_ms.max(60_000),
+    }
+}
 
 /// A family of databases that share one recipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +64,19 @@ impl Database {
             Self::Postgres => "postgres",
             Self::Mysql => "mysql",
             Self::Redis => "redis",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_gets_at_least_a_minute_and_never_forever() {
+        for (deadline, limit_ms) in [("20s", 60_000), ("3h", 10_800_000), ("never", 600_000)] {
+            let labels = [(UPDATE_DEADLINE.key.to_owned(), deadline.to_owned())].into();
+            assert_eq!(start_limit_ms(&labels), limit_ms);
         }
     }
 }

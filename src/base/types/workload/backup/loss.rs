@@ -144,8 +144,10 @@ impl GoodCopy {
         Some(UnconfirmedLoss { kind: loss.kind, noticed_at: loss.noticed_at, saved_at: Some(loss.saved_at) })
     }
 
+    /// A census counts the live database, so it cannot excuse a dump that has collapsed.
     fn has_rows_of(&self, previous: &Self) -> bool {
-        self.census.as_ref().zip(previous.census.as_ref()).is_some_and(|(now, before)| now.has_rows_of(before))
+        let censuses = self.census.as_ref().zip(previous.census.as_ref());
+        self.method != Method::Dump && censuses.is_some_and(|(now, before)| now.has_rows_of(before))
     }
 
     fn is_tiny_dump_of(&self, files_bytes: u64) -> bool {
@@ -222,6 +224,11 @@ mod tests {
                 }
             }
         }
+
+        let dump = |time, size_bytes| GoodCopy { method: Method::Dump, ..copy(time, size_bytes, Some(100)) };
+        let mut collapsed = dump(2, 693);
+        collapsed.note_loss(&dump(1, 50 << 20), &Volume::default(), false);
+        assert!(collapsed.loss_after(Timestamp(1)).is_some());
 
         // A rewritten log must not hide the smaller loss of all rows that follows it.
         let mut rewritten = copy(2, 2 << 20, Some(100));

@@ -159,6 +159,7 @@ impl Trials {
     /// Notes a trial that has ended.
     pub fn add(&mut self, trial: Trial) {
         self.passed_snapshot = self.last_passed().map(str::to_owned);
+        let is_uncounted = trial.cause() == Some(Cause::NoLogin);
         match trial.result {
             TrialResult::Failed => self.failed = Some(trial.clone()),
             TrialResult::NotTried => {}
@@ -168,13 +169,16 @@ impl Trials {
                 let has_twin_failed = self.failed.as_ref().is_some_and(|it| it.cause() == Some(Cause::TwinFailed));
                 if trial.reason.is_none() || !has_twin_failed {
                     self.failed = None;
-                    self.passed_snapshot = Some(trial.snapshot.clone());
+                    // A database that did not answer during its backup may have been broken by then.
+                    if !is_uncounted || self.passed_snapshot.is_none() {
+                        self.passed_snapshot = Some(trial.snapshot.clone());
+                    }
                 }
             }
         }
         let is_untried = trial.result != TrialResult::Failed && trial.reason.is_some();
         self.untried_since = if is_untried { self.untried_since.or(Some(trial.ended)) } else { None };
-        let is_setback = trial.cause().is_some_and(|cause| cause != Cause::Untestable);
+        let is_setback = trial.cause().is_some_and(|cause| cause != Cause::Untestable) && !is_uncounted;
         self.setbacks = if is_setback { self.setbacks.saturating_add(1) } else { 0 };
         self.has_new_recipe = false;
         self.last = Some(trial);
@@ -184,7 +188,7 @@ impl Trials {
     pub fn last_passed(&self) -> Option<&str> {
         // A leader before 0.7.0 has stored it only as part of the last trial.
         let last = self.last.as_ref().filter(|last| self.failed.is_none() && Some(last.ended) == self.passed_at);
-        last.map(|last| last.snapshot.as_str()).or(self.passed_snapshot.as_deref())
+        self.passed_snapshot.as_deref().or(last.map(|last| last.snapshot.as_str()))
     }
 
     /// Returns a warning about the volume `name` while a failed trial stands. It names the last backup that has passed.
@@ -260,5 +264,27 @@ mod tests {
         assert!(!stays(Cause::Damaged, Restored, Some(Cause::Untestable)));
         assert!(!stays(Cause::TwinFailed, Restored, None));
         assert!(!stays(Cause::TwinFailed, Started, None));
+    }
+
+    #[test]
+    fn an_uncounted_backup_does_not_take_the_place_of_one_that_has_passed() {
+        let trial = |snapshot: &str, result, cause: Option<Cause>| Trial {
+            result,
+            reason: cause.map(|cause| Fault::new(cause, "")),
+            snapshot: snapshot.to_owned(),
+            ..Trial::default()
+        };
+        for has_failed in [false, true] {
+            let mut trials = Trials::default();
+            trials.add(trial("proven", Started, None));
+            if has_failed {
+                trials.add(trial("bad", Failed, Some(Cause::TwinFailed)));
+            }
+            trials.add(trial("uncounted", Restored, Some(Cause::NoLogin)));
+            assert_eq!(trials.last_passed(), Some("proven"));
+            assert_eq!(trials.failed.is_some(), has_failed);
+            trials.add(trial("next", Started, None));
+            assert_eq!(trials.last_passed(), Some("next"));
+        }
     }
 }

@@ -9,17 +9,18 @@ use super::super::nodes::{Peer, claim_of};
 use super::super::session::Session;
 use super::job;
 use skep_base::sys::time::monotonic;
-use skep_base::types::labels::{STOPPED, UPDATE_DEADLINE};
+use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::backup::coverage::Commands;
+use skep_base::types::workload::backup::database::{self, start_limit_ms};
 use skep_base::types::workload::backup::order::Job;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupState, Cause, Fault, Standby};
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::transfer::{Intent, Plan};
 use skep_base::types::{Code, Expect};
-use skep_deploy::command::backup_jobs::failure_on;
+use skep_deploy::command::backup_jobs::{failure_on, nodes};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_manager::orchestrator::isolation;
@@ -221,7 +222,11 @@ fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, pee
     let Commands { service, load, is_of_recipe, .. } = &commands(session.context, name, peer)?;
     session.await_services(&[service.clone()].into())?;
     let spec = session.context.client.service(service, false, session.context.timeout)?.service.spec;
-    let start_limit = Duration::from_millis(UPDATE_DEADLINE.of(&spec.annotations.labels));
+    let start_limit = Duration::from_millis(start_limit_ms(&spec.annotations.labels));
+    // An older node reports a refused login as any other failure.
+    let node = nodes(session.context)?.into_iter().find(|node| node.id == peer.id);
+    let reports_logins =
+        *is_of_recipe && node.and_then(|node| node.description.feature_level()) >= Some(database::LEVEL);
     let began = monotonic();
     let mut starting_at = began;
     let mut is_first_retry = true;
@@ -238,7 +243,7 @@ fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, pee
         };
         let Err(fault) = outcome else { return Ok(service.clone()) };
         let is_retried = match fault.cause {
-            Cause::DumpFailed if *is_of_recipe => monotonic().since(starting_at) < STARTED_WAIT,
+            Cause::DumpFailed if reports_logins => monotonic().since(starting_at) < STARTED_WAIT,
             Cause::DumpFailed | Cause::NoLogin | Cause::Other => {
                 starting_at = monotonic();
                 starting_at.since(began) < start_limit
