@@ -136,8 +136,13 @@ fn project_of_import(given: &ProjectArgs, path: &Path, source: &Source) -> Proje
 fn change(context: &mut CommandContext, stack: &str, project: &ProjectArgs, edit: &Edit) -> Ended {
     let is_person = !context.out.json && stdin().is_terminal() && stderr().is_terminal();
     let asks = is_person && is_protected(context, stack)?;
+    // A preview may already run with the value of its pattern, which only an explicit change may override.
+    let inherited = match edit {
+        Edit::Set(_, OnConflict::Keep | OnConflict::Refuse) => read_with_inherited(context, stack)?.values,
+        Edit::Set(_, OnConflict::Replace) | Edit::Remove(_) => Values::new(),
+    };
     let changed = variables::change(context, stack, |stored| {
-        let actions = edit.apply(stored)?;
+        let actions = edit.apply(stored, &inherited)?;
         let is_lost = |(_, action): &(&String, &Action)| matches!(action, Action::Update | Action::Remove);
         let lost = name_list(actions.iter().filter(is_lost).map(|(name, _)| name));
         if asks && !lost.is_empty() {
@@ -179,9 +184,9 @@ enum OnConflict {
 
 impl Edit {
     /// Changes `stored`, and returns what has happened to each variable. After an error, `stored` must be discarded.
-    fn apply(&self, stored: &mut Values) -> Result<Actions, Failure> {
+    fn apply(&self, stored: &mut Values, inherited: &Values) -> Result<Actions, Failure> {
         match self {
-            Self::Set(values, on_conflict) => set(stored, values, *on_conflict),
+            Self::Set(values, on_conflict) => set(stored, inherited, values, *on_conflict),
             Self::Remove(names) => remove(stored, names),
         }
     }
@@ -189,11 +194,11 @@ impl Edit {
 
 type Actions = BTreeMap<String, Action>;
 
-fn set(stored: &mut Values, values: &Values, on_conflict: OnConflict) -> Result<Actions, Failure> {
+fn set(stored: &mut Values, inherited: &Values, values: &Values, on_conflict: OnConflict) -> Result<Actions, Failure> {
     let mut actions = Actions::new();
     let mut conflicts = Vec::new();
     for (name, value) in values {
-        let action = match (stored.get(name), on_conflict) {
+        let action = match (stored.get(name).or(inherited.get(name)), on_conflict) {
             (None, _) => Action::Create,
             (Some(old), _) if old == value => Action::Keep,
             (Some(_), OnConflict::Keep) => Action::Keep,
@@ -409,11 +414,19 @@ mod tests {
     fn a_stored_value_is_replaced_kept_or_defended_as_the_command_says() {
         let apply = |on_conflict| {
             let mut stored = values("A=1 B=1 C=1");
-            set(&mut stored, &values("A=1 B=2 D=2"), on_conflict).map(|_| stored)
+            set(&mut stored, &Values::new(), &values("A=1 B=2 D=2"), on_conflict).map(|_| stored)
         };
         assert_eq!(apply(OnConflict::Replace), Ok(values("A=1 B=2 C=1 D=2")));
         assert_eq!(apply(OnConflict::Keep), Ok(values("A=1 B=1 C=1 D=2")));
         assert!(apply(OnConflict::Refuse).unwrap_err().message.contains("another value for B;"));
+    }
+
+    #[test]
+    fn an_inherited_value_is_kept_or_defended_too() {
+        let mut stored = Values::new();
+        set(&mut stored, &values("A=1"), &values("A=2 B=2"), OnConflict::Keep).unwrap();
+        assert_eq!(stored, values("B=2"));
+        assert!(set(&mut stored, &values("A=1"), &values("A=2"), OnConflict::Refuse).is_err());
     }
 
     #[test]
