@@ -239,6 +239,8 @@ pub(super) fn backups(status: &BackupStatus, audience: Audience) -> Value {
             let trouble = of_gap.or_else(|| part.problems.first().map(|problem| (&problem.text, &problem.hint)));
             row["name"] = json!(part.name);
             row["size_bytes"] = json!(part.last_good().map(|copy| copy.size_bytes));
+            let census = part.last_good().and_then(|copy| copy.census.as_ref());
+            row["contents"] = json!(census.map(|census| census.totals.to_string()));
             row["text"] = json!(trouble.map(|(text, _)| text));
             row["hint"] = json!(trouble.map(|(_, hint)| hint));
         }

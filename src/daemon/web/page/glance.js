@@ -126,12 +126,13 @@ const backupRow = {
     return element("li", "", heading, element("p", "note"), element("p", "detail"), element("p", "hint muted"));
   },
   update({ children: [heading, facts, detail, hint] }, part) {
-    const { name, age_ms, size_bytes, trial, trial_age_ms, problem } = part;
+    const { name, age_ms, size_bytes, contents, trial, trial_age_ms, problem } = part;
     setText(heading.firstChild, name);
     setText(heading.lastChild, problem === null ? "" : (PROBLEMS[problem] ?? "has a problem"));
     const tried = !trial || trial === "not_tried" ? "not tried" : `trial: ${trial} ${duration(trial_age_ms)} ago`;
     const missing = problem === "unsaved" ? "" : "no backup yet";
-    setText(facts, age_ms === null ? missing : inLine(`${duration(age_ms)} old`, size_bytes && sizeInWords(size_bytes), tried));
+    const size = size_bytes && sizeInWords(size_bytes);
+    setText(facts, age_ms === null ? missing : inLine(`${duration(age_ms)} old`, size, contents, tried));
     setText(detail, part.text ?? "");
     setProse(hint, part.hint ?? "", { isHint: true });
   },
