@@ -92,7 +92,7 @@ impl Rules for Pause {
     const WRITE: Permission = Permission::Deploy;
 
     fn redacted(self) -> Self {
-        let Self { host: _, allowed: _ } = &self;
+        let Self { host: _, allowed: _, is_of_deployer: _ } = &self;
         self
     }
 

@@ -31,9 +31,10 @@ pub fn pause(context: &mut CommandContext, hosts: &[String], allowed: &[Cidr]) -
     check_level(context)?;
     let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
     hosts.iter().try_for_each(|host| check_host(&routes, host))?;
+    let is_of_deployer = context.client.restricted_user(context.timeout)?.is_some();
     let mut last_revision = None;
     for host in hosts {
-        let pause = Pause { host: host.clone(), allowed: allowed.to_vec() };
+        let pause = Pause { host: host.clone(), allowed: allowed.to_vec(), is_of_deployer };
         last_revision = Some(context.client.put_record(&pause, None, context.timeout).map_err(repeatable)?.revision);
     }
     if let Some(revision) = last_revision {

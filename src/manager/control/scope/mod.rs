@@ -232,7 +232,10 @@ impl Scope {
         if ways.is_empty() {
             return Ok(());
         }
-        let ways = ways.join(", ");
+        let mut ways = ways.join(", ");
+        if entering::obstacles(spec, entering::Rights::OfTask).is_empty() {
+            ways += ", and is kept from root's rights by cap_drop or no-new-privileges";
+        }
         Err(self.for_admins(format_args!("service {name} reaches its node through {ways}, so entering its tasks")))
     }
 

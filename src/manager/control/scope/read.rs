@@ -9,7 +9,7 @@ use crate::records::requests::{self, RecordPage};
 use crate::volumes;
 use skep_base::types::alert::{Alert, AlertSettings};
 use skep_base::types::api::{Answer, QueryKind};
-use skep_base::types::finding::{Cause, Judgement};
+use skep_base::types::finding::{Cause, Finding, Judgement};
 use skep_base::types::object::Service;
 use skep_base::types::preview::Preview;
 use skep_base::types::receiver::{Delivery, Receiver, Silence, SilenceScope};
@@ -142,8 +142,8 @@ impl Scope {
 
     /// Narrows the findings and sites to what the user may see.
     ///
-    /// A viewer gets all findings without their details. A deployer gets those of its own stacks, and a fault of the
-    /// entry nodes if that takes its sites down.
+    /// A viewer gets all findings without their details. A deployer gets those of its own stacks, a lost node for which
+    /// they wait, and a fault of the entry nodes if that takes its sites down.
     pub fn judgement(&self, mut judgement: Judgement) -> Judgement {
         let Judgement { findings, sites, .. } = &mut judgement;
         if self.is_viewer() {
@@ -156,11 +156,17 @@ impl Scope {
         let is_own = |stack: &Option<String>| stack.as_ref().is_some_and(|stack| self.has_stack(stack));
         sites.retain(|site| is_own(&site.stack));
         let has_outage = sites.iter().any(|site| site.cause == Some(Cause::NoEntryNode));
-        findings
-            .retain(|finding| is_own(&finding.subject.stack) || (has_outage && finding.cause == Cause::NoEntryNode));
-        for finding in findings {
+        for finding in findings.iter_mut() {
             finding.sites.retain(|address| sites.iter().any(|site| site.address == *address));
+            finding.held_up.retain(|subject| is_own(&subject.stack));
+            if !finding.held_up.is_empty() {
+                describe_own_wait(finding);
+            }
         }
+        findings.retain(|finding| {
+            let is_outage = has_outage && finding.cause == Cause::NoEntryNode;
+            is_own(&finding.subject.stack) || !finding.held_up.is_empty() || is_outage
+        });
         judgement
     }
 
@@ -287,6 +293,15 @@ impl Scope {
         let stack = key.split('/').next().unwrap_or_default();
         self.check_present_or_future_stack(state, stack)
     }
+}
+
+/// Rewrites the finding of a lost node, whose texts name the services of all stacks.
+fn describe_own_wait(finding: &mut Finding) {
+    let node = finding.subject.node.as_deref().unwrap_or_default();
+    let services: Vec<&str> = finding.held_up.iter().filter_map(|subject| subject.service.as_deref()).collect();
+    finding.summary = format!("node {node} does not answer; it holds up {}", services.join(", "));
+    finding.hint = "ask an admin to bring the node back, or to restore its volumes on another".to_owned();
+    finding.detail.clear();
 }
 
 /// Names the records of a kind as a user knows them.

@@ -122,14 +122,14 @@ impl Scope {
 
     /// Checks that the user may pause or resume a host. A pause covers all routes of the host, so all must be the user's.
     fn check_pause(&self, state: &State, host: &str) -> Result<(), Status> {
-        let services: Vec<&Service> = maintenance::services_at(state, host).collect();
-        let is_own = if services.is_empty() {
-            // Nothing says whose pause this is. Without one, the write itself reports the unknown host.
-            records::get::<Pause>(state, host).is_none()
-        } else {
-            services.iter().all(|service| self.owns(&service.spec.annotations.labels))
-        };
-        if is_own { Ok(()) } else { Err(self.outside("a route of the host", host)) }
+        if !maintenance::services_at(state, host).all(|service| self.owns(&service.spec.annotations.labels)) {
+            return Err(self.outside("a route of the host", host));
+        }
+        // An admin may have paused the site for a restore, which a script's `route resume` must not open.
+        if records::get::<Pause>(state, host).is_some_and(|pause| !pause.is_of_deployer) {
+            return Err(self.for_admins("changing or ending an admin's pause"));
+        }
+        Ok(())
     }
 
     /// Checks a rollback like an update, because the previous spec may have a part that an admin has since taken away.

@@ -541,7 +541,7 @@ fn auth_problem(route: &HttpRoute, route_facts: RouteFacts) -> Option<Problem> {
 }
 
 /// A pause is only a warning. Visits go to the tasks directly, so a deploy is judged as at any other time.
-fn pause_problem(Pause { host, allowed }: &Pause) -> Problem {
+fn pause_problem(Pause { host, allowed, .. }: &Pause) -> Problem {
     let mut text = format!("{host} is paused, so visitors get 503");
     if !allowed.is_empty() {
         let networks: Vec<String> = allowed.iter().map(ToString::to_string).collect();

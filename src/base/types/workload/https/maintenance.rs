@@ -17,6 +17,9 @@ pub struct Pause {
     pub host: String,
     /// The clients that still get the site, by the rules of its routes.
     pub allowed: Vec<Cidr>,
+    /// Whether a deployer has made the pause. A deployer may change or end no other.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_deployer: bool,
 }
 
 impl Record for Pause {

@@ -3,6 +3,8 @@
 use super::previews::assert_refused;
 use super::roles::{World, all_records, principals, spec, tells};
 use super::*;
+use skep_base::types::alert::Subject;
+use skep_base::types::finding::{Cause, Finding, Judgement};
 use skep_base::types::object::{ContainerSpec, Mount, MountKind, Privileges, ServiceSpec};
 use skep_base::types::record::{Edit, Record as _, RecordWrite};
 use skep_base::types::workload::https::entry::{EntryReport, RouteTraffic, Traffic};
@@ -85,7 +87,11 @@ fn edit_pause(host: &str, edit: Edit) -> WorkloadWrite {
 }
 
 fn pause(host: &str) -> WorkloadWrite {
-    edit_pause(host, Edit::Put(Pause { host: host.to_owned(), allowed: Vec::new() }.to_json()))
+    edit_pause(host, Edit::Put(Pause { host: host.to_owned(), ..Pause::default() }.to_json()))
+}
+
+fn deployers_pause(host: &str) -> WorkloadWrite {
+    edit_pause(host, Edit::Put(Pause { host: host.to_owned(), is_of_deployer: true, ..Pause::default() }.to_json()))
 }
 
 fn add_route(world: &mut World, stack: &str, name: &str, route: &str) {
@@ -105,7 +111,7 @@ fn a_deployer_pauses_and_resumes_only_a_host_whose_routes_are_all_its_own() {
     add_route(&mut world, "shop", "half", "host=both.example,path=/a,port=80,shared=true");
     add_route(&mut world, "shop_x", "half", "host=both.example,path=/b,port=80");
     assert_refused(world.write(viewer, pause("shop.example")), "whose role is");
-    world.write(deployer, pause("shop.example")).unwrap();
+    world.write(deployer, deployers_pause("shop.example")).unwrap();
     world.write(deployer, edit_pause("shop.example", Edit::Remove)).unwrap();
     assert_refused(world.write(deployer, pause("none.example")), "no route has this host");
     for host in ["shop-x.example", "both.example"] {
@@ -114,7 +120,22 @@ fn a_deployer_pauses_and_resumes_only_a_host_whose_routes_are_all_its_own() {
         assert_refused(world.write(deployer, edit_pause(host, Edit::Remove)), "is outside the stacks");
     }
     world.write(admin, remove("shop_x_web")).unwrap();
-    assert_refused(world.write(deployer, edit_pause("shop-x.example", Edit::Remove)), "is outside the stacks");
+    assert_refused(world.write(deployer, edit_pause("shop-x.example", Edit::Remove)), "an admin's pause");
+}
+
+#[test]
+fn a_deployer_changes_only_a_deployers_pause_even_after_its_route_is_gone() {
+    let [_, deployer, admin] = principals();
+    let mut world = World::new();
+    add_route(&mut world, "shop", "blog", "host=blog.example,port=80");
+    world.write(admin, pause("blog.example")).unwrap();
+    assert_refused(world.write(deployer, deployers_pause("blog.example")), "an admin's pause");
+    assert_refused(world.write(deployer, edit_pause("blog.example", Edit::Remove)), "an admin's pause");
+    world.write(admin, edit_pause("blog.example", Edit::Remove)).unwrap();
+
+    world.write(deployer, deployers_pause("blog.example")).unwrap();
+    world.write(deployer, remove("shop_blog")).unwrap();
+    world.write(deployer, edit_pause("blog.example", Edit::Remove)).unwrap();
 }
 
 #[test]
@@ -152,4 +173,27 @@ fn an_entry_node_tells_a_deployer_nothing_of_other_routes() {
         let reports = world.read(by, all_records::<EntryReport>()).unwrap();
         assert_eq!([tells(&reports, "applied"), tells(&reports, "shop-x")], [true, sees_all], "{by}");
     }
+}
+
+#[test]
+fn a_deployer_learns_of_a_lost_node_only_as_far_as_its_own_services_wait() {
+    let world = World::new();
+    let waiting = |stack: &str| Subject {
+        stack: Some(stack.to_owned()),
+        service: Some(format!("{stack}_worker")),
+        ..Subject::default()
+    };
+    let summaries = |held_up: Vec<Subject>| {
+        let node = Subject { node: Some("b".to_owned()), ..Subject::default() };
+        let finding = Finding {
+            held_up,
+            ..Finding::new(Cause::NodeDown, node, "it holds up blog_worker".into(), "blog_data".into())
+        };
+        let scope = scope::Scope::of(&world.state(), principals()[1]).unwrap().unwrap();
+        let findings = scope.judgement(Judgement { findings: vec![finding], ..Judgement::default() }).findings;
+        assert!(!serde_json::json!(findings).to_string().contains("blog"));
+        findings.into_iter().map(|finding| finding.summary).collect::<Vec<_>>()
+    };
+    assert_eq!(summaries(vec![waiting("blog"), waiting("shop")]), ["node b does not answer; it holds up shop_worker"]);
+    assert!(summaries(vec![waiting("blog")]).is_empty());
 }
