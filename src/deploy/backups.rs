@@ -112,10 +112,8 @@ fn warn_of_volumes(context: &mut CommandContext, stack: &str, plan: &DeployPlan)
         if let Some(warning) = state.trials.failure_warning(&name) {
             warn(context.out.json, &clean(&warning));
         }
-        let Some(backup) = state.last_good.as_ref().or(state.former.as_ref()).filter(|_| starts_empty) else {
-            continue;
-        };
-        if backup.is_empty {
+        let Some(backup) = state.last_good.as_ref().or(state.former.as_ref()) else { continue };
+        if !starts_empty || backup.is_empty {
             continue;
         }
 

@@ -11,8 +11,8 @@ use super::step::Operation;
 use skep_base::types::object::Service;
 use skep_base::types::{Kind, Timestamp};
 use skep_manager::orchestrator::schedule::write_starts_run;
-use skep_manager::revisions::changes_image_on_data;
 use skep_manager::settings::Settings;
+use skep_manager::volumes::written::changes_image_on_data;
 
 /// When a job will run as a result of its step in a plan, and whether the deploy waits for it.
 #[derive(Clone, Debug, Serialize)]

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::{coverage, is_on_standby, settings};
-use crate::revisions::{changes_image_on_data, services};
+use crate::volumes::written::changes_image_on_data;
 use crate::{records, volumes};
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::record::Record as _;
@@ -150,7 +150,8 @@ fn add_to_history(state: &State, stack: &str, backup: &mut DeployBackup) -> Vec<
 /// tell, it may have.
 fn may_have_migrated(state: &State, history: &StackHistory, backup: &DeployBackup) -> bool {
     let is_one_shot = |spec: &ServiceSpec| spec.mode.is_job() && !spec.runs_only_on_schedule();
-    let jobs = services(state, &history.stack).filter(|service| is_one_shot(&service.spec));
+    let is_own = |spec: &ServiceSpec| spec.annotations.labels.get(STACK_LABEL) == Some(&history.stack);
+    let jobs = state.services().filter(|service| is_own(&service.spec) && is_one_shot(&service.spec));
     if jobs.filter_map(|job| job.job_status?.last_execution).any(|began| began >= backup.began) {
         return true;
     }

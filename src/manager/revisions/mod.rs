@@ -29,7 +29,6 @@ mod rules;
 pub(crate) use handover::end_failed;
 pub use handover::{mark_written, note_write};
 pub use leases::StackLeaseReaper;
-pub use risks::changes_image_on_data;
 pub use room::RevisionReaper;
 
 use std::collections::BTreeSet;

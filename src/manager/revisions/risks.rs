@@ -1,16 +1,15 @@
 //! Lists the ways in which a rollback could do harm. A person must confirm them, so an automatic rollback gives up.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use super::rollback::{MOUNTED_FROM_LABEL, RollbackPlanner, name};
 use crate::users::fields;
 use crate::volumes::stacks::written_mounts;
+use crate::volumes::written::{data_of, image_of, is_same_image, mounts, shares_data};
 use skep_base::types::ObjectId;
 use skep_base::types::labels::{ASKS_FOR_ROLLBACK, SCHEDULE};
-use skep_base::types::object::{Annotations, Mount, MountKind, Secret, Service, ServiceSpec, TaskState};
+use skep_base::types::object::{Annotations, Secret, Service, ServiceSpec, TaskState};
 use skep_base::types::workload::revision::route_secrets;
-use skep_base::types::workload::volumes::system;
 use skep_base::types::workload::{image, pushed};
 
 impl RollbackPlanner<'_> {
@@ -236,68 +235,8 @@ fn never_runs(spec: &ServiceSpec) -> bool {
     spec.mode.is_job() && SCHEDULE.of(&spec.annotations.labels).is_none()
 }
 
-/// Returns whether writing `new` lets a program open data that another image has written. `deployed` has the stack's
-/// present specs, so a renamed service counts too.
-pub fn changes_image_on_data<'s>(new: &ServiceSpec, deployed: impl Iterator<Item = &'s ServiceSpec>) -> bool {
-    let mut owners: Vec<_> = deployed.filter(|old| shares_data(old, new)).collect();
-    if let Some(own) = owners.iter().copied().find(|old| name(old) == name(new)) {
-        owners = vec![own];
-    }
-    owners.iter().any(|old| !is_same_image(image_of(old), image_of(new)))
-}
-
-/// Returns the volumes and paths to which a service can write.
-fn data_of(spec: &ServiceSpec) -> Vec<&str> {
-    let mut sources = Vec::new();
-    for mount in mounts(spec) {
-        if mount.read_only {
-            continue;
-        }
-        let holds_data = match mount.kind {
-            MountKind::Volume(_) | MountKind::Cluster => !mount.source.is_empty(),
-            MountKind::Bind(_) => system::is_data(mount),
-            MountKind::Tmpfs(_) | MountKind::Npipe => false,
-        };
-        if holds_data {
-            sources.push(mount.source.as_str());
-        }
-    }
-    sources
-}
-
-/// Returns whether both specs can write to the same volume, or to overlapping paths such as `/srv` and `/srv/db`.
-pub(super) fn shares_data(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let other_sources = data_of(other);
-    for source in data_of(one) {
-        for other_source in &other_sources {
-            if Path::new(source).starts_with(other_source) || Path::new(other_source).starts_with(source) {
-                return true;
-            }
-        }
-    }
-    false
-}
-
-/// Compares two images by their digests if both have one, and otherwise by their names.
-fn is_same_image(one: &str, other: &str) -> bool {
-    let (one_name, one_digest) = image::split(one);
-    let (other_name, other_digest) = image::split(other);
-    if one_digest.is_some() && other_digest.is_some() {
-        return one_digest == other_digest;
-    }
-    image::normalized(one_name) == image::normalized(other_name)
-}
-
 /// Returns the name of the first version of a secret.
 fn original(annotations: &Annotations) -> String {
     let (first_name, _) = fields::identity(&annotations.name, &annotations.labels);
     first_name
-}
-
-fn image_of(spec: &ServiceSpec) -> &str {
-    spec.task.container().map_or("", |container| &container.image)
-}
-
-fn mounts(spec: &ServiceSpec) -> &[Mount] {
-    spec.task.container().map_or(&[], |container| &container.mounts)
 }

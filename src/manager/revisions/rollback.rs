@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::risks::shares_data;
 use crate::settings::{self, TaskTemplate, changed_fields};
+use crate::volumes::written::shares_data;
 use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{
     Annotations, Network, RestartCondition, Secret, Service, ServiceSpec, Task, TaskState, UpdateState,

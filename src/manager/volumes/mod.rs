@@ -35,6 +35,7 @@ pub mod stacks;
 mod surveys;
 pub mod tied;
 pub mod writes;
+pub mod written;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

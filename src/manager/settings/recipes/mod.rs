@@ -101,7 +101,7 @@ pub fn recognise(spec: &ServiceSpec) -> Option<Database> {
     let recipe = Recipe::of_service(spec)?;
     let can_be_saved =
         !spec.mode.is_job() && !spec.mode.is_global() && Choice::of(&spec.annotations.labels) != Choice::None;
-    recipe.data(spec).filter(|_| can_be_saved).map(|_| recipe.database)
+    (can_be_saved && recipe.data(spec).is_some()).then_some(recipe.database)
 }
 
 /// Gives a spec without the label `skep.backup.database` the one of its image. `old` is the deployed spec, if any.

@@ -128,9 +128,10 @@ impl Exam<'_> {
     /// check may need another service.
     fn await_health(&self, order: &TwinOrder, start_limit: Duration) -> Result<bool, Fault> {
         let is_needed = order.load.is_some();
-        let Some(check) = self.twin.health_check().filter(|_| is_needed || order.count.is_none()) else {
+        if !is_needed && order.count.is_some() {
             return Ok(false);
-        };
+        }
+        let Some(check) = self.twin.health_check() else { return Ok(false) };
         let own = check.start_period.saturating_add(check.interval.saturating_mul(check.retries));
         let patience = own.min(LONGEST_STEP).max(if is_needed { start_limit } else { START_PATIENCE.min(start_limit) });
         let probe = || self.start("health check", check.argv.clone(), check.timeout)?.finish();
