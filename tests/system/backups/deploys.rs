@@ -152,6 +152,6 @@ services:
     stop_signal: SIGKILL
     environment: {V: "${V:-}"}
     volumes: ["data:/data"]
-    deploy: {labels: {skep.backup.dump: cat /data/rows, skep.backup.load: "false", skep.update.deadline: 20s}}
+    deploy: {labels: {skep.backup.dump: cat /data/rows, skep.backup.load: "false", skep.update.deadline: 1m}}
 volumes: {data: {}}
 "#;

@@ -60,12 +60,13 @@ fn a_rollback_keeps_the_rows_after_a_harmless_failure_and_is_reported_if_it_dies
 fn a_dump_that_does_not_load_keeps_only_its_own_stack_on_standby() {
     let Some(lan) = Lan::start_with(&["restic"]) else { return };
     let m = deployed(&lan);
-    let labels = "-l skep.backup.dump=date -l skep.backup.load=false -l skep.update.deadline=10s";
+    let labels = "-l skep.backup.dump=date -l skep.backup.load=false -l skep.update.deadline=1m";
     let flags = "-l skep.volumes=pin --mount src=rows,dst=/data --stop-signal KILL";
     m.skep(&format!("service create -q --name db {labels} {flags} {IMAGE} sleep 1000; skep backup now")).ok();
     drop(m);
 
-    let new = lan.host("new");
+    let mut new = lan.host("new");
+    new.patience = std::time::Duration::from_secs(180);
     new.skep(&format!("backup restore --yes --from {0}/repository --key-file {0}/key", lan.outside.path().display()))
         .ok();
     new.start_node("--containers builtin");

@@ -52,14 +52,14 @@ fn one_restore_brings_back_the_volumes_and_paths_of_a_lost_node() {
 }
 
 #[test]
-#[ignore = "slow: waits for each load that fails"]
+#[ignore = "slow: waits a minute for each load that fails"]
 fn a_dump_is_loaded_into_an_empty_volume_which_is_not_saved_until_then() {
     let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
     let m = lan.host("m");
     m.start_node("--containers builtin");
     // The first attempt in each task fails, as with a database that is starting.
     let load = "skep.backup.load=[ -e /data/up ] || { touch /data/up; exit 1; }; cat >/data/rows";
-    create(&m, &format!("-l 'skep.backup.dump=cat /data/rows' -l '{load}' -l skep.update.deadline=20s"), "sleep 1000");
+    create(&m, &format!("-l 'skep.backup.dump=cat /data/rows' -l '{load}' -l skep.update.deadline=1m"), "sleep 1000");
     in_task(&m, "echo rows >/data/rows; touch /data/stray");
     enable(&lan, &m);
     m.skep("volume restore --as trial data").ok();

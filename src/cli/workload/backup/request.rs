@@ -317,7 +317,7 @@ impl RequestOutcome {
             text += &format!(", paused for {pause}");
         }
         if let Some(census) = &copy.census {
-            text += &format!("; {}", census.totals);
+            text += &format!("; the database has {}", census.totals);
         }
         if let Some(note) = list::recipe_note(name, copy) {
             text += &format!("; note: {note}");
