@@ -1,6 +1,7 @@
 //! Lists the ways in which a rollback could do harm. A person must confirm them, so an automatic rollback gives up.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::rollback::{MOUNTED_FROM_LABEL, RollbackPlanner, name};
 use crate::users::fields;
