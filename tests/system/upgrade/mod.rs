@@ -1,6 +1,7 @@
 //! Upgrades hosts with built-in containers from the binary `SKEP_OLD_BIN`, under load. `scripts/compat` runs it.
 
 mod access;
+mod databases;
 mod features;
 mod site;
 

@@ -1,0 +1,73 @@
+//! Databases from before the recipes keep their methods and their backups. It runs with the release 0.6.0.
+
+use std::time::Duration;
+
+use super::{FLAGS, NEW_LEVEL, level, old_binary, upgrade};
+use crate::frame::{Lan, Official, quote};
+use crate::needs;
+
+#[test]
+#[ignore = "needs the binary of a release: run scripts/compat"]
+fn a_database_keeps_its_task_its_method_its_labels_and_its_backups() {
+    assert!(needs::tool("restic"));
+    let lan = Lan::start().expect("the machine can run system tests");
+    let mut m = lan.host("m");
+    m.patience = Duration::from_secs(300);
+    m.install(&old_binary());
+    m.start_node(FLAGS);
+    Official::Postgres.push(&m).unwrap();
+    m.write("shop/compose.yaml", PROJECT);
+    m.sh("cd shop; skep up").ok();
+    let psql = |service: &str, sql: &str| format!("skep exec {service} psql -h 127.0.0.1 -U shop -tAc {}", quote(sql));
+    for service in SERVICES {
+        m.until(&psql(service, "create table notes as select 'milk' body"));
+    }
+    m.skep("backup enable --schedule @yearly $PWD/repository --key-file key; skep backup now").ok();
+    let tasks = || m.skep("stack ps -q shop").ok();
+    let newest = |name: &str, field: &str| {
+        let listed = m.skep(&format!("--json backup ls {name}")).json();
+        listed["copies"].as_array().unwrap().last().unwrap()[field].as_str().unwrap().to_owned()
+    };
+    let former_tasks = tasks();
+    let former_backups = SERVICES.map(|name| newest(name, "snapshot"));
+
+    upgrade(&m);
+    m.until_eq(NEW_LEVEL, || level(&m));
+    m.sh("cd shop; skep up").ok();
+    assert_eq!(tasks(), former_tasks);
+    for ((name, backup), method) in SERVICES.into_iter().zip(former_backups).zip(["freeze", "dump"]) {
+        assert!(!m.skep(&format!("service inspect {name}")).ok().contains("skep.backup.database"));
+        m.sh(&psql(name, "update notes set body = 'tea'")).ok();
+        m.skep(&format!("backup now {name}; skep backup test {name}")).ok();
+        assert_eq!(newest(name, "method"), method);
+        m.skep(&format!("volume restore --yes --only --at {backup} {name}")).ok();
+        assert_eq!(m.until(&psql(name, "select body from notes")), "milk");
+    }
+}
+
+/// Each service has a volume of its own name.
+const SERVICES: [&str; 2] = ["shop_files", "shop_dump"];
+
+/// The labels are those that the guide of 0.6.0 gives.
+const PROJECT: &str = r#"
+x-database: &database
+  image: postgres:17
+  restart: always
+  environment: {POSTGRES_USER: shop, POSTGRES_DB: shop, POSTGRES_PASSWORD: secret}
+services:
+  files:
+    <<: *database
+    volumes: ["files:/var/lib/postgresql/data"]
+  dump:
+    <<: *database
+    volumes: ["dump:/var/lib/postgresql/data"]
+    deploy:
+      labels:
+        skep.backup.dump: pg_dumpall -h 127.0.0.1 -U $${POSTGRES_USER:-postgres} --clean --if-exists
+        skep.backup.load: >-
+          sed "1,/^-- Databases/{/^DROP ROLE/d;s/^CREATE ROLE.*/DO 'BEGIN & EXCEPTION WHEN duplicate_object THEN END';/}" |
+          psql -h 127.0.0.1 -U $${POSTGRES_USER:-postgres} -v ON_ERROR_STOP=1 postgres
+        skep.backup.test: >-
+          psql -h 127.0.0.1 -U $${POSTGRES_USER:-postgres} -tAc 'SELECT 1 FROM notes LIMIT 1' $$POSTGRES_DB | grep 1
+volumes: {files: {}, dump: {}}
+"#;
