@@ -142,10 +142,18 @@ pub(super) fn document<T: Serialize>(read: Result<T, ClientError>) -> Document {
         Ok(value) => (200, serde_json::to_vec(&value)),
         Err(ClientError::Refused(status)) => {
             let is_key_refused = status.code == Code::Unauthenticated;
-            (503, serde_json::to_vec(&Problem { error: &status.message, is_key_refused }))
+            let is_missing = status.code == Code::NotFound;
+            (503, serde_json::to_vec(&Problem { error: &status.message, is_key_refused, is_missing }))
         }
         // These messages name the socket's path.
-        Err(_) => (503, serde_json::to_vec(&Problem { error: "the node does not answer", is_key_refused: false })),
+        Err(_) => (
+            503,
+            serde_json::to_vec(&Problem {
+                error: "the node does not answer",
+                is_key_refused: false,
+                is_missing: false,
+            }),
+        ),
     };
     Document { status, body: body.expect("documents have only strings as keys").into() }
 }
@@ -163,6 +171,9 @@ struct Problem<'a> {
     /// The key has expired or was revoked. The page then stops asking.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_key_refused: bool,
+    /// Whether the subject does not exist, so that the page must forget what it has shown of it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_missing: bool,
 }
 
 const TEXT: &str = "text/plain; charset=utf-8";

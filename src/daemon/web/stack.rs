@@ -41,7 +41,7 @@ impl Selection<'_> {
         };
         let mut services = client.services(&filter, true, TIMEOUT)?;
         if services.is_empty() {
-            let why = format!("there is no {subject:.200} that you may read");
+            let why = format!("there is no {subject:.200}, or it is not yours");
             return Err(ClientError::Refused(Status::new(Code::NotFound, why)));
         }
         services.order_by_key(|summary| summary.service.spec.annotations.name.clone());

@@ -153,6 +153,10 @@ fn an_admin_sees_every_name_copies_a_command_and_searches_the_log_of_a_stack() {
     });
     assert!(!admin.has_received("hunter2"));
     assert_nothing_was_refused(&cluster, &browser);
+
+    cluster.run("stack rm shop").ok();
+    browser.await_text("main #notice", "there is no stack shop");
+    browser.await_count("main #workloads[hidden]", 1);
 }
 
 #[test]
@@ -183,7 +187,7 @@ fn a_deployer_receives_no_byte_of_another_stack_and_is_refused_nothing() {
     // A link to another stack looks like a link to none.
     for (kind, name) in [("stack", "zebra"), ("service", "zebra_web"), ("stack", "<b>none")] {
         browser.go_to(&format!("{kind}/{name}"));
-        browser.await_text("main #notice", &format!("there is no {kind} {name} that you may read"));
+        browser.await_text("main #notice", &format!("there is no {kind} {name}, or it is not yours"));
     }
     assert!(!deployer.has_received("zebra_worker") && !deployer.has_received("KEY_OF_zebra"));
     assert_nothing_was_refused(&cluster, &browser);

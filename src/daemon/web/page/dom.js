@@ -108,9 +108,9 @@ export async function request(path, signal) {
   if (response.headers.get("Content-Type") !== "application/json") {
     throw new Error(`the node is ${text.trim().slice(0, 200) || "busy"}`);
   }
-  const { error, is_key_refused } = JSON.parse(text);
+  const { error, is_key_refused, is_missing } = JSON.parse(text);
   if (is_key_refused) keyRefusal = error;
-  throw new Error(error);
+  throw Object.assign(new Error(error), { isMissing: is_missing === true });
 }
 
 export async function read(path, timeoutMs) {

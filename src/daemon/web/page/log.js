@@ -44,8 +44,15 @@ export function showLog(names) {
 /** Scrolls to the log, and shows the lines of one service, or of all for an empty name. */
 export function openLog(service) {
   byId("log-service").value = service;
-  redraw();
+  applyFilter();
   byId("output").scrollIntoView();
+}
+
+/** The filter asks for another log, because a noisy service pushes the lines of the others out of this one. */
+function applyFilter() {
+  lines = [];
+  redraw();
+  restart();
 }
 
 function restart() {
@@ -57,7 +64,8 @@ function restart() {
 }
 
 async function follow(signal) {
-  const response = await request(`ui/log?${followed}`, signal);
+  const service = byId("log-service").value;
+  const response = await request(`ui/log?${service ? new URLSearchParams({ service }) : followed}`, signal);
   lines = [];
   redraw();
   setText(byId("log-note"), "");
@@ -97,12 +105,11 @@ function redraw() {
   showCount();
 }
 
-/** Adds a line to the list if it passes the filter and the search. */
+/** Adds a line to the list if it passes the search. */
 function draw(line) {
-  const service = byId("log-service").value;
   const parts = splitAtMatches(line.text, byId("log-search").value);
   line.item = null;
-  if ((service && service !== line.service) || parts === null) return;
+  if (parts === null) return;
   const task = element("span", "source", `${withoutPrefix(line.task, page.kind === "stack" && page.name)} `);
   task.style.setProperty("color", `var(--${COLOURS[Math.max(0, services.indexOf(line.service)) % COLOURS.length]})`);
   const text = parts.map((part, position) => (position % 2 === 1 ? element("mark", "", part) : part));
@@ -125,7 +132,7 @@ function showCount() {
   setText(byId("log-count"), lines.length === 0 ? "no lines yet" : text);
 }
 
-byId("log-service").onchange = redraw;
+byId("log-service").onchange = applyFilter;
 byId("log-search").oninput = redraw;
 byId("to-log").onclick = () => openLog("");
 document.addEventListener("visibilitychange", restart);

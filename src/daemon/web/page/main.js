@@ -67,6 +67,7 @@ async function poll(source) {
     source.onRead?.(latest);
   } else if (++source.failures > 1) {
     source.error = error.message;
+    if (error.isMissing) source.latest = null;
   } else {
     // A busy node drops a request now and then, so the first failure is only repeated.
     source.dueMs = 0;
