@@ -406,7 +406,8 @@ mod tests {
     }
 
     fn import(text: &str) -> Result<Values, Failure> {
-        let source = Source { name: ".env".to_owned(), text: text.into() };
+        let file = TextFile::decode(".env".to_owned(), text.as_bytes())?;
+        let source = Source { name: file.name().to_owned(), text: file.text() };
         imported(&source, values("PASSWORD=outer USER=outer"), &mut Warnings::default())
     }
 

@@ -91,7 +91,7 @@ fn a_second_deploy_changes_only_what_differs() {
     assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), ["create s_default", "create s_a"]);
     assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), [""; 0]);
     let changed = swarm.deploy("services: {a: {image: i, user: u, deploy: {replicas: 2, labels: [l]}}}");
-    assert_eq!(changed.unwrap(), ["update s_a mode,service_labels,user"]);
+    assert_eq!(changed.unwrap(), ["update s_a replicas from 1 to 2,service_labels,user"]);
     assert_eq!(swarm.deploy("services: {a: {profiles: [off]}, b: {image: i}}").unwrap(), ["create s_b"]);
     assert_eq!(swarm.deploy("services: {b: {image: i}}").unwrap(), ["remove s_a"]);
 }

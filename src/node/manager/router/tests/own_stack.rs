@@ -134,7 +134,7 @@ fn a_deployer_changes_only_a_deployers_pause_even_after_its_route_is_gone() {
     world.write(admin, edit_pause("blog.example", Edit::Remove)).unwrap();
 
     world.write(deployer, deployers_pause("blog.example")).unwrap();
-    world.write(deployer, remove("shop_blog")).unwrap();
+    world.write(admin, remove("shop_blog")).unwrap();
     world.write(deployer, edit_pause("blog.example", Edit::Remove)).unwrap();
 }
 
