@@ -1,9 +1,10 @@
-//! Runs the commands of a database's recipe around its backup. Their failure never fails the backup.
+//! Runs the commands of a database's recipe around its backup, and after a load. Their failure never fails either.
 
 use std::time::Duration;
 
 use super::command::{self, TaskCommand};
 use super::context::Context;
+use skep_base::types::ObjectId;
 use skep_base::types::workload::backup::census::{Census, Count};
 use skep_base::types::workload::backup::database::RecipeOrder;
 use skep_base::types::workload::backup::repository::GoodCopy;
@@ -21,7 +22,7 @@ impl<'a> Prepared<'a> {
     pub fn new(job: &Context<'_>, recipe: &'a RecipeOrder) -> Self {
         let mut before = count(job, recipe);
         if let Some(script) = &recipe.flush
-            && let Err(fault) = run(job, recipe, "flush", script, FLUSH_LIMIT)
+            && let Err(fault) = run(job, recipe.task, "flush", script, FLUSH_LIMIT)
         {
             before = Err(fault);
         }
@@ -45,6 +46,19 @@ impl<'a> Prepared<'a> {
     }
 }
 
+/// Fails if a database lacks what was counted for the dump that it has just loaded. A load command succeeds with the dump
+/// of an empty database too.
+pub fn check_loaded(job: &Context<'_>, task: ObjectId, script: Option<&str>, copy: &GoodCopy) -> Result<(), Fault> {
+    let (Some(script), Some(census)) = (script, &copy.census) else { return Ok(()) };
+    // A count that fails proves nothing, and must not keep the data from its service.
+    let Ok(found) = run(job, task, "count", script, COUNT_LIMIT).and_then(|output| parse(&output)) else {
+        return Ok(());
+    };
+    let Some(lack) = census.lack(&found) else { return Ok(()) };
+    Err(Fault::new(Cause::LacksRows, format!("after the load, the database lacks {lack}"))
+        .with_hint("choose another backup; if the dump is meant to lack that, set skep.backup.database=none"))
+}
+
 /// Reads the output of a count command.
 pub fn parse(output: &[u8]) -> Result<Count, Fault> {
     Count::parse(output).map_err(|why| Fault::new(Cause::DumpFailed, format!("the count command has failed: {why}")))
@@ -52,17 +66,11 @@ pub fn parse(output: &[u8]) -> Result<Count, Fault> {
 
 fn count(job: &Context<'_>, recipe: &RecipeOrder) -> Result<Option<Count>, Fault> {
     let Some(script) = &recipe.count else { return Ok(None) };
-    parse(&run(job, recipe, "count", script, COUNT_LIMIT)?).map(Some)
+    parse(&run(job, recipe.task, "count", script, COUNT_LIMIT)?).map(Some)
 }
 
-fn run(
-    job: &Context<'_>,
-    recipe: &RecipeOrder,
-    role: &'static str,
-    script: &str,
-    limit: Duration,
-) -> Result<Vec<u8>, Fault> {
-    let command = TaskCommand::start(job, recipe.task, recipe.task, role, command::argv(script))?;
+fn run(job: &Context<'_>, task: ObjectId, role: &'static str, script: &str, limit: Duration) -> Result<Vec<u8>, Fault> {
+    let command = TaskCommand::start(job, task, task, role, command::argv(script))?;
     command.limit_time(limit);
     command.output()
 }

@@ -152,7 +152,11 @@ fn dispatch(job: &Context<'_>, ordered: &Job) -> Result<Outcome, Fault> {
     match ordered {
         Job::Save(save) => save::run(job, save),
         Job::Trial(order) if !order.is_of_swarm() => trial::run(job, order),
-        Job::Load { part, copy, task, command } => command::load(job, part, copy, *task, command),
+        Job::Load { part, copy, task, command, count } => {
+            let outcome = command::load(job, part, copy, *task, command)?;
+            database::check_loaded(job, *task, count.as_deref(), copy)?;
+            Ok(outcome)
+        }
         Job::Restore { part, copy, subject, staging } => restore::run(job, part, copy, subject, staging),
         _ => dispatch_without_tasks(job, ordered),
     }

@@ -24,11 +24,16 @@ fn mariadb_with_a_random_root_password_outlives_all_machines() {
 
 #[test]
 #[ignore = "slow"]
-fn a_dump_without_roots_password_fails_rather_than_lacks_a_database() {
+fn a_dump_has_a_large_row_and_without_roots_password_fails_rather_than_lacks_a_database() {
     let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
     let environment = mysql_environment("MYSQL_ROOT_PASSWORD", "root");
     let Some(m) = deploy(&lan, Official::MariaDb, &json!({"environment": environment}), &["dump"]) else { return };
-    m.skep("exec shop_dump mariadb -uroot -proot -e 'create database crm'").ok();
+    // In a dump, this row is larger than the server's limit for a statement.
+    let as_root = |sql: &str| m.until(&format!("skep exec shop_dump mariadb -uroot -proot -Ne {}", quote(sql)));
+    as_root("create database crm; create table crm.files as select repeat(unhex('ff'), 9000000) body");
+    m.skep("backup now shop_dump; skep volume restore --yes shop_dump").ok();
+    assert_eq!(as_root("select length(body), @@max_allowed_packet from crm.files"), "9000000\t16777216");
+
     for (variable, cause) in
         [("MYSQL_ROOT_PASSWORD=stale", "Access denied"), ("MYSQL_RANDOM_ROOT_PASSWORD=yes", "only 1 of 2 databases")]
     {
@@ -89,10 +94,13 @@ fn a_wrong_a_truncated_and_an_incomplete_dump_fail_their_trials_and_the_last_goo
     let advice = format!("skep volume restore shop_dump --at {passed}");
     let plan = m.sh("cd shop; skep up 2>&1").ok();
     assert!(plan.contains("has failed its trial") && plan.contains(&advice), "{plan}");
-    // The recipe's load refuses the newest dump, which is not one of all databases.
+    // The newest dump loads without an error, and lacks a table.
     let refused = m.skep("volume restore --yes shop_dump");
     assert!(refused.stderr.contains(&advice), "{}", refused.stderr);
-    refused.refused_with_hint(3, &["cut short", "the former data is back"]);
+    refused.refused_with_hint(3, &["the database lacks the table", "the former data is back"]);
+    assert_eq!(checksum(&m, Official::Postgres, "dump"), saved);
+    let recipe = "--label-rm skep.backup.dump --label-rm skep.backup.load";
+    m.skep(&format!("service update -q {recipe} shop_dump")).ok();
     query(&m, Official::Postgres, "dump", "delete from users");
     m.sh(&format!("{advice} --yes")).ok();
     assert_eq!(checksum(&m, Official::Postgres, "dump"), saved);
@@ -196,6 +204,8 @@ fn deploy(lan: &Lan, database: Official, service: &Value, names: &[&str]) -> Opt
     m.write("shop/init/2.sh", "sleep ${INIT_SECONDS:-0}");
     if database == Official::Postgres {
         m.write("shop/init/3.sql", "create database template_postgis is_template true;");
+        let read_only = "alter database template_postgis set default_transaction_read_only = on";
+        m.write("shop/init/4.sql", format!("\\c template_postgis\ncreate table old (id int); {read_only};"));
     }
     let plan = m.sh("cd shop; skep up 2>&1").ok();
     assert!(plan.contains(&format!("shop_{} gets the backup recipe", names[0])), "{plan}");

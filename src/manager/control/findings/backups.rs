@@ -279,7 +279,7 @@ const fn describe_cause(cause: backups::Cause) -> Option<&'static str> {
         NoLogin => "the recipe cannot log in to the database",
         Damaged => "the repository is damaged",
         TwinFailed => "a copy of its service fails on the restored data",
-        Busy | Interrupted | NodeDown | Held | AwaitsLoad | Untestable | Other => return None,
+        Busy | Interrupted | NodeDown | Held | AwaitsLoad | Untestable | LacksRows | Other => return None,
     })
 }
 

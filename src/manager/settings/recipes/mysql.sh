@@ -106,6 +106,11 @@ load() {
     [ "$user" = root ] || edit='/^\/\*!5/s/DEFINER=`[^`]*`@`[^`]*`//;s/^CREATE DEFINER=`[^`]*`@`[^`]*`/CREATE/'
     # With --binary-mode, some clients of MariaDB refuse this line of their own dumps (MDEV-34203).
     edit="$edit$newline"'/^\/\*M\{0,1\}!999999\\- enable the sandbox mode/d'
+    # A row takes twice its size in a dump, so it may exceed the limit under which the application has written it.
+    if [ "$user" = root ]; then
+        former_limit=$(sql -e 'select @@global.max_allowed_packet; set global max_allowed_packet = 1073741824') || exit 1
+        trap 'sql -e "set global max_allowed_packet = $former_limit"' EXIT
+    fi
     load_whole '$' "$edit" as_user "$client" --binary-mode --comments
 }
 

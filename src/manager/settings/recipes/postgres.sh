@@ -31,6 +31,8 @@ dump() { pg_dumpall -w --clean --if-exists; }
 
 # shellcheck disable=SC2016 # The dollars are for sed and PostgreSQL.
 load() {
+    # The dump makes a database read-only again before it fills it. A client's own setting wins over that.
+    export PGOPTIONS='-c default_transaction_read_only=off'
     # An attempt that has failed may have dropped this database, to which the dump expects to be connected.
     [ "$PGDATABASE" = postgres ] || sql -c 'create database postgres' || exit 1
     PGDATABASE=postgres

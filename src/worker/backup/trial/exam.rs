@@ -108,7 +108,8 @@ impl Exam<'_> {
         {
             let found = found.map_or_else(|| self.repeat(start_limit, READY_PATIENCE, || self.count(script)), Ok)?;
             if let Some(lack) = census.lack(&found) {
-                return Err(Fault { part: Some(part.clone()), ..failure(format!("the backup lacks {lack}")) });
+                let fault = Fault::new(Cause::TwinFailed, format!("the backup lacks {lack}")).with_hint(LACK_HINT);
+                return Err(Fault { part: Some(part.clone()), ..fault });
             }
             evidence.counted = Some(found.totals());
         }
@@ -254,6 +255,8 @@ fn failure(why: String) -> Fault {
     )
 }
 
+const LACK_HINT: &str = "if the service has the labels skep.backup.dump and .load, check them, and make a new backup; if \
+                         its dump is meant to lack that, set skep.backup.database=none";
 const MEMORY_HINT: &str = "the copy gets free memory up to the service's limit and that of `skep backup enable --memory`; \
                            with the label skep.backup.test=off only the files are tried";
 const LEAST_FREE_BYTES: u64 = 128 << 20;

@@ -47,6 +47,8 @@ pub struct RecipeOrder {
     pub flush: Option<String>,
     /// Prints a [`Count`](super::census::Count). It is `None` if the backup will not be tried.
     pub count: Option<String>,
+    /// Whether the backup is a dump by the user's own command, which may leave out what the counts have found.
+    pub has_own_dump: bool,
 }
 
 impl Database {

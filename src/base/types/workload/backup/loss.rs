@@ -110,7 +110,10 @@ impl GoodCopy {
         } else if self.is_empty {
             (Some(LossKind::Emptied), volume.may_shrink)
         } else {
-            let is_harmless = volume.may_shrink || previous.size_bytes < NOTICED_BYTES || self.has_rows_of(previous);
+            // A census counts the live database, so it cannot excuse a user's dump that has collapsed.
+            let has_own_dump = volume.recipe.as_ref().is_some_and(|recipe| recipe.has_own_dump);
+            let has_rows = !has_own_dump && self.has_rows_of(previous);
+            let is_harmless = volume.may_shrink || previous.size_bytes < NOTICED_BYTES || has_rows;
             (self.has_shrunk_from(previous).then_some(LossKind::Shrunk), is_harmless)
         };
         // The first dump may be that of the wrong database, so the last copy of the files stays for a while too.
@@ -144,10 +147,9 @@ impl GoodCopy {
         Some(UnconfirmedLoss { kind: loss.kind, noticed_at: loss.noticed_at, saved_at: Some(loss.saved_at) })
     }
 
-    /// A census counts the live database, so it cannot excuse a dump that has collapsed.
     fn has_rows_of(&self, previous: &Self) -> bool {
         let censuses = self.census.as_ref().zip(previous.census.as_ref());
-        self.method != Method::Dump && censuses.is_some_and(|(now, before)| now.has_rows_of(before))
+        censuses.is_some_and(|(now, before)| now.has_rows_of(before))
     }
 
     fn is_tiny_dump_of(&self, files_bytes: u64) -> bool {
@@ -179,6 +181,7 @@ mod tests {
     use super::Continuity::{BegunAnew, Continues, Unknown};
     use super::*;
     use crate::types::workload::backup::census::{Census, Totals};
+    use crate::types::workload::backup::database::RecipeOrder;
 
     /// Simulates a first copy of 100 bytes, followed by `copies`. Each tuple has a copy's day, size, continuity and
     /// generation. Returns the size of the loss that the last copy reports.
@@ -226,9 +229,12 @@ mod tests {
         }
 
         let dump = |time, size_bytes| GoodCopy { method: Method::Dump, ..copy(time, size_bytes, Some(100)) };
-        let mut collapsed = dump(2, 693);
-        collapsed.note_loss(&dump(1, 50 << 20), &Volume::default(), false);
-        assert!(collapsed.loss_after(Timestamp(1)).is_some());
+        for has_own_dump in [false, true] {
+            let recipe = Some(RecipeOrder { has_own_dump, ..RecipeOrder::default() });
+            let mut collapsed = dump(2, 693);
+            collapsed.note_loss(&dump(1, 50 << 20), &Volume { recipe, ..Volume::default() }, false);
+            assert_eq!(collapsed.loss_after(Timestamp(1)).is_some(), has_own_dump);
+        }
 
         // A rewritten log must not hide the smaller loss of all rows that follows it.
         let mut rewritten = copy(2, 2 << 20, Some(100));

@@ -435,6 +435,8 @@ pub enum Cause {
     Untestable,
     /// A recipe cannot log in to its database, which may still be starting.
     NoLogin,
+    /// A database has loaded its dump, and lacks tables or rows that were counted for it.
+    LacksRows,
     #[default]
     #[serde(other)]
     Other,

@@ -70,7 +70,15 @@ pub enum Job {
     /// dump, the staging directory stays empty. After [`Reply::Install`] the job ends with [`Outcome::Installed`].
     Restore { part: Part, copy: Box<GoodCopy>, subject: Subject, staging: Staging },
     /// Runs `command` in a task, with a dump as its input. Ends with [`Outcome::Done`].
-    Load { part: Part, copy: Box<GoodCopy>, task: ObjectId, command: String },
+    Load {
+        part: Part,
+        copy: Box<GoodCopy>,
+        task: ObjectId,
+        command: String,
+        /// The recipe's command that counts the rows afterwards. The job fails if they fall short of the copy's census.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        count: Option<String>,
+    },
     /// Restores copies into scratch directories, and deletes those. Ends with [`Outcome::Tried`].
     Trial(TrialOrder),
 }

@@ -169,8 +169,7 @@ impl Trials {
                 let has_twin_failed = self.failed.as_ref().is_some_and(|it| it.cause() == Some(Cause::TwinFailed));
                 if trial.reason.is_none() || !has_twin_failed {
                     self.failed = None;
-                    // A database that did not answer during its backup may have been broken by then.
-                    if !is_uncounted || self.passed_snapshot.is_none() {
+                    if trial.has_done_what_it_can() {
                         self.passed_snapshot = Some(trial.snapshot.clone());
                     }
                 }
@@ -188,6 +187,7 @@ impl Trials {
     pub fn last_passed(&self) -> Option<&str> {
         // A leader before 0.7.0 has stored it only as part of the last trial.
         let last = self.last.as_ref().filter(|last| self.failed.is_none() && Some(last.ended) == self.passed_at);
+        let last = last.filter(|last| last.has_done_what_it_can());
         self.passed_snapshot.as_deref().or(last.map(|last| last.snapshot.as_str()))
     }
 
@@ -211,6 +211,12 @@ impl Trials {
 impl Trial {
     pub fn cause(&self) -> Option<Cause> {
         self.reason.as_ref().map(|reason| reason.cause)
+    }
+
+    /// Whether only the settings have kept the trial from going further, if anything. A trial that has found its service
+    /// stopped, or its backup uncounted, has restored files that may hold nothing.
+    fn has_done_what_it_can(&self) -> bool {
+        matches!(self.cause(), None | Some(Cause::Untestable))
     }
 }
 
@@ -267,24 +273,30 @@ mod tests {
     }
 
     #[test]
-    fn an_uncounted_backup_does_not_take_the_place_of_one_that_has_passed() {
+    fn a_backup_has_not_passed_if_its_service_was_stopped_or_its_rows_were_not_counted() {
         let trial = |snapshot: &str, result, cause: Option<Cause>| Trial {
             result,
             reason: cause.map(|cause| Fault::new(cause, "")),
             snapshot: snapshot.to_owned(),
             ..Trial::default()
         };
-        for has_failed in [false, true] {
-            let mut trials = Trials::default();
-            trials.add(trial("proven", Started, None));
-            if has_failed {
-                trials.add(trial("bad", Failed, Some(Cause::TwinFailed)));
+        for proven in [None, Some("proven")] {
+            for has_failed in [false, true] {
+                for obstacle in [Cause::NoLogin, Cause::Interrupted] {
+                    let mut trials = Trials::default();
+                    if let Some(snapshot) = proven {
+                        trials.add(trial(snapshot, Started, None));
+                    }
+                    if has_failed {
+                        trials.add(trial("bad", Failed, Some(Cause::TwinFailed)));
+                    }
+                    trials.add(trial("unproven", Restored, Some(obstacle)));
+                    assert_eq!(trials.last_passed(), proven);
+                    assert_eq!(trials.failed.is_some(), has_failed);
+                    trials.add(trial("next", Started, None));
+                    assert_eq!(trials.last_passed(), Some("next"));
+                }
             }
-            trials.add(trial("uncounted", Restored, Some(Cause::NoLogin)));
-            assert_eq!(trials.last_passed(), Some("proven"));
-            assert_eq!(trials.failed.is_some(), has_failed);
-            trials.add(trial("next", Started, None));
-            assert_eq!(trials.last_passed(), Some("next"));
         }
     }
 }

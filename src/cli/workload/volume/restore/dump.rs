@@ -24,6 +24,7 @@ use skep_deploy::command::backup_jobs::{failure_on, nodes};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_manager::orchestrator::isolation;
+use skep_manager::settings::{self, recipes::Recipe};
 use skep_manager::volumes::{self, slots};
 use skep_transport::client::{Client, ClientError};
 
@@ -227,6 +228,8 @@ fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, pee
     let node = nodes(session.context)?.into_iter().find(|node| node.id == peer.id);
     let reports_logins =
         *is_of_recipe && node.and_then(|node| node.description.feature_level()) >= Some(database::LEVEL);
+    let known = settings::backup::database(&spec).filter(|(_, database)| database.has_recipe);
+    let count = known.map(|(_, database)| Recipe::of(database.kind).count());
     let began = monotonic();
     let mut starting_at = began;
     let mut is_first_retry = true;
@@ -235,8 +238,8 @@ fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, pee
             Some(task) => {
                 let part = part.clone();
                 let copy = Box::new(copy.clone());
-                let open =
-                    peer.runner(session.context).open(Job::Load { part, copy, task, command: load.clone() }, None)?;
+                let job = Job::Load { part, copy, task, command: load.clone(), count: count.clone() };
+                let open = peer.runner(session.context).open(job, None)?;
                 job::follow(session, name, &open)?.map(drop)
             }
             None => Err(Fault::new(Cause::Other, format!("no task of {service} runs with it"))),
