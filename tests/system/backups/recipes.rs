@@ -77,7 +77,7 @@ fn a_wrong_a_truncated_and_an_incomplete_dump_fail_their_trials_and_the_last_goo
     save_and_try(&m, "shop_dump").ok();
     let passed = row(&m, "shop_dump")["last_good"]["snapshot"].as_str().unwrap()[..8].to_owned();
 
-    let truncated = "pg_dump -U shop --clean --no-unlogged-table-data shop | head -n 1000";
+    let truncated = "pg_dump -U shop --clean --no-unlogged-table-data shop | sed -n 1,1000p";
     for (dump, cause) in [
         ("pg_dump -U shop postgres", r#"lacks the table "public.odd \"name\"; $(x)" of the database "shop""#),
         (truncated, r#"lacks most rows of the database "shop""#),

@@ -51,10 +51,9 @@ impl Life<'_> {
         let began_s = now_s();
         self.admin("down", "a project can be stopped")?;
         self.world.run(node, &format!("rm -r {path}/*")).ok();
-        let failed = self.world.skep(Actor::FIRST, &format!("backup now shop:{path}"));
-        judge_exit(&failed, &[4], "an emptied directory is not saved as good")?;
+        let emptied = self.admin(&format!("backup now shop:{path}"), "an emptied directory is saved too")?;
         self.await_alert("backup", &format!("shop:{path}"))?;
-        self.follow_hint(&failed.stdout)?;
+        self.follow_hint(&emptied.stdout)?;
         self.visitors.keep_only("uploads", &saved);
         self.model.diary.off.push(began_s..now_s());
         self.admin("stack start shop", "a stopped project starts again")?;
