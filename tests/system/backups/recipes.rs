@@ -91,16 +91,18 @@ fn a_wrong_a_truncated_and_an_incomplete_dump_fail_their_trials_and_the_last_goo
     }
     m.until_eq(true, || receiver.bodies("hook").concat().contains("skep backup test shop_dump"));
 
+    // The user's own command loads the newest dump without an error.
+    let refused = m.skep("volume restore --yes shop_dump");
+    refused.refused_with_hint(3, &["the database lacks the table", "the former data is back"]);
+
     let advice = format!("skep volume restore shop_dump --at {passed}");
     let plan = m.sh("cd shop; skep up 2>&1").ok();
     assert!(plan.contains("has failed its trial") && plan.contains(&advice), "{plan}");
-    // The newest dump loads without an error, and lacks a table.
+    // The recipe's load refuses the newest dump, which is not one of all databases.
     let refused = m.skep("volume restore --yes shop_dump");
     assert!(refused.stderr.contains(&advice), "{}", refused.stderr);
-    refused.refused_with_hint(3, &["the database lacks the table", "the former data is back"]);
+    refused.refused_with_hint(3, &["cut short", "the former data is back"]);
     assert_eq!(checksum(&m, Official::Postgres, "dump"), saved);
-    let recipe = "--label-rm skep.backup.dump --label-rm skep.backup.load";
-    m.skep(&format!("service update -q {recipe} shop_dump")).ok();
     query(&m, Official::Postgres, "dump", "delete from users");
     m.sh(&format!("{advice} --yes")).ok();
     assert_eq!(checksum(&m, Official::Postgres, "dump"), saved);
