@@ -183,7 +183,8 @@ fn port_53_beside_a_stub_resolver_names_the_holder_and_a_flag_that_works() {
     let m = lan.host("m");
     let _stub = m.inside(|| UdpSocket::bind("127.0.0.53:53").unwrap());
     m.start_node(BUILTIN);
-    create(&m, "dns", "-p 53:53/udp", "sleep 1000");
+    let created = m.skep(&format!("service create -q --name dns -p 53:53/udp {IMAGE} sleep 1000"));
+    created.refused(7, &["no node can serve its port 53/udp"]);
     m.until("skep service why dns | grep 'systemd-resolved listens on 127.0.0.53.*--publish-addr ADDRESS'");
     m.kill("node", "TERM");
     m.start_node(&format!("{BUILTIN} --publish-addr 10.90.0.1"));
