@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::command::{self, TaskCommand};
 use super::context::Context;
+use skep_base::sys::time::monotonic;
 use skep_base::types::ObjectId;
 use skep_base::types::workload::backup::census::{Census, Count};
 use skep_base::types::workload::backup::database::RecipeOrder;
@@ -50,9 +51,15 @@ impl<'a> Prepared<'a> {
 /// of an empty database too.
 pub fn check_loaded(job: &Context<'_>, task: ObjectId, script: Option<&str>, copy: &GoodCopy) -> Result<(), Fault> {
     let (Some(script), Some(census)) = (script, &copy.census) else { return Ok(()) };
-    // A count that fails proves nothing, and must not keep the data from its service.
-    let Ok(found) = run(job, task, "count", script, COUNT_LIMIT).and_then(|output| parse(&output)) else {
-        return Ok(());
+    let deadline = monotonic() + LOGIN_LIMIT;
+    let found = loop {
+        match run(job, task, "count", script, COUNT_LIMIT).and_then(|output| parse(&output)) {
+            Ok(found) => break found,
+            // A user's command may have reached the server that runs the init scripts, which the recipe waits out.
+            Err(fault) if fault.cause == Cause::NoLogin && monotonic() < deadline => std::thread::sleep(LOGIN_PAUSE),
+            // A count that fails proves nothing, and must not keep the data from its service.
+            Err(_) => return Ok(()),
+        }
     };
     let Some(lack) = census.lack(&found) else { return Ok(()) };
     Err(Fault::new(Cause::LacksRows, format!("after the load, the database lacks {lack}"))
@@ -78,3 +85,5 @@ fn run(job: &Context<'_>, task: ObjectId, role: &'static str, script: &str, limi
 /// With the limit of rows for each table, this bounds the load on the live database.
 const COUNT_LIMIT: Duration = Duration::from_secs(60);
 const FLUSH_LIMIT: Duration = Duration::from_secs(10 * 60);
+const LOGIN_LIMIT: Duration = Duration::from_secs(60);
+const LOGIN_PAUSE: Duration = Duration::from_secs(1);
