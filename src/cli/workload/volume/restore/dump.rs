@@ -136,10 +136,12 @@ pub(super) fn mark(
     copy: &GoodCopy,
     generation: u64,
 ) -> Result<(), Failure> {
+    // The load is checked against the census, which an older leader would refuse to store.
+    let census = if session.context.swarm_has_level(database::LEVEL)? { copy.census.clone() } else { None };
     change(&mut session.context.client, session.context.timeout, name, |state| {
         // An earlier attempt may have emptied the volume already, so the lower generation stays.
         state.awaits_load_from = Some(state.awaits_load_from.map_or(generation, |earlier| earlier.min(generation)));
-        state.awaited_dump = Some(GoodCopy { name: name.to_owned(), ..copy.without_remarks() });
+        state.awaited_dump = Some(GoodCopy { name: name.to_owned(), census: census.clone(), ..copy.without_remarks() });
         state.awaited_source = (source != name).then(|| source.to_owned());
     })
 }
