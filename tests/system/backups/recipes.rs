@@ -81,7 +81,7 @@ fn a_wrong_a_truncated_and_an_incomplete_dump_fail_their_trials_and_the_last_goo
     for (dump, cause) in [
         ("pg_dump -U shop postgres", r#"lacks the table "public.odd \"name\"; $(x)" of the database "shop""#),
         (truncated, r#"lacks most rows of the database "shop""#),
-        ("pg_dump -U shop --clean -t users shop", "lacks the table"),
+        ("pg_dump -U shop --clean --if-exists -t users shop", "lacks the table"),
     ] {
         let dump = quote(&format!("skep.backup.dump={dump}"));
         m.skep(&format!("service update -q --label-add {dump} --label-add 'skep.backup.load=psql -U shop' shop_dump"))
