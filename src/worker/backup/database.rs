@@ -1,4 +1,5 @@
-//! Runs the commands of a database's recipe around its backup, and after a load. Their failure never fails either.
+//! Runs the commands of a database's recipe around its backup, and after a load. If such a command fails, the backup or
+//! the load still succeeds.
 
 use std::time::Duration;
 
