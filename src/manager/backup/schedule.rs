@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use skep_base::sys::backoff::Backoff;
 use skep_base::types::labels::schedule::{Schedule, time_zone};
 use skep_base::types::workload::backup::coverage::{Covered, DEFAULT_CHECK_SCHEDULE};
-use skep_base::types::workload::backup::trial::TrialResult;
+use skep_base::types::workload::backup::trial::{Trial, TrialResult};
 use skep_base::types::workload::backup::{Attempt, BackupSettings, BackupState, Cause};
 
 pub(super) const SECOND_MS: u64 = 1000;
@@ -122,7 +122,8 @@ impl<'a> Calendar<'a> {
         if trials.setbacks == 0 || would_fail_again {
             return scheduled_ms;
         }
-        scheduled_ms.min(last.ended.0 + Backoff::new(5 * MINUTE_MS, 30 * 24 * HOUR_MS).doubled(trials.setbacks - 1))
+        let backoff = Backoff::new(first_delay_after_setback_ms(last), 30 * 24 * HOUR_MS);
+        scheduled_ms.min(last.ended.0 + backoff.doubled(trials.setbacks - 1))
     }
 
     /// Returns the attempt, or `None` if a wrong clock has dated it in the future. A schedule that counted from that
@@ -153,4 +154,16 @@ fn delay_after_long_pause_ms(state: &BackupState) -> u64 {
     // fail again.
     let first_delay_ms = if has_succeeded_before { 3 * HOUR_MS } else { 6 * HOUR_MS };
     Backoff::new(first_delay_ms, 24 * HOUR_MS).doubled(state.failures.saturating_sub(1))
+}
+
+/// Returns the delay after the first trial of a series that has ended as this one has.
+///
+/// An interruption, such as a boot or a restart of the service, says nothing about the backup and is soon over. So such
+/// a trial waits only about as long as it has run, which keeps a large one from occupying its node.
+fn first_delay_after_setback_ms(trial: &Trial) -> u64 {
+    const USUAL_MS: u64 = 5 * MINUTE_MS;
+    if trial.cause() != Some(Cause::Interrupted) {
+        return USUAL_MS;
+    }
+    trial.ended.0.saturating_sub(trial.began.0).clamp(10 * SECOND_MS, USUAL_MS)
 }

@@ -97,6 +97,17 @@ fn a_trial_gives_way_to_backups_and_is_repeated_ever_more_rarely() {
 }
 
 #[test]
+fn a_short_trial_that_is_interrupted_twice_is_repeated_within_a_minute() {
+    let (swarm, _) = &mut deployed(&[]);
+    swarm.nodes().faults.insert(TRY, Cause::Interrupted);
+    enable(swarm);
+    assert!(swarm.run_until(2 * MINUTE, |swarm| swarm.of("data").trials.setbacks == 2));
+    swarm.nodes().faults.clear();
+    assert_eq!(trials(swarm, MINUTE), [TRY]);
+    assert_eq!(result(swarm, "data"), (TrialResult::Restored, None));
+}
+
+#[test]
 fn damage_that_a_trial_finds_stays_until_a_full_check_which_another_trial_follows() {
     let (swarm, _) = &mut deployed(&[]);
     swarm.nodes().faults.insert(TRY, Cause::Damaged);
