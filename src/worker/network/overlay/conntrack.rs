@@ -50,6 +50,9 @@ pub fn has_flows(socket: &Netlink) -> io::Result<bool> {
 }
 
 /// A flow, and the attribute that names it in a request.
+///
+/// That is the tuple of its replies, which has the backend's address. The other tuple may name a new flow to another backend
+/// by the time of the request, because a busy client soon uses its port again.
 fn parse(entry: &[u8]) -> Option<(Flow, &[u8])> {
     let address = |tuple, side| array::<4>(entry, &[tuple, TUPLE_IP, side]).map(Ipv4Addr::from);
     let [protocol] = array(entry, &[TUPLE_ORIGINAL, TUPLE_PROTOCOL, PROTOCOL_NUMBER])?;
@@ -61,7 +64,7 @@ fn parse(entry: &[u8]) -> Option<(Flow, &[u8])> {
         is_established: has_reply && matches!(protocol.into(), libc::IPPROTO_TCP | libc::IPPROTO_SCTP),
         udp_port: if i32::from(protocol) == libc::IPPROTO_UDP { port } else { None },
     };
-    Some((flow, find(entry, TUPLE_ORIGINAL)?))
+    Some((flow, find(entry, TUPLE_REPLY)?))
 }
 
 /// `nfgenmsg`.
@@ -80,3 +83,59 @@ const IP_DESTINATION: u16 = 2;
 const PROTOCOL_NUMBER: u16 = 1;
 const PROTOCOL_DESTINATION_PORT: u16 = 3;
 const SEEN_REPLY: u32 = 1 << 1;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skep_base::sys::netlink::{attribute, nested};
+    use skep_base::sys::testing::skipped;
+
+    const NEW: u16 = 0x100;
+    const TIMEOUT: u16 = 7;
+    const PROTOCOL_SOURCE_PORT: u16 = 2;
+    const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 9);
+    const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
+    const LOST_TASK: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 20);
+    const OTHER_TASK: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 21);
+
+    fn tuple(kind: u16, source: (Ipv4Addr, u16), destination: (Ipv4Addr, u16)) -> Vec<u8> {
+        let addresses = [attribute(IP_SOURCE, &source.0.octets()), attribute(IP_DESTINATION, &destination.0.octets())];
+        let protocol = [
+            attribute(PROTOCOL_NUMBER, &[libc::IPPROTO_UDP as u8]),
+            attribute(PROTOCOL_SOURCE_PORT, &source.1.to_be_bytes()),
+            attribute(PROTOCOL_DESTINATION_PORT, &destination.1.to_be_bytes()),
+        ];
+        nested(kind, &[nested(TUPLE_IP, &addresses), nested(TUPLE_PROTOCOL, &protocol)])
+    }
+
+    /// Makes the client's port lead to `backend`, in place of where it has led.
+    fn connect(socket: &Netlink, port: u16, backend: Ipv4Addr) {
+        let key = [IPV4_HEADER.to_vec(), tuple(TUPLE_ORIGINAL, (CLIENT, port), (SERVICE, 80))].concat();
+        // The port may have no flow yet.
+        let _ = socket.change(DELETE, &key);
+        let reply = tuple(TUPLE_REPLY, (backend, 80), (CLIENT, port));
+        socket.create_new(NEW, &[key, reply, attribute(TIMEOUT, &60_u32.to_be_bytes())].concat()).unwrap();
+    }
+
+    #[test]
+    fn a_new_flow_from_the_port_of_a_stale_one_is_not_deleted() {
+        let in_new_namespace = || crate::linux::spawn::unshare_network().and_then(|()| Netlink::netfilter());
+        let open_two = || Ok::<_, io::Error>((in_new_namespace()?, Netlink::netfilter()?));
+        let Ok((socket, of_client)) = std::thread::scope(|scope| scope.spawn(open_two).join().unwrap()) else {
+            return skipped("root");
+        };
+        connect(&of_client, 40_000, LOST_TASK);
+        connect(&of_client, 40_001, LOST_TASK);
+
+        let is_stale = |flow: Flow| {
+            if flow.backend == LOST_TASK {
+                connect(&of_client, 40_000, OTHER_TASK);
+            }
+            flow.backend == LOST_TASK
+        };
+        delete_flows_through(&socket, &is_stale).unwrap();
+
+        let backend = |body: &[u8]| Some(parse(body.get(IPV4_HEADER.len()..)?)?.0.backend);
+        assert_eq!(socket.dump(GET, &IPV4_HEADER, backend).unwrap(), [OTHER_TASK]);
+    }
+}
