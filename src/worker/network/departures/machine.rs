@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use rustc_hash::FxHashSet;
+
 use skep_base::sys::time::Instant;
 use skep_base::types::workload::network::{EndpointState, Overlay};
 use skep_base::types::{NodeId, ObjectId};
@@ -44,9 +46,11 @@ impl Ledger {
             self.own.iter().filter(|(task, was)| **was && !is_dropped(task)).map(|it| *it.0).collect();
         let own = overlay.endpoints.iter().filter(|endpoint| endpoint.node == node);
         self.own = own.map(|endpoint| (endpoint.task, is_dropped(&endpoint.task))).collect();
-        let mut before = std::mem::take(&mut self.peers);
-        for other in overlay.nodes.iter().filter(|other| other.id != node) {
-            let mut peer = before.remove(&other.address).unwrap_or_default();
+        let others = || overlay.nodes.iter().filter(|other| other.id != node);
+        let addresses: FxHashSet<Ipv4Addr> = others().map(|other| other.address).collect();
+        self.peers.retain(|address, _| addresses.contains(address));
+        for other in others() {
+            let peer = self.peers.entry(other.address).or_default();
             peer.dropped_there.retain(|task| !returned.contains(task));
             let tasks = dropped.remove(&other.id).unwrap_or_default();
             if tasks != peer.dropped_here {
@@ -56,7 +60,6 @@ impl Ledger {
                 peer.dropped_here = tasks;
                 peer.next_notice = has_news.then_some((now, 0));
             }
-            self.peers.insert(other.address, peer);
         }
     }
 

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use rustc_hash::FxHashSet;
+
 use crate::network::overlay::Hosts;
 use crate::network::peers::{Path, Silence, Verdict};
 use skep_base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
@@ -23,15 +25,15 @@ pub type Verdicts = BTreeMap<Target, Verdict>;
 /// The nodes that a virtual address or a name can lead to, each with what to report of it. A node without a ready task may
 /// not have built the overlay yet, so it is probed only if it was found silent before.
 pub fn targets(node: NodeId, overlays: &[Overlay], hosts: &Hosts, verdicts: &Verdicts) -> BTreeMap<Target, Silence> {
-    let mut targets = BTreeMap::new();
+    let mut targets = Vec::new();
     for overlay in overlays {
         let ready = overlay.endpoints.iter().filter(|it| it.service.is_some() && it.state == EndpointState::Ready);
-        let serving: BTreeSet<NodeId> = ready.map(|endpoint| endpoint.node).collect();
+        let serving: FxHashSet<NodeId> = ready.map(|endpoint| endpoint.node).collect();
         let path = if overlay.encryption == Encryption::On { Path::EncryptedOverlay } else { Path::Overlay };
         for peer in overlay.nodes.iter().filter(|peer| peer.id != node) {
             let target = Target { network: Some(overlay.id), address: peer.address };
             if serving.contains(&peer.id) || verdicts.contains_key(&target) {
-                targets.insert(target, Silence { host: peer.host.clone(), path: path(overlay.name.clone()) });
+                targets.push((target, Silence { host: peer.host.clone(), path: path(overlay.name.clone()) }));
             }
         }
         let choices = overlay.services.iter().filter(|service| service.process_hosts.len() > 1);
@@ -39,7 +41,7 @@ pub fn targets(node: NodeId, overlays: &[Overlay], hosts: &Hosts, verdicts: &Ver
             targets.extend(of_host(host, hosts).map(|it| (it, Silence { host: host.clone(), path: Path::Host })));
         }
     }
-    targets
+    targets.into_iter().collect()
 }
 
 /// Tasks on silent nodes count as stopping: they keep their own names, and leave those of their service. A service that

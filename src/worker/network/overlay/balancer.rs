@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 
+use rustc_hash::FxHashSet;
+
 use skep_base::sys::netlink::{Netlink, attribute, nested, text_attribute};
 
 /// The chain that translates the virtual addresses.
@@ -71,8 +73,9 @@ impl Slots {
         let mut next = BTreeMap::new();
         for (address, tasks) in backends {
             let before = self.tasks_of(address);
-            let mut unplaced = tasks.clone();
+            let mut unplaced: FxHashSet<Ipv4Addr> = tasks.iter().copied().collect();
             let kept: Vec<_> = (0..tasks.len()).map(|slot| unplaced.take(before.get(slot)?)).collect();
+            let mut unplaced: BTreeSet<Ipv4Addr> = unplaced.into_iter().collect();
             next.insert(*address, kept.into_iter().filter_map(|task| task.or_else(|| unplaced.pop_first())).collect());
         }
         Self(next)

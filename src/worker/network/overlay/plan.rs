@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr};
 
+use rustc_hash::FxHashMap;
+
 use super::Hosts;
 use super::balancer::{CHAIN, UNSERVED};
 use super::conntrack::Flow;
@@ -44,8 +46,11 @@ pub struct OverlayPlan {
     /// The tasks that are stopping, with their nodes.
     stopping: BTreeSet<(NodeId, ObjectId)>,
     /// Who has each address: a node, or a task on it.
-    holders: BTreeMap<Ipv4Addr, (NodeId, Option<ObjectId>)>,
+    holders: Holders,
 }
+
+/// Every node builds this anew for each task that starts or stops anywhere, and a tree takes several times as long.
+type Holders = FxHashMap<Ipv4Addr, (NodeId, Option<ObjectId>)>;
 
 /// The parts of a namespace that are changed by their difference.
 #[derive(Debug, Default)]
@@ -255,7 +260,9 @@ impl OverlayPlan {
     pub fn moved_addresses(&self, before: Option<&Self>) -> Vec<Ipv4Addr> {
         let others = self.holders.iter().filter(|(address, _)| **address != self.address);
         let moved = others.filter(|(address, holder)| before.is_none_or(|it| it.holders.get(address) != Some(holder)));
-        moved.map(|(address, _)| *address).collect()
+        let mut moved: Vec<_> = moved.map(|(address, _)| *address).collect();
+        moved.sort_unstable();
+        moved
     }
 
     /// The other nodes on which a task has begun to stop, each with its address on the overlay and that of its VXLAN packets.
@@ -356,19 +363,26 @@ fn stopping(overlay: &Overlay) -> BTreeSet<(NodeId, ObjectId)> {
     stopping.map(|endpoint| (endpoint.node, endpoint.task)).collect()
 }
 
-fn holders(overlay: &Overlay) -> BTreeMap<Ipv4Addr, (NodeId, Option<ObjectId>)> {
+fn holders(overlay: &Overlay) -> Holders {
     let nodes = overlay.nodes.iter().map(|node| (node.address, (node.id, None)));
     let tasks = overlay.endpoints.iter().map(|endpoint| (endpoint.address, (endpoint.node, Some(endpoint.task))));
     nodes.chain(tasks).collect()
 }
 
 fn backends(overlay: &Overlay) -> BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>> {
-    let mut ready: BTreeMap<Option<ObjectId>, BTreeSet<Ipv4Addr>> = BTreeMap::new();
+    let mut ready: BTreeMap<Option<ObjectId>, Vec<Ipv4Addr>> = BTreeMap::new();
     for endpoint in overlay.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Ready) {
-        ready.entry(endpoint.service).or_default().insert(endpoint.address);
+        ready.entry(endpoint.service).or_default().push(endpoint.address);
     }
-    let services = overlay.services.iter();
-    services.filter_map(|it| Some((it.virtual_ip?, ready.remove(&Some(it.id)).unwrap_or_default()))).collect()
+    let mut backends = BTreeMap::new();
+    for service in &overlay.services {
+        let Some(virtual_ip) = service.virtual_ip else { continue };
+        let mut tasks = ready.remove(&Some(service.id)).unwrap_or_default();
+        // Numbers compare faster than addresses do, and a set is built quickly from a sorted list.
+        tasks.sort_unstable_by_key(|address| address.to_bits());
+        backends.insert(virtual_ip, tasks.into_iter().collect());
+    }
+    backends
 }
 
 /// The MAC address that Docker before version 28 derives from an address.

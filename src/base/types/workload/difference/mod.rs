@@ -55,7 +55,8 @@ impl EndpointChange {
     pub fn follow(overlays: &mut [Overlay], wanted: &[Overlay]) -> Option<Vec<Self>> {
         let changes = Self::between(overlays, wanted)?;
         for change in &changes {
-            change.apply(overlays).ok()?;
+            let overlay = overlays.iter_mut().find(|overlay| overlay.id == change.network)?;
+            change.endpoints.apply_to_base(&mut overlay.endpoints);
         }
         Some(changes)
     }
@@ -157,6 +158,11 @@ impl<T: Item> Difference<T> {
         if !self.fits(items) {
             return Err(OtherBase);
         }
+        Ok(self.apply_to_base(items))
+    }
+
+    /// As [`Self::apply`], for a list that is known to fit. The digest would take most of the time.
+    fn apply_to_base(&self, items: &mut Vec<T>) -> Vec<T> {
         let mut places = self.removed.iter().peekable();
         let mut added = self.added.iter().peekable();
         let mut removed = Vec::new();
@@ -172,7 +178,7 @@ impl<T: Item> Difference<T> {
             }
         }
         items.extend(added.map(|(_, new)| new.clone()));
-        Ok(removed)
+        removed
     }
 
     /// Whether `items` is its base, and each of its places exists once.
