@@ -141,6 +141,7 @@ impl ServiceTracker {
     /// After the last call, the round reads only the slots that have changed in the meantime.
     pub fn read_slice(&mut self, round: &mut Round<'_>, slice_slots: u64) -> bool {
         let state = round.state;
+        let busy_services = self.busy_services();
         let mut slots_read = 0;
         for (id, tracked) in self.tracked.range_mut(self.next_read..) {
             if slots_read >= slice_slots {
@@ -148,7 +149,7 @@ impl ServiceTracker {
                 return false;
             }
             if let Some(service) = active_service(state, *id) {
-                slots_read += tracked.refresh(round, service);
+                slots_read += tracked.refresh(round, service, busy_services);
             }
         }
         self.next_read = ObjectId::default();
@@ -160,14 +161,23 @@ impl ServiceTracker {
     /// The tracker forgets a service that works and has no open alert. It tracks the service again when that changes.
     pub(super) fn refresh<'a>(&mut self, round: &mut Round<'a>) -> Vec<(&'a Service, &ServiceHealth)> {
         let state = round.state;
+        let busy_services = self.busy_services();
         self.tracked.retain(|id, tracked| {
             let Some(service) = active_service(state, *id) else { return false };
-            tracked.refresh(round, service);
+            tracked.refresh(round, service, busy_services);
             let has_alert =
                 round.open.contains_key(&FindingKey::Service(*id)) || round.open.contains_key(&FindingKey::Update(*id));
             tracked.health.is_troubled() || has_alert || tracked.stale_ms.is_some()
         });
         self.tracked.iter().filter_map(|(id, tracked)| Some((state.service(*id)?, &tracked.health))).collect()
+    }
+
+    /// Counts the services whose next refresh must read all slots, although an earlier one has done so.
+    fn busy_services(&self) -> u64 {
+        let is_busy = |tracked: &&TrackedService| {
+            tracked.suspects.is_none() && tracked.stale_ms.is_some() && tracked.last_full_read.is_some()
+        };
+        self.tracked.values().filter(is_busy).count() as u64
     }
 
     /// Tracks a service, and marks its health as out of date.
@@ -245,10 +255,11 @@ impl TrackedService {
 
     /// Recomputes `health` from the slots in `suspects` if it is out of date.
     /// Returns the number of slots that were read.
-    fn refresh(&mut self, round: &mut Round<'_>, service: &Service) -> u64 {
+    fn refresh(&mut self, round: &mut Round<'_>, service: &Service, busy_services: u64) -> u64 {
         let Some(stale_ms) = self.stale_ms else { return 0 };
         let reads_all_slots = self.suspects.is_none();
-        let due_ms = if reads_all_slots { stale_ms.max(self.next_full_read_ms(round)) } else { stale_ms };
+        let due_ms =
+            if reads_all_slots { stale_ms.max(self.next_full_read_ms(round, busy_services)) } else { stale_ms };
         if round.wait_until(due_ms).is_pending() {
             return 0;
         }
@@ -283,8 +294,12 @@ impl TrackedService {
     ///
     /// Rounds are a tick apart, so a pause of a tick delays none. It keeps the end of a round from reading again, all at
     /// once, the busy services that its slices have just read.
-    fn next_full_read_ms(&self, round: &Round<'_>) -> u64 {
-        self.last_full_read.map_or(0, |last| last.at_ms + (last.slots / SLOTS_PER_MS).max(tick_ms(round.after_ms)))
+    fn next_full_read_ms(&self, round: &Round<'_>, busy_services: u64) -> u64 {
+        let Some(last) = self.last_full_read else { return 0 };
+        let own_ms = last.slots / SLOTS_PER_MS;
+        // The others must not make this service's health so old that it raises an alert.
+        let shared_ms = (own_ms * busy_services).min(round.after_ms / 2);
+        last.at_ms + own_ms.max(shared_ms).max(tick_ms(round.after_ms))
     }
 
     /// Adds one slot to `health`. A failing slot also goes into `suspects`, so that the next refresh reads it again.
@@ -331,9 +346,10 @@ fn keep_least<T: Copy + Ord>(least: &mut Option<T>, value: T) {
 }
 
 const MAX_SUSPECTS: usize = 256;
-/// Sets the pause between two reads of all slots of a service. For example, 5,000 slots give a pause of 1 s.
+/// Sets the pause between two reads of all slots of a service. For example, 5,000 slots give a pause of 1 s, and ten such
+/// services at once a pause of 10 s.
 ///
-/// With that pause, these reads take about 1 % of the controllers' time for a busy service.
+/// With that pause, these reads take a few percent of the controllers' time.
 const SLOTS_PER_MS: u64 = 5;
 
 #[cfg(any(test, feature = "testing"))]
