@@ -149,7 +149,9 @@ impl fmt::Debug for Sensitive {
 
 impl Drop for Sensitive {
     fn drop(&mut self) {
-        zeroize::Zeroize::zeroize(&mut self.0);
+        // `Vec::zeroize` writes each byte by itself, and twice. That took a twelfth of the time of a put to a map.
+        self.0.resize(self.0.capacity(), 0);
+        zeroize::zeroize_bytes(&mut self.0);
     }
 }
 
