@@ -21,7 +21,7 @@ use skep_base::types::api::Action;
 use skep_base::types::object::{Network, Node, Service, Task};
 use skep_base::types::record::{StoredRecord, is_record};
 use skep_base::types::workload::change::{TaskEdit, TaskOperation};
-use skep_base::types::{Object, ObjectId, Operation};
+use skep_base::types::{Object, ObjectId, Operation, map};
 use skep_consensus::store::{Event, State};
 
 pub mod absences;
@@ -98,6 +98,8 @@ impl<'a> Changed<'a> {
             Object::Node(_) => both!(Node),
             Object::Network(_) => both!(Network),
             Object::Cluster(_) => Self::Cluster,
+            // The entries of maps are stored as records are, and a program may write thousands a second.
+            Object::Resource(resource) if resource.kind_bytes() == map::KIND.as_bytes() => return None,
             object if is_record(object) => {
                 Self::Record { old: old.and_then(StoredRecord::of), new: new.and_then(StoredRecord::of) }
             }

@@ -1,19 +1,23 @@
 //! Keeps a swarm of founders from taking writes until most of them vote.
 
+use std::sync::LazyLock;
+
 use crate::records;
 use crate::term::{Effect, Event, LeaderLoop};
 use skep_base::codec::digest128;
 use skep_base::types::founding::Founding;
-use skep_base::types::{Change, ChangeId, Code, MemberRole, Status, Timestamp};
+use skep_base::types::record::{self, Record as _};
+use skep_base::types::{Change, ChangeId, Code, Kind, MemberRole, ObjectId, Status, Timestamp};
 use skep_consensus::store::State;
 
 /// Refuses a client's write while the swarm waits for its founders. The client repeats it until its timeout.
 pub fn check(state: &State) -> Result<(), Status> {
-    let voters = state.members().values().filter(|member| member.role == MemberRole::Voter).count();
-    // This runs for every write, and most swarms need not look for the record.
-    if voters > MOST_FOUNDERS / 2 {
+    // This runs for every write, and the id is a hash.
+    static ID: LazyLock<ObjectId> = LazyLock::new(|| record::id(Founding::KIND, Founding::KEY));
+    if state.get(Kind::Resource, *ID).is_none() {
         return Ok(());
     }
+    let voters = state.members().values().filter(|member| member.role == MemberRole::Voter).count();
     match records::get::<Founding>(state, Founding::KEY) {
         Some(founding) if voters < founding.majority() => {
             let message = format!(
