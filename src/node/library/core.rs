@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::error::{End, Error, end_of};
 use super::function::{Tasks, end_tasks};
+use super::requests::ChangeIds;
 use crate::common::error::internal;
 use crate::common::stop::Stopped;
 use crate::common::{Config, StartError};
@@ -22,6 +23,7 @@ pub struct Core {
     pub data_dir: PathBuf,
     pub socket: PathBuf,
     pub functions: OnceLock<Vec<Arc<Tasks>>>,
+    pub change_ids: ChangeIds,
     /// Empty while a founder waits.
     shared: OnceLock<Arc<Shared>>,
     /// The failed start, or the first fatal error of a thread.
@@ -38,6 +40,7 @@ impl Core {
             data_dir: std::path::absolute(&config.data_dir).map_err(internal)?,
             socket: std::path::absolute(config.control_socket()).map_err(internal)?,
             functions: OnceLock::new(),
+            change_ids: ChangeIds::new(),
             shared: OnceLock::new(),
             failure: OnceLock::new(),
             starter: Mutex::default(),

@@ -1,5 +1,6 @@
 //! Reads and writes of maps through the node's own manager, which forwards them to the leader.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use super::core::{Core, read};
 use super::error::Error;
 use crate::manager::Manager;
-use skep_base::codec::envelope;
+use skep_base::codec::{digest128, envelope};
 use skep_base::sys::backoff::Backoff;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::queue::Received;
@@ -53,7 +54,7 @@ impl Core {
         let level = read(&self.await_manager(deadline)?.store, |store| store.view(State::feature_level))?;
         map::check_level(level).map_err(|status| Error::Unavailable(status.message))?;
         let mut request =
-            WorkloadWriteRequest { change: ChangeId(0), after: Revision(0), write: WorkloadWrite::Map(write.clone()) };
+            WorkloadWriteRequest { change: ChangeId(0), after: Revision(0), write: WorkloadWrite::Map(write) };
         // While an attempt may have taken effect, the write keeps its id, and only an answer about that id ends the doubt.
         let mut doubt: Option<String> = None;
         let mut pause = Duration::ZERO;
@@ -61,7 +62,7 @@ impl Core {
             let manager =
                 self.await_manager(deadline).map_err(|error| doubt.clone().map_or(error, Error::OutcomeUnknown))?;
             if doubt.is_none() {
-                request.change = ChangeId::ordered(wall_ms(), OsEntropy.next_u128());
+                request.change = self.change_ids.next();
                 request.after = manager.store.revision();
             }
             let error = match self.ask(&manager, Call::Write, envelope::encode_v2(&request).into(), deadline) {
@@ -72,8 +73,10 @@ impl Core {
                 Err(error) => error,
             };
             let status = error.status();
+            let may_be_overtaken =
+                matches!(&request.write, WorkloadWrite::Map(write) if write.may_overtake_refusal(status.code));
             let may_repeat = match status.code {
-                code if doubt.is_some() && write.may_overtake_refusal(code) => false,
+                _ if doubt.is_some() && may_be_overtaken => false,
                 map::CONDITION_FAILED => return Ok(None),
                 map::FULL => return Err(Error::Full(status.message.clone())),
                 map::DEPOSED if is_fenced && doubt.is_none() => return Err(Error::Deposed),
@@ -128,6 +131,24 @@ impl Core {
     fn pause(&self, pause: &mut Duration, deadline: Instant) -> bool {
         *pause = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).after(*pause);
         monotonic() + *pause < deadline && self.monitors.progress.sleep(*pause)
+    }
+}
+
+/// Makes the ids of a node's writes, which nobody can guess, without a system call for each.
+#[derive(Debug)]
+pub struct ChangeIds {
+    salt: u128,
+    count: AtomicU64,
+}
+
+impl ChangeIds {
+    pub fn new() -> Self {
+        Self { salt: OsEntropy.next_u128(), count: AtomicU64::new(0) }
+    }
+
+    fn next(&self) -> ChangeId {
+        let number = self.count.fetch_add(1, Ordering::Relaxed);
+        ChangeId::ordered(wall_ms(), digest128(&[&self.salt.to_le_bytes(), &number.to_le_bytes()]))
     }
 }
 
