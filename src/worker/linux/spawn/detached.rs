@@ -121,6 +121,8 @@ impl Detached {
         if unsafe { close_range(u32::MAX, u32::MAX, 0) }.is_err() {
             return Ok(None);
         }
+        // `CLONE_VM` would save a fifth of a start. But the shim would share its memory and its `oom_score_adj` with a
+        // child that has changed its user, and that may hang before its `exec`.
         let flags = libc::c_long::from(libc::CLONE_FILES | libc::CLONE_PIDFD | libc::SIGCHLD);
         let mut pidfd = -1;
         // SAFETY: the child gets a copy of the memory, as with `fork`, and neither allocates nor locks. While it shares the
