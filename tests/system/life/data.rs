@@ -85,7 +85,10 @@ impl Life<'_> {
 
     /// Waits until a place has a backup that is as recent as the schedule promises. Returns the rows that it must have.
     pub fn await_scheduled_backup(&self, place: &str) -> Verdict<Rows> {
-        let oldest_s = self.model.grows_since_s.max(now_s() - BACKUP_INTERVAL_S);
+        let mut oldest_s = self.model.grows_since_s.max(now_s() - BACKUP_INTERVAL_S);
+        if place == "db" {
+            oldest_s = oldest_s.max(self.model.schema_fits_since_s);
+        }
         let made_s = self.await_backup_since(&self.part_of(place)?, oldest_s)?;
         Ok(self.visitors.rows_before(made_s))
     }

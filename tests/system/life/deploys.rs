@@ -115,6 +115,7 @@ impl Life<'_> {
         // The migration of the fix lets the former code work again.
         let fix = Version { quirk: Quirk::None, ..breaking };
         judge_exit(&self.up(actor, fix, "up"), &[0], "a good deploy succeeds")?;
+        self.model.schema_fits_since_s = now_s();
         let result: Value = serde_json::from_str(&ended.stdout).unwrap_or_default();
         let ended = self.confirm(actor, &format!("stack rollback --to {} {TIMEOUT} shop", result["rollback_to"]))?;
         judge_exit(&ended, &[0], "a rollback to a good version succeeds")?;

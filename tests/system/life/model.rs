@@ -16,6 +16,8 @@ pub struct Model {
     pub has_failed_deploy: bool,
     /// Since when the data has only grown. An older backup may lack rows that were acknowledged before it.
     pub grows_since_s: u64,
+    /// Since when all code works with the database. An older backup may have a schema that needs newer code.
+    pub schema_fits_since_s: u64,
     pub has_gallery: bool,
     /// How often a person has run the yearly job.
     pub invoices: usize,
@@ -33,6 +35,7 @@ impl Model {
             revision: 0,
             has_failed_deploy: false,
             grows_since_s: now_s(),
+            schema_fits_since_s: 0,
             has_gallery: false,
             invoices: 0,
             began_s: now_s(),
