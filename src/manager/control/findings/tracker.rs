@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::round::{Round, tick_ms};
+use super::round::{Round, Timer, tick_ms};
 use super::services::is_switched_off;
 use crate::controller::Changed;
 use crate::orchestrator::health::{self, Lack, SlotHealth, SlotId};
@@ -258,6 +258,9 @@ impl TrackedService {
     fn refresh(&mut self, round: &mut Round<'_>, service: &Service, busy_services: u64) -> u64 {
         let Some(stale_ms) = self.stale_ms else { return 0 };
         let reads_all_slots = self.suspects.is_none();
+        // An alert must not open for a failure that has ended while the service waited for the others.
+        let is_about_to_alert = round.was_running(&Timer::Seen(FindingKey::Service(service.id)));
+        let busy_services = if is_about_to_alert { 1 } else { busy_services };
         let due_ms =
             if reads_all_slots { stale_ms.max(self.next_full_read_ms(round, busy_services)) } else { stale_ms };
         if round.wait_until(due_ms).is_pending() {
@@ -291,15 +294,8 @@ impl TrackedService {
     }
 
     /// Returns the earliest time for the next read of all slots.
-    ///
-    /// Rounds are a tick apart, so a pause of a tick delays none. It keeps the end of a round from reading again, all at
-    /// once, the busy services that its slices have just read.
     fn next_full_read_ms(&self, round: &Round<'_>, busy_services: u64) -> u64 {
-        let Some(last) = self.last_full_read else { return 0 };
-        let own_ms = last.slots / SLOTS_PER_MS;
-        // The others must not make this service's health so old that it raises an alert.
-        let shared_ms = (own_ms * busy_services).min(round.after_ms / 2);
-        last.at_ms + own_ms.max(shared_ms).max(tick_ms(round.after_ms))
+        self.last_full_read.map_or(0, |last| last.at_ms + pause_ms(last.slots, busy_services, round.after_ms))
     }
 
     /// Adds one slot to `health`. A failing slot also goes into `suspects`, so that the next refresh reads it again.
@@ -335,6 +331,17 @@ impl TrackedService {
     }
 }
 
+/// Returns the pause between two reads of all slots of a service.
+///
+/// Rounds are a tick apart, so a pause of a tick delays none. It keeps the end of a round from reading again, all at
+/// once, the busy services that its slices have just read.
+fn pause_ms(slots: u64, busy_services: u64, after_ms: u64) -> u64 {
+    let own_ms = slots / SLOTS_PER_MS;
+    // The others delay an alert about this service by at most half of the alert delay.
+    let shared_ms = (own_ms * busy_services).min(after_ms / 2);
+    own_ms.max(shared_ms).max(tick_ms(after_ms))
+}
+
 /// Returns the service, unless it was removed or is switched off.
 fn active_service(state: &State, id: ObjectId) -> Option<&Service> {
     state.service(id).filter(|service| !is_switched_off(service))
@@ -361,4 +368,16 @@ thread_local! {
 #[cfg(any(test, feature = "testing"))]
 pub fn take_reads() -> u64 {
     READS.take()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::pause_ms;
+
+    #[test]
+    fn many_busy_services_are_read_more_rarely_but_twice_within_the_alert_delay() {
+        let pause_s = |slots, busy_services| pause_ms(slots, busy_services, 300_000) / 1000;
+        assert_eq!([1, 100, 500, 1000].map(|busy_services| pause_s(1000, busy_services)), [30, 30, 100, 150]);
+        assert_eq!([0, 1, 2].map(|busy_services| pause_s(1_000_000, busy_services)), [200, 200, 200]);
+    }
 }
