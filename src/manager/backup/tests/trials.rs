@@ -101,8 +101,10 @@ fn a_short_trial_that_is_interrupted_twice_is_repeated_within_a_minute() {
     let (swarm, _) = &mut deployed(&[]);
     swarm.nodes().faults.insert(TRY, Cause::Interrupted);
     enable(swarm);
-    assert!(swarm.run_until(2 * MINUTE, |swarm| swarm.of("data").trials.setbacks == 2));
+    assert!(swarm.run_until(2 * MINUTE, |swarm| swarm.nodes().started.contains(&TRY.to_owned())));
+    assert!(swarm.run_until(MINUTE, |swarm| swarm.of("data").trials.setbacks == 2));
     swarm.nodes().faults.clear();
+    swarm.nodes().started.clear();
     assert_eq!(trials(swarm, MINUTE), [TRY]);
     assert_eq!(result(swarm, "data"), (TrialResult::Restored, None));
 }
