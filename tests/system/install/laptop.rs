@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::cluster::runs_new_binary;
 use super::joining::admit_over_ssh;
-use super::upgrade::runs_new_binary;
 use super::{machine, program, says, sh};
 use crate::frame::{Host, Lan};
 

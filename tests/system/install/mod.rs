@@ -1,9 +1,9 @@
 //! `skep install`, `uninstall`, `node add` and `cluster init` with real ssh and real firewalls. A script stands in for systemd, whose own part
 //! `guests` checks.
 
+mod cluster;
 mod joining;
 mod laptop;
-mod upgrade;
 
 use crate::command::Ended;
 use crate::frame::{Host, Lan};
