@@ -42,6 +42,9 @@ fn an_older_disk_and_storage_that_loses_files_are_reported() {
     m.sh(&format!("{command} --yes")).ok();
     assert_eq!(m.skep("exec db.1 cat /data/file").ok(), "new");
     m.until("! skep status | grep 'gone back'");
+    // The restore has asked for a backup, which must have ended before the repository loses its files.
+    m.skep("backup now rows").ok();
+    await_rest(&m);
 
     m.sh("mv repository/volume-rows/data packs; ! skep volume restore --yes rows").ok();
     m.until_eq(true, || row(&m, "rows")["state"] == "damaged");
