@@ -11,9 +11,9 @@ const WORD_BUDGETS: &[(&str, usize)] = &[
     ("README.md", 750),
     ("docs/SUMMARY.md", 250),
     ("docs/start", 5_350),
-    ("docs/guides", 18_350),
+    ("docs/guides", 18_250),
     ("docs/reference", 42_650),
-    ("docs/internals", 9_550),
+    ("docs/internals", 9_650),
     ("docs/releases", 5_400),
 ];
 
