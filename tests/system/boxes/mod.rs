@@ -194,6 +194,13 @@ impl Clients {
         let wanted = self.acknowledged.load(Relaxed) + 20;
         lan.outside.until_eq(true, || self.acknowledged.load(Relaxed) >= wanted);
     }
+
+    /// Waits until the present leader has written the meter. It first does so after a second, and faults can follow each other sooner.
+    fn await_meter(&self, lan: &Lan) {
+        let readings = || self.fences.lock().unwrap().len();
+        let before = readings();
+        lan.outside.until_eq(true, || readings() > before);
+    }
 }
 
 /// Stops the clients also if the test fails, because their scope waits for them.
@@ -218,6 +225,7 @@ fn endure(duration: Duration) {
         for socket in &sockets {
             scope.spawn(|| clients.work(socket));
         }
+        clients.await_meter(&lan);
         while faults < 4 || began.elapsed() < duration {
             let random = OsEntropy.next_u64();
             let leader = if faults < 4 || random & 1 == 0 { boxes.leader() } else { None };
@@ -226,6 +234,7 @@ fn endure(duration: Duration) {
             clients.await_writes(&lan);
             faults += 1;
         }
+        clients.await_meter(&lan);
     });
 
     // A write whose outcome was unknown comes before this one, or never.
