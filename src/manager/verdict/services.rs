@@ -422,7 +422,7 @@ fn port_reports_ms(service: &Service, rules: Rules) -> u64 {
     if settings::ports(&service.spec).is_empty() {
         return 0;
     }
-    let is_judged = rules.criterion == Criterion::Up && rules.monitors && settings::new_ports(service).next().is_some();
+    let is_judged = rules.judges_ports() && settings::new_ports(service).next().is_some();
     if is_judged { PORT_VERDICT_MS } else { PORT_WARNING_MS }
 }
 
@@ -483,8 +483,25 @@ const PORT_PATIENCE_MS: u64 = 15_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skep_base::types::object::TaskStatus;
+    use skep_base::types::object::{EndpointSpec, PortConfig, TaskStatus};
     use skep_base::types::workload::legacy::sentences;
+
+    #[test]
+    fn each_command_that_a_closed_new_port_would_fail_waits_for_the_reports_of_the_nodes() {
+        let mut service = Service::default();
+        service.spec.endpoint = Some(EndpointSpec { ports: vec![PortConfig::default()], ..EndpointSpec::default() });
+        for (criterion, monitors, wait_ms) in [
+            (Criterion::Tasks, false, PORT_WARNING_MS),
+            (Criterion::Tasks, true, PORT_WARNING_MS),
+            (Criterion::Site, false, PORT_WARNING_MS),
+            (Criterion::Site, true, PORT_VERDICT_MS),
+            (Criterion::Up, false, PORT_WARNING_MS),
+            (Criterion::Up, true, PORT_VERDICT_MS),
+        ] {
+            let rules = Rules { criterion, monitors, fails_fast: false };
+            assert_eq!(port_reports_ms(&service, rules), wait_ms, "{rules:?}");
+        }
+    }
 
     #[test]
     fn only_a_new_failure_of_the_present_spec_is_the_commands_own() {
