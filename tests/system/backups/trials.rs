@@ -31,6 +31,7 @@ fn a_load_command_that_drops_tables_cannot_reach_the_live_database() {
         m.skep("network create back").ok();
 
         // The server's socket is in /tmp. Each service's load tries each way that leads to the server from its live task.
+        // It loads no table, so the trial must not count any.
         let published = format!("{}:5433", m.address);
         for (name, flags, command, ways) in [
             ("db", "--network back -p 5433:5432", "", format!("db 127.0.0.1 %2Ftmp {published}")),
@@ -43,7 +44,7 @@ fn a_load_command_that_drops_tables_cannot_reach_the_live_database() {
             let load = format!("skep.backup.load=cat >/dev/null; {}", each("-c 'drop table canary' || true"));
             m.skep(&format!(
                 "service create -q --name {name} {flags} {PINNED} --mount src={name},dst=/data --mount src=sockets,dst=/tmp \
-                 -l skep.backup.exclude=/tmp -l skep.backup.dump=date -l {} postgres {command}",
+                 -l skep.backup.exclude=/tmp -l skep.backup.database=none -l skep.backup.dump=date -l {} postgres {command}",
                 quote(&load)
             ))
             .ok();

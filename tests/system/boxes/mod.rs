@@ -38,6 +38,7 @@ fn boxes_outlast_a_boot_alone_a_wiped_disk_and_the_loss_of_all_disks() {
         host.until("grep 'runs in the mode eco' box.log");
     }
     // A box syncs the last write as committed 2 s after the writes have paused, or with the meter's next one.
+    boxes.hosts[1].until("skep map get meter last");
     let meter = || boxes.hosts[1].skep("map get meter last --json").json()["version"].as_u64().unwrap();
     let before = meter();
     boxes.hosts[1].until_eq(true, || meter() > before + 1);

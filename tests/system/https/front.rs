@@ -33,7 +33,8 @@ fn behind_nginx_a_site_works_its_status_is_clean_and_tasks_see_the_client() {
     assert!(findings()[0]["hint"].as_str().unwrap().contains(&advice), "{}", findings());
 
     // With tls=front and no trusted proxy, it is down.
-    m.skep("service update -q --route-rm shop.lan --route-add host=shop.test,port=80,tls=front shop").ok();
+    let updated = m.skep("service update -q --route-rm shop.lan --route-add host=shop.test,port=80,tls=front shop");
+    updated.refused(7, &["no proxy is trusted", "the change stays"]);
     m.until_eq(vec![json!(["no-trusted-proxy", "down"])], causes);
     visitor.until_eq("403", || status_of("https://shop.test/"));
 
