@@ -50,9 +50,10 @@ fn a_mistyped_target_asks_and_so_does_its_mend_but_not_a_target_that_follows_the
     };
     up(&old, "/db/data", "").ok();
     node.skep("exec shop_db touch /db/data/row").ok();
-    up(&old, "/db/dta", "").refused(3, &["no longer at /db/data"]);
+    // The image's `VOLUME` then gets a volume of its own.
+    up(&old, "/db/dta", "").refused(3, &["at /db/data, and its data stays behind in volume shop_data"]);
     up(&old, "/db/dta", "--yes").ok();
-    up(&old, "/db/data", "").refused(3, &["loses what its running task has written there"]);
+    up(&old, "/db/data", "").refused(3, &["at /db/data, and its data stays behind in volume shop_db.1-"]);
     up(&old, "/db/data", "--yes").ok();
     up(&new, "/db", "").ok();
     node.skep("exec shop_db test -e /db/row").ok();

@@ -113,11 +113,12 @@ fn renewals_go_on_after_a_new_contact_and_after_the_authority_has_forgotten_the_
     pebble.point("shop.test", &[m.address]);
     m.skep(&format!("https enable --email op@shop.test {}", pebble.flags())).ok();
     route(&m, "shop", "shop.test");
-    m.until_eq(1, || pebble.certificates());
+    // Pebble counts a certificate before the node has fetched it, and an order that is cut off is placed again.
+    let certificates = || m.log("node").matches("shop.test has a new certificate").count();
+    m.until_eq(1, certificates);
     m.skep("https enable --email new@shop.test").ok();
     m.until("grep -q 'with the contact new@shop.test' node.log");
-    // Pebble counts a certificate before the node has fetched it. An order that is cut off would be retried only after a minute.
-    m.until_eq(2, || m.log("node").matches("shop.test has a new certificate").count());
+    m.until_eq(2, certificates);
     assert_eq!(pebble.orders(), 2);
 
     lan.outside.kill("pebble", "TERM");
