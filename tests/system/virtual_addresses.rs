@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::frame::{IMAGE, Lan, Network, eventually};
+use crate::frame::{Host, IMAGE, Lan, Network, eventually};
 
 #[test]
 fn a_connection_to_a_lost_node_is_reset_although_the_other_task_has_its_port_in_time_wait() {
@@ -20,9 +20,7 @@ fn a_connection_to_a_lost_node_is_reset_although_the_other_task_has_its_port_in_
     m.skep(&format!("{create} --name web --mode global {IMAGE} httpd -f -h /etc")).ok();
     m.skep(&format!("{create} --name client --constraint node.hostname==m {IMAGE} sleep 1000")).ok();
     m.until("[ \"$(skep exec client wget -qO- web/hostname)\" = w ]");
-    let client = Network::of(&m, m.until("pgrep --full '^sleep 1000'").parse().unwrap());
-    let address = m.until("skep exec client nslookup -type=a web | sed -n 's/^Address: \\([0-9.]*\\)$/\\1/p'");
-    let web = SocketAddr::new(address.parse().unwrap(), 80);
+    let (client, web) = find_client_and_web(&m);
     let connect = || eventually("the client's port is free", || client.run(|| connect_from_fixed_port(web)).ok());
 
     // The server closes first, so the task on `m` keeps the port in TIME_WAIT. The tasks take turns, so `w` is next.
@@ -33,6 +31,36 @@ fn a_connection_to_a_lost_node_is_reset_although_the_other_task_has_its_port_in_
     lan.set_link(&w, "down");
     assert_eq!(ask_hostname(to_w).map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
     assert_eq!(ask_hostname(connect()).unwrap(), "m");
+}
+
+#[test]
+fn a_connection_to_the_only_task_is_reset_after_its_machine_has_lost_power_and_is_back() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    let mut w = lan.host("w");
+    m.start_node("--containers builtin");
+    w.join(&m, "worker", "--containers builtin");
+    m.skep("network create net").ok();
+    let create = "service create -q --stop-grace-period 0s --network net --hostname '{{.Node.Hostname}}'";
+    m.skep(&format!("{create} --name web --constraint node.hostname==w {IMAGE} httpd -f -h /etc")).ok();
+    m.skep(&format!("{create} --name client --constraint node.hostname==m {IMAGE} sleep 1000")).ok();
+    let answers = "[ \"$(skep exec client timeout 2 wget -qO- web/hostname)\" = w ]";
+    m.until(answers);
+    let (client, web) = find_client_and_web(&m);
+    let from_before = client.run(|| connect_from_fixed_port(web)).unwrap();
+
+    lan.reboot(&mut w);
+    w.start_node("--containers builtin");
+    m.until(answers);
+    assert_eq!(ask_hostname(from_before).map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
+}
+
+/// Returns the network of the task of `client`, and where that task reaches the service `web`.
+#[track_caller]
+fn find_client_and_web(host: &Host) -> (Network, SocketAddr) {
+    let client = Network::of(host, host.until("pgrep --full '^sleep 1000'").parse().unwrap());
+    let address = host.until("skep exec client nslookup -type=a web | sed -n 's/^Address: \\([0-9.]*\\)$/\\1/p'");
+    (client, SocketAddr::new(address.parse().unwrap(), 80))
 }
 
 fn connect_from_fixed_port(server: SocketAddr) -> io::Result<TcpStream> {

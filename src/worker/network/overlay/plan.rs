@@ -273,16 +273,20 @@ impl OverlayPlan {
         nodes
     }
 
-    /// Whether a flow to a virtual address must move to another task. An established TCP connection is left to drain. An
-    /// attempt that has no answer yet moves with its next retransmission.
+    /// Whether a flow to a virtual address must leave its task. An attempt that has no answer yet moves with its next retransmission.
+    ///
+    /// An established TCP connection is left to drain until its task has ended, and its next packet is then answered with a reset.
+    /// A task that has lost power has closed nothing, and nobody has its address. So the client would retransmit for 15 minutes.
     pub fn must_move(&self, flow: Flow) -> bool {
-        let backends = self.backends.get(&flow.destination);
-        !flow.is_established && backends.is_some_and(|backends| !backends.contains(&flow.backend))
+        let Some(backends) = self.backends.get(&flow.destination) else { return false };
+        if flow.is_established { !self.holders.contains_key(&flow.backend) } else { !backends.contains(&flow.backend) }
     }
 
-    /// Whether a virtual address has lost a task.
+    /// Whether a virtual address has lost a task, or a task has ended.
     pub fn drops_backends(&self, before: &Self) -> bool {
-        before.backends.iter().any(|(address, old)| self.backends.get(address).is_some_and(|new| !new.is_superset(old)))
+        let has_shrunk = |(address, old)| self.backends.get(address).is_some_and(|new| !new.is_superset(old));
+        before.backends.iter().any(has_shrunk)
+            || before.holders.keys().any(|address| !self.holders.contains_key(address))
     }
 }
 

@@ -150,6 +150,19 @@ fn flows_leave_a_task_that_gets_no_traffic_unless_they_are_established() {
 }
 
 #[test]
+fn an_established_connection_ends_with_its_task() {
+    let before = plan(&overlay());
+    let mut overlay = overlay();
+    let ended = overlay.endpoints.remove(2);
+    assert_eq!(ended.state, EndpointState::Stopping);
+    let after = plan(&overlay);
+    let destination = [10, 0, 1, 2].into();
+    let flow = conntrack::Flow { destination, backend: ended.address, is_established: true, udp_port: None };
+    assert!(after.drops_backends(&before) && after.must_move(flow));
+    assert!(!before.drops_backends(&after) && !before.must_move(flow));
+}
+
+#[test]
 fn an_address_with_a_new_holder_is_unlearnt() {
     let mut moved = overlay();
     moved.endpoints[0].task = ObjectId(99);
