@@ -126,12 +126,20 @@ impl Cursor {
 
     /// Why the daemon has ended since then.
     pub fn daemon_error(&self) -> Failure {
-        // Without it the last lines may be missing, which the hint allows for.
-        let _ = run("journalctl", &["--sync"]);
         let since = self.0.as_ref().map_or("--lines=20".to_owned(), |cursor| format!("--cursor={cursor}"));
-        let lines = run("journalctl", &["--quiet", "--output=cat", "--unit", DAEMON.name, &since]);
-        error_in(&lines.unwrap_or_default())
+        read_error(|| {
+            // Without it the last lines may be missing, which the hint allows for.
+            let _ = run("journalctl", &["--sync"]);
+            run("journalctl", &["--quiet", "--output=cat", "--unit", DAEMON.name, &since]).unwrap_or_default()
+        })
     }
+}
+
+/// Reads the journal again if it seems empty, because `journalctl` may silently skip a file that journald is writing.
+/// The tests of systemd do the same (systemd/systemd#41969).
+fn read_error(read_journal: impl FnMut() -> String) -> Failure {
+    let journal = std::iter::repeat_with(read_journal).take(READ_ATTEMPTS).find(|journal| !journal.is_empty());
+    error_in(journal.as_deref().unwrap_or("the journal does not say why"))
 }
 
 /// The daemon's own error with its hint, or else the last lines, in which systemd says what happened.
@@ -148,6 +156,7 @@ fn error_in(journal: &str) -> Failure {
 }
 
 const LAST_LINES: usize = 5;
+const READ_ATTEMPTS: usize = 3;
 
 #[cfg(test)]
 mod tests {
@@ -158,5 +167,13 @@ mod tests {
         let found = error_in("Starting\nskep: the port is in use\nhint: choose another\nFailed\nskep: warning: odd");
         assert_eq!(found.text(), "skep: the daemon did not start: the port is in use\nhint: choose another\n");
         assert!(error_in("skep.service: Failed at step GROUP").message.ends_with("Failed at step GROUP"));
+    }
+
+    #[test]
+    fn a_journal_that_seems_empty_is_read_again() {
+        let mut answers = ["", "", "skep: the port is in use"].into_iter();
+        let found = read_error(|| answers.next().unwrap().to_owned());
+        assert_eq!(found.message, "the daemon did not start: the port is in use");
+        assert_eq!(read_error(String::new).message, "the daemon did not start: the journal does not say why");
     }
 }
