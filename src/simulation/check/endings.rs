@@ -7,7 +7,7 @@ use crate::node::SimNode;
 use skep_base::types::ObjectId;
 use skep_base::types::object::{RestartCondition, Task, TaskState};
 use skep_consensus::store::State;
-use skep_manager::orchestrator::record::Record;
+use skep_manager::orchestrator::record::{Origin, Record};
 use skep_manager::settings;
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Endings {
                 "promise 7: {} was stopped, and counts as finished",
                 task.full_name()
             );
-            let last = old.is_none().then(|| newest(before, task)).flatten();
+            let last = old.is_none().then(|| predecessor(before, task)).flatten();
             if let Some(last) = last.filter(|last| self.was_rebooted(last)) {
                 let has_used_one =
                     Record::of(task).restarts.count > Record::of(last).restarts.count + last.details().restarts;
@@ -77,6 +77,14 @@ impl Endings {
 
 fn newest<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
     siblings(state, task).max_by_key(|other| Record::of(other).sequence)
+}
+
+/// The task whose attempts a new task continues. An early successor stands beside the slot's wanted task, which may be older
+/// than a replacement that an update has given up. Only an earlier successor passes its own attempts on.
+fn predecessor<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
+    let is_early = |task: &Task| Record::of(task).origin == Origin::EarlySuccessor;
+    let newest = newest(state, task)?;
+    if is_early(task) && !is_early(newest) { siblings(state, task).find(|it| it.is_wanted()) } else { Some(newest) }
 }
 
 /// Executors that report the wrong cause.
