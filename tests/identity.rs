@@ -116,6 +116,13 @@
 //!   - `tests/identity.rs nodes_that_were_off_past_the_end_of_their_certificates_come_back_by_themselves`
 //!   - `tests/identity.rs managers_that_were_all_off_past_the_end_of_their_certificates_find_each_other_and_renew`
 //!   - `tests/authority.rs who_was_off_for_too_long_comes_back_once_a_person_says_so`
+//! - Within the grace an expired certificate only calls for renewal, and the store alone keeps others out:
+//!   - `tests/identity.rs any_two_of_three_managers_return_after_years_and_outlast_a_jump_of_all_clocks`
+//!   - `tests/process/clocks.rs a_leader_whose_clock_jumps_by_years_keeps_its_peers_and_its_workers`
+//!   - `tests/identity.rs removed_nodes_and_old_disks_stay_out_after_years_without_a_limit_on_the_grace`
+//!   - `src/manager/ca/tests/mod.rs the_holder_of_a_listed_nodes_current_key_is_a_member_for_the_grace_and_nobody_else`
+//! - The end of an absent node's grace is announced, and a node that is refused is not called dead:
+//!   - `tests/process/clocks.rs the_end_of_a_grace_is_announced_and_a_refused_node_is_not_called_dead`
 //! - Managers that outlived even the grace go on from one of them, and others join it again:
 //!   - `tests/identity.rs managers_that_all_outlived_their_certificates_go_on_from_one_of_them`
 //!   - `src/node/recovery/recover/tests.rs a_manager_whose_certificate_is_over_recovers_and_gives_itself_another`
@@ -173,6 +180,7 @@ use skep::{Config, Node};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
 static CLOCK: Mutex<()> = Mutex::new(());
 
@@ -519,6 +527,138 @@ fn managers_that_were_all_off_past_the_end_of_their_certificates_find_each_other
     let worker = Node::start(Config::local(&places[3].0)).unwrap();
     renewed(&worker, &before[3]);
     in_touch(&worker);
+}
+
+fn lift_the_limit_of_the_grace(manager: &Node) {
+    let write = Write::UpdateCluster {
+        snapshot_bytes: None,
+        keep_bytes: None,
+        node_certificate_expiry_ms: None,
+        approve_joins: None,
+        expired_grace_ms: Some(100 * YEAR.as_millis() as u64),
+        if_version: None,
+        autolock: None,
+    };
+    manager.client().unwrap().write(write, PATIENCE).unwrap();
+}
+
+/// Stops a node, and returns what starts it again.
+fn switch_off(node: Node) -> Config {
+    node.stop(Duration::from_secs(5));
+    Config { listen: node.listen_addr().to_string(), ..Config::local(node.data_dir()) }
+}
+
+/// Waits until each node has a certificate in force, and the swarm knows that it uses it.
+#[track_caller]
+fn all_have_renewed(manager: &Node, nodes: &[&Node]) {
+    for node in nodes {
+        eventually("the node uses a certificate in force", || {
+            let asked = QueryKind::Inspect(Kind::Node, node.node_id().to_string());
+            let Answer::Object(object) = manager.client().ok()?.query(asked, false, PATIENCE).ok()? else {
+                return None;
+            };
+            let Object::Node(stored) = *object else { return None };
+            let is_held = stored.certificate.certificate.as_bytes() == chain(node);
+            (is_held && stored.certificate.in_use && stored.certificate.expires_at.0 > wall_ms()).then_some(())
+        });
+    }
+}
+
+#[test]
+fn any_two_of_three_managers_return_after_years_and_outlast_a_jump_of_all_clocks() {
+    let _clock = clock();
+    let dir = tempfile::tempdir().unwrap();
+    let first = found(dir.path());
+    lift_the_limit_of_the_grace(&first);
+    let second = join(dir.path(), "m2", &first, Role::Manager);
+    let third = join(dir.path(), "m3", &first, Role::Manager);
+    let worker = join(dir.path(), "w1", &first, Role::Worker);
+    eventually("three voters", || (voters(&mut first.client().unwrap()) == 3).then_some(()));
+    all_have_renewed(&first, &[&first, &second, &third, &worker]);
+    eventually("each manager has all three members", || {
+        [&second, &third].iter().all(|node| voters(&mut node.client().unwrap()) == 3).then_some(())
+    });
+    let worker = switch_off(worker);
+    let managers = [first, second, third].map(switch_off);
+    // From the second season on, one of the two has a store that is years behind the other's certificate.
+    for (season, pair) in [[0, 1], [1, 2], [2, 0]].into_iter().enumerate() {
+        wind(2 * YEAR);
+        let [one, other] = pair.map(|place| Node::start(managers[place].clone()).unwrap());
+        all_have_renewed(&one, &[&one, &other]);
+        for (number, node) in [&one, &other].into_iter().enumerate() {
+            node.client().unwrap().write(config(&format!("season-{season}-{number}")), PATIENCE).unwrap();
+        }
+        if season == 2 {
+            let worker = Node::start(worker.clone()).unwrap();
+            all_have_renewed(&one, &[&worker]);
+            in_touch(&worker);
+            wind(2 * YEAR);
+            all_have_renewed(&one, &[&one, &other, &worker]);
+            other.client().unwrap().write(config("after-the-jump"), PATIENCE).unwrap();
+        }
+        drop([one, other].map(switch_off));
+    }
+}
+
+fn copy_disk(node: &Config, to: &Path) -> Config {
+    assert!(std::process::Command::new("cp").arg("-a").arg(&node.data_dir).arg(to).status().unwrap().success());
+    Config::local(to)
+}
+
+/// Starts a node, and waits until it says why it gets no certificate.
+#[track_caller]
+fn stays_out(config: Config, why: &str) {
+    let node = Node::start(config).unwrap();
+    let before = chain(&node);
+    let status = eventually(why, || status(&node).filter(|status| status.warnings.concat().contains(why)));
+    assert!(status.leader.is_none() && status.manager.is_none() && chain(&node) == before, "{status:?}");
+    node.stop(Duration::from_secs(5));
+}
+
+#[test]
+fn removed_nodes_and_old_disks_stay_out_after_years_without_a_limit_on_the_grace() {
+    let _clock = clock();
+    let dir = tempfile::tempdir().unwrap();
+    let first = found(dir.path());
+    lift_the_limit_of_the_grace(&first);
+    let [second, third, fourth] = ["m2", "m3", "m4"].map(|name| join(dir.path(), name, &first, Role::Manager));
+    let [worker, gone] = ["w1", "w2"].map(|name| join(dir.path(), name, &first, Role::Worker));
+    eventually("four voters", || (voters(&mut first.client().unwrap()) == 4).then_some(()));
+    all_have_renewed(&first, &[&second, &third, &fourth, &worker, &gone]);
+    for node in [&worker, &gone] {
+        in_touch(node);
+    }
+    let removed = [fourth, gone].map(|node| {
+        let write = Write::RemoveNode { node: node.node_id().to_string(), force: true };
+        let config = switch_off(node);
+        first.client().unwrap().write(write, PATIENCE).unwrap();
+        config
+    });
+    eventually("three voters", || (voters(&mut first.client().unwrap()) == 3).then_some(()));
+    let [third, worker] = [third, worker].map(switch_off);
+    let old_disks = [copy_disk(&third, &dir.path().join("old-m3")), copy_disk(&worker, &dir.path().join("old-w1"))];
+    let [third, worker] = [third, worker].map(|config| Node::start(config).unwrap());
+    wind(HOUR * 2);
+    all_have_renewed(&first, &[&first, &second, &third, &worker]);
+
+    // The old disks return before their nodes do, when the certificates that replaced theirs have expired too.
+    let [worker, third, second, first] = [worker, third, second, first].map(switch_off);
+    wind(3 * YEAR);
+    let [first, second] = [first, second].map(|config| Node::start(config).unwrap());
+    all_have_renewed(&first, &[&first, &second]);
+    for config in &old_disks {
+        stays_out(config.clone(), "uses a newer certificate");
+    }
+    for config in removed {
+        stays_out(config, "was removed from the swarm");
+    }
+    let [third, worker] = [third, worker].map(|config| Node::start(config).unwrap());
+    all_have_renewed(&first, &[&third, &worker]);
+    for config in old_disks {
+        stays_out(config, "uses a newer certificate");
+    }
+    in_touch(&worker);
+    third.client().unwrap().write(config("after"), PATIENCE).unwrap();
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod bounds;
 mod builtin;
 mod chaos;
 mod client;
+mod clocks;
 mod command;
 mod compose;
 mod containers;

@@ -67,6 +67,12 @@ pub fn identity_of_pem(chain_pem: &str) -> Result<Identity, PkiError> {
     identity_of(chain.first().expect("a chain that was read is not empty"))
 }
 
+/// Whether `der` is the first certificate of a chain (PEM).
+#[doc(hidden)]
+pub fn begins_with(chain_pem: &str, der: &[u8]) -> bool {
+    pem::certificates(chain_pem, "node certificate").is_ok_and(|chain| chain.first().is_some_and(|leaf| **leaf == *der))
+}
+
 /// The digest of the public key that signed the first certificate of `chain_pem`. The key is searched in the rest of
 /// the chain and in `roots_pem`. Cross-signing does not change a CA's key, so the digest is the same under either root.
 ///
@@ -178,6 +184,12 @@ impl NodeIdentity {
             return Err(PkiError::KeyMismatch { what: "node" });
         }
         Ok(Self { identity, chain_pem: chain_pem.to_owned(), chain, key })
+    }
+
+    /// The node's own certificate (DER).
+    #[doc(hidden)]
+    pub fn leaf(&self) -> &[u8] {
+        &self.chain[0]
     }
 
     /// Checks that the chain was signed by one of the roots and is valid now.

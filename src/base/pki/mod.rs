@@ -20,8 +20,9 @@
 //!   [`LinkSettings`], and decides afterwards.
 //! - A handshake ignores start dates, so a node whose clock is behind still connects.
 //! - Certificates are checked only in the handshake. The owner of a connection must close it when
-//!   [`Identity::not_after_ms`] passes, when the node is removed, when [`check_protocol`] fails after the handshake,
-//!   and when the trusted roots change and no longer cover the peer ([`LinkSettings::check`]).
+//!   [`Identity::not_after_ms`] passes (unless its store still lists the peer with this key), when the node is removed,
+//!   when [`check_protocol`] fails after the handshake, and
+//!   when the trusted roots change and no longer cover the peer ([`LinkSettings::check`]).
 //! - During a root rotation, no two nodes ever reject each other. The old root signs the new one
 //!   ([`RootCa::cross_sign`]). Chains signed by the new root end with that certificate ([`RootCa::succeeding`]), so a
 //!   node that trusts either root accepts them. A node trusts the roots that it was given, and a successor in its own

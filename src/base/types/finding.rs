@@ -71,6 +71,8 @@ pub enum FindingKey {
     Disk(NodeId),
     /// The daily checks of a node.
     Checkup(NodeId),
+    /// The grace period of a node that is down.
+    Grace(NodeId),
     /// The keys of all users.
     UserKeys,
     /// The schedule of a job.
@@ -220,6 +222,8 @@ pub enum Cause {
     NodeCheck,
     /// The key of a user expires soon, or has expired.
     KeyExpires,
+    /// A node has been away for so long that it will soon need an approval to return, or needs one.
+    GraceEnds,
     DiskFull,
     DiskNearlyFull,
     /// A volume has lost data, and nobody has confirmed that.
@@ -390,6 +394,7 @@ impl FindingKey {
             "node" => Self::Node(rest.parse().ok()?),
             "role" => Self::Role(rest.parse().ok()?),
             "disk" => Self::Disk(rest.parse().ok()?),
+            "grace" => Self::Grace(rest.parse().ok()?),
             "checkup" => Self::Checkup(rest.parse().ok()?),
             "schedule" => Self::Schedule(rest.parse().ok()?),
             "service" => Self::Service(rest.parse().ok()?),
@@ -426,6 +431,7 @@ impl fmt::Display for FindingKey {
             Self::Role(node) => write!(f, "role/{node}"),
             Self::Disk(node) => write!(f, "disk/{node}"),
             Self::Checkup(node) => write!(f, "checkup/{node}"),
+            Self::Grace(node) => write!(f, "grace/{node}"),
             Self::UserKeys => f.write_str("user-keys"),
             Self::Schedule(job) => write!(f, "schedule/{job}"),
             Self::Service(service) => write!(f, "service/{service}"),
@@ -500,7 +506,7 @@ impl Cause {
                 AlertKind::UpdateFailed
             }
             Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
-            Self::NodeCheck | Self::KeyExpires => AlertKind::Maintenance,
+            Self::NodeCheck | Self::KeyExpires | Self::GraceEnds => AlertKind::Maintenance,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
             Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => {
                 AlertKind::Backup

@@ -112,7 +112,7 @@ pub enum Caller {
         role: Role,
         /// O.
         cluster_id: super::ClusterId,
-        /// Whether the certificate has expired; such a caller may only ask for a new one.
+        /// Whether the certificate has expired and its holder is no longer a member; it may only ask for a new one.
         expired: bool,
     },
 }

@@ -11,7 +11,7 @@ use super::upgrade::reboot::{self, RebootArgs};
 use super::upgrade::{self, UpgradeArgs};
 use skep_base::types::ObjectId;
 use skep_base::types::api::{Autolock, Write};
-use skep_base::types::object::Kind;
+use skep_base::types::object::{CaSettings, Kind};
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::wire::WorkloadWrite;
@@ -47,8 +47,8 @@ pub enum ClusterCommand {
         /// Validity of node certificates, such as 90d
         #[arg(long, value_name = "D", value_parser = parse::duration, group = "settings")]
         cert_expiry: Option<Duration>,
-        /// How long after its expiry a node certificate can still be renewed, such as 365d
-        #[arg(long, value_name = "D", value_parser = parse::duration, group = "settings")]
+        /// How long a node stays a member after its certificate has expired, such as 365d or unlimited
+        #[arg(long, value_name = "D", value_parser = grace, group = "settings")]
         expired_grace: Option<Duration>,
         /// Make joining nodes wait for `skep node approve`; `--approve-joins=false` turns this off
         #[arg(
@@ -258,3 +258,7 @@ fn set_early_successors(context: &mut CommandContext, early_successors: bool) ->
 
 /// Managers that lock already keep their key.
 const UNLESS: &str = ", unless there was one before";
+
+fn grace(text: &str) -> Result<Duration, String> {
+    if text == "unlimited" { Ok(CaSettings::UNLIMITED_GRACE) } else { parse::duration(text) }
+}

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use super::expiry::check_renewal;
 use super::{
     awaits_approval, check_description, new_node, node_of, node_of_change, not_issued, renewed, sign, signer, starting,
 };
 use skep_base::pki::{self, JoinToken, same_secret};
 use skep_base::sys::entropy::Entropy;
 use skep_base::types::api::IssueRequest;
-use skep_base::types::duration::short_duration;
 use skep_base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Sensitive, TokenEnd};
 use skep_base::types::{
-    Caller, Change, Code, Kind, NodeId, Object, ObjectId, Operation, Refusal, Role, Standing, Status, Timestamp,
+    Caller, Change, Code, Kind, NodeId, Object, ObjectId, Operation, Refusal, Role, Status, Timestamp,
 };
 use skep_consensus::store::State;
 
@@ -117,7 +117,7 @@ fn renew(
         if is_repeated && before.state == IssuanceState::Issued && before.expires_at.0 > now_ms {
             return Ok(Decision::Have(node.id));
         }
-        check_grace(cluster, node, now_ms)?;
+        check_renewal(cluster, node, now_ms)?;
     }
     if is_repeated && waits {
         // The request is already stored. If the swarm still cannot sign, repeat the error without another write.
@@ -146,46 +146,6 @@ fn renew(
     let node = renewed(node, certificate);
     let operations = vec![Operation::Update(Object::Node(Box::new(node)))];
     Ok(Decision::Propose(change(request, now_ms, operations)))
-}
-
-/// Checks whether a node may renew with an expired certificate.
-///
-/// The store has the expiry of the node's newest certificate, not of the one presented. If the newest is valid and
-/// `in_use`, the caller may be someone else with an old key, and needs an approval. If the newest is valid but not in
-/// use, the node may never have received it, and may renew.
-fn check_grace(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status> {
-    let Certificate { expires_at, approved_until, in_use, .. } = node.certificate;
-    let grace_ms = cluster.spec.ca.expired_grace_ms;
-    let is_approved = approved_until.is_some_and(|until| now_ms < until.0);
-    let id = node.id;
-    if is_approved {
-        return Ok(());
-    }
-    if now_ms <= expires_at.0 && in_use {
-        let message = format!("node {id} uses a newer certificate than this one, which has expired");
-        let hint = format!(
-            "first compare the clocks of both machines (`date -u`): a fast clock makes a valid certificate look \
-             expired; if the node has lost its newer certificate, run `skep node approve {id}` on a manager; \
-             otherwise someone has an old key of the node: remove the node and join it again"
-        );
-        return Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
-    }
-    if now_ms <= expires_at.0.saturating_add(grace_ms) {
-        return Ok(());
-    }
-    let message = format!(
-        "the certificate of node {id} expired at {expires_at}, longer ago than the grace period of {}",
-        short_duration(grace_ms)
-    );
-    let hint =
-        format!("to let it back in, run `skep node approve {id}` on a manager, and start the node within 24 hours");
-    Err(Status::new(Code::FailedPrecondition, message).with_hint(hint))
-}
-
-/// Whether `node_id` is a manager that may renew an expired certificate.
-pub fn may_come_back(state: &State, node_id: NodeId, now_ms: u64) -> bool {
-    let (Some(cluster), Some(node)) = (state.cluster(), node_of(state, node_id)) else { return false };
-    state.standing(node_id) == Standing::Manager && check_grace(cluster, node, now_ms).is_ok()
 }
 
 fn removed(node_id: NodeId) -> Status {

@@ -12,7 +12,7 @@
 //!    role in the store, whatever the old certificate says. A node that is not in the store was removed.
 //! 3. The same holds for a certificate that expired within the swarm's grace period, unless the node is known to use a
 //!    newer one: an old disk of a running node must not grant access. Otherwise an operator can readmit the node with
-//!    `skep node approve`, which is valid once and for 24 hours.
+//!    `skep node approve`, which is valid once and for 24 hours. The module `expiry` has this rule.
 //! 4. Every other caller needs a token, including one with another swarm's certificate. That is one of the swarm's two
 //!    tokens, or a token with conditions. The matching token determines the role and the labels.
 //! 5. The caller then needs a permit from [`RateLimiter`]. Nothing is signed before that, because signing is the slowest step.
@@ -67,13 +67,16 @@ use skep_base::types::workload::legacy::refusals::{APPROVAL, NOT_ISSUED, Refusal
 use skep_base::types::{ChangeId, ClusterId, Code, Kind, NodeId, Object, Role, Status, Timestamp};
 use skep_consensus::store::State;
 
+#[doc(hidden)]
+pub mod expiry;
 mod gc;
 mod issue;
 mod rate_limiter;
 pub mod rotation;
 
+pub use expiry::may_come_back;
 pub use gc::{GarbageCollector, Skew};
-pub use issue::{Clock, Decision, IssueKind, Permit, in_words, issue, may_come_back, subject};
+pub use issue::{Clock, Decision, IssueKind, Permit, in_words, issue, subject};
 pub use rate_limiter::RateLimiter;
 
 // Aliases that keep the names of earlier releases working.

@@ -1,8 +1,9 @@
 //! A manager's status reports and warnings, about itself and the Raft group.
 
 use super::{Context, refusal, rotate};
+use skep_base::sys::time::{correction_ms, wall_ms};
 use skep_base::types::api::{
-    CertificateReport, DiskLevel, DiskSpace, LinkReport, MemberReport, RaftState, ReportedState, StatusReport,
+    CertificateReport, DiskLevel, DiskSpace, MemberReport, RaftState, ReportedState, StatusReport,
 };
 use skep_base::types::duration::short_duration;
 use skep_base::types::error::{Code, Status};
@@ -214,9 +215,14 @@ fn warnings(state: &State, context: &Context) -> Vec<String> {
         warnings
             .push(format!("{reachable} of {voters} managers can be reached from here: one more loss stops the swarm"));
     }
+    let unset_clock = unset_clock_warning(correction_ms(), wall_ms());
+    let compares_clocks = unset_clock.is_none();
+    warnings.extend(unset_clock);
     for link in context.links.iter().filter(|link| link.alive) {
         let name = name(state, context, link.node_id);
-        warnings.extend(clock_warning(&name, link));
+        if compares_clocks {
+            warnings.extend(clock_words(&name, link.clock_offset_ms));
+        }
         warnings.extend(sync_warning(&name, link.sync_us));
         if link.disk_low {
             // A peer that lost its log reports a full disk in its pings, so the warning names both causes.
@@ -279,8 +285,15 @@ fn waiting_warnings(state: &State) -> Vec<String> {
     warnings
 }
 
-fn clock_warning(name: &str, link: &LinkReport) -> Option<String> {
-    clock_words(name, link.clock_offset_ms.saturating_add_unsigned(skep_base::sys::time::correction_ms()))
+/// Warns if skep counts the time by itself, because the machine's clock is `correction_ms` behind its saved data.
+///
+/// Other machines report the time that they count too, so a comparison would say nothing about their clocks.
+#[doc(hidden)]
+pub fn unset_clock_warning(correction_ms: u64, now_ms: u64) -> Option<String> {
+    (correction_ms > CLOCK_WARNING_MS).then(|| {
+        let [shown, counted] = [now_ms.saturating_sub(correction_ms), now_ms].map(|ms| Timestamp(ms).to_string());
+        format!("this machine's clock says {shown:.10}, so skep counts on from {counted:.10}: set the clock with NTP")
+    })
 }
 
 /// Warns if another machine's clock differs too much from ours. `offset` is how far ahead it is, in milliseconds.

@@ -344,6 +344,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::RunsMissed => format!("the long run of {name} has ended"),
         Cause::NodeCheck => format!("no longer true: {}", alert.summary),
         Cause::KeyExpires => "no user's key needs a renewal any more".to_owned(),
+        Cause::GraceEnds => format!("{name} is no longer at the end of its grace period"),
         Cause::JobFailed => format!("a run of {name} has succeeded"),
         Cause::DiskFull | Cause::DiskNearlyFull => format!("{name} has disk space again"),
         Cause::DataLoss => format!("{name} no longer has a loss of data to confirm"),

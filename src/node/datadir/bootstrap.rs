@@ -12,7 +12,7 @@ use skep_base::sys::entropy::{Entropy, OsEntropy};
 use skep_base::sys::files::RealDisk;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::founding::Founding;
-use skep_base::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
+use skep_base::types::object::{CaSettings, Cluster, NodeDescription, NodeState, Profile};
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::network::PoolStart;
 use skep_base::types::{
@@ -36,14 +36,15 @@ pub fn time(what: impl std::fmt::Display) -> Result<u64, StartError> {
     if now_ms >= OLDEST_MS {
         return Ok(now_ms);
     }
-    let why = format!("this machine's clock says {}, which cannot be right", Timestamp(now_ms));
+    // Only the day is named, because a founder that waits for its clock logs each change of this text.
+    let why = format!("this machine's clock says {:.10}, which cannot be right", Timestamp(now_ms).to_string());
     let hint = "set the clock first (`date -s`, or NTP); otherwise all certificates expire as soon as it is set";
     Err(StartError::new(StartFailure::Unavailable, what, why, hint))
 }
 
 /// Creates a swarm in an empty directory. Sets `file` to phase `member`; the caller must write it.
 ///
-/// `founders` is the number of boxes that form the swarm, this one included.
+/// `founders` is the number of boxes that form the swarm, this one included, or zero without `--founders`.
 pub fn create_swarm(
     dir: &DataDir,
     file: &mut NodeFile,
@@ -71,10 +72,13 @@ pub fn create_swarm(
     let mut node = founding.node;
     node.status.state = NodeState::Ready;
     node.status.addr = advertise.to_owned();
-    let mut operations = vec![
-        Operation::Create(Object::Cluster(Box::new(Cluster::new(cluster_id, founding.root_ca, file.profile)))),
-        Operation::Create(Object::Node(Box::new(node))),
-    ];
+    let mut cluster = Cluster::new(cluster_id, founding.root_ca, file.profile);
+    if founders > 0 || file.profile == Profile::Sdcard {
+        // Such boxes may lie in a warehouse for years, and nobody is there to approve them afterwards.
+        cluster.spec.ca.expired_grace_ms = CaSettings::UNLIMITED_GRACE.as_millis() as u64;
+    }
+    let mut operations =
+        vec![Operation::Create(Object::Cluster(Box::new(cluster))), Operation::Create(Object::Node(Box::new(node)))];
     operations.extend(records::put_admitted(&state, &FailoverSettings { early_successors: true }));
     operations.extend(records::put_admitted(&state, &PoolStart::OF_NEW_SWARM));
     if founders > 1 {

@@ -193,7 +193,7 @@ fn attempt(
         Phase::Founding => {
             let description = describe(config.name.as_deref());
             let bytes = dir.segment_bytes(file.profile);
-            let founders = options.founders.as_ref().map_or(1, |founders| founders.addresses().len());
+            let founders = options.founders.as_ref().map_or(0, |founders| founders.addresses().len());
             let (keys, wal, recovery) =
                 bootstrap::create_swarm(&dir, &mut file, description, &sockets.advertise, bytes, founders)?;
             dir.write(&file)?;

@@ -29,7 +29,7 @@ use skep_base::sys::metrics::{Gauge, Metrics};
 use skep_base::sys::metrics_text::CONTENT_TYPE;
 use skep_base::sys::queue::{Sender, bounded};
 use skep_base::sys::thread::Thread;
-use skep_base::sys::time::correction_ms;
+use skep_base::sys::time::{correction_ms, wall_ms};
 use skep_base::types::api::{
     Admin, Answer, Call, Query, QueryKind, RaftState, ReportedState, SessionItem, StatusReport,
 };
@@ -308,11 +308,8 @@ impl WorkerHandler {
         } else if !link.trouble.is_empty() {
             status.warnings.push(format!("no session with a manager: {}", link.trouble));
         }
-        if let Some(offset_ms) = link.clock_offset_ms {
-            // People set the machine's clock, and not the daemon's corrected one.
-            let offset_ms = offset_ms.saturating_add_unsigned(correction_ms());
-            status.warnings.extend(control::clock_words("the manager", offset_ms));
-        }
+        let of_manager = || control::clock_words("the manager", link.clock_offset_ms?);
+        status.warnings.extend(control::unset_clock_warning(correction_ms(), wall_ms()).or_else(of_manager));
         status.warnings.extend(control::certificate_warning(status.certificate.as_ref(), self.own.now_ms()));
         status
     }

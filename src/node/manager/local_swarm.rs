@@ -23,6 +23,7 @@ use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::{Code, NodeId, Position, RaftId, Revision, Status};
 use skep_consensus::raft::run::Handle;
 use skep_consensus::store::{State, Store};
+use skep_manager::ca::expiry;
 use skep_manager::dispatcher;
 use skep_manager::dispatcher::attendance::VouchSchedule;
 use skep_manager::dispatcher::presence::{SessionTable, heartbeat};
@@ -172,7 +173,10 @@ impl LocalSwarm {
         let deadline = monotonic() + CALL_TIMEOUT;
         // Report the certificate as expired only in a renewal, where the leader decides. Other calls must not fail
         // because the local clock is wrong.
-        let expired = call == Call::Issue && self.own.identity().is_expired(self.own.now_ms());
+        let now_ms = self.own.now_ms();
+        let is_still_member = |state: &State| expiry::is_still_member(state, self.own.node().leaf(), now_ms);
+        let expired =
+            call == Call::Issue && self.own.identity().is_expired(now_ms) && !self.store.view(is_still_member);
         let ask = LocalRequest { call, body: body.clone(), deadline, expired, reply };
         let busy = || Status::new(Code::Unavailable, "this manager is too busy to handle its own request");
         self.net.send(Completion::Ask(ask)).map_err(|_| busy())?;

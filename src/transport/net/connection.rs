@@ -181,11 +181,6 @@ impl Connection {
         if self.authenticated { MAX_FRAME_BYTES } else { MAX_UNAUTHENTICATED_FRAME_BYTES }
     }
 
-    /// Whether the other side's certificate had already expired at the handshake.
-    pub(super) const fn is_expired_peer(&self) -> bool {
-        matches!(self.caller, Some(Caller::Node { expired: true, .. }))
-    }
-
     /// Whether the other side may open this stream: the number must have that side's parity and be unused.
     pub(super) fn may_open(&self, stream: u32) -> bool {
         let parity = if self.dial.is_some() { 0 } else { 1 };

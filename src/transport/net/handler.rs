@@ -171,6 +171,11 @@ pub trait Handler: Send {
     fn heartbeat_period(&self) -> Duration {
         Duration::ZERO
     }
+    /// What to add to this machine's clock to get the time of most managers, in milliseconds.
+    #[doc(hidden)]
+    fn clock_skew_ms(&self) -> i64 {
+        0
+    }
     /// A manager of this swarm has proved that it answers at `addr`, where another one was expected.
     #[doc(hidden)]
     fn found_elsewhere(&mut self, _manager: NodeId, _addr: &str, _out: &mut Outbox) {}
@@ -235,11 +240,17 @@ pub trait Handler: Send {
         let _ = (node, shown);
         Demotion::Certain
     }
-    /// Whether to accept a short-lived link with a manager whose certificate has expired.
+    /// Whether a node is still a member after its certificate has expired. It then keeps its connections and its rights,
+    /// unless it shows a certificate that it has replaced. Any other node may request nothing but a certificate.
     ///
     /// Only a leader renews certificates. Managers that were all off until their certificates expired must therefore
-    /// accept each other to elect one. Such a peer may request nothing but a certificate.
+    /// accept each other to elect one.
     fn admits_expired(&self, node: NodeId) -> bool;
+    /// Whether the node of this expired certificate (DER) is known to use a newer one.
+    #[doc(hidden)]
+    fn is_superseded(&self, _certificate: &[u8]) -> bool {
+        false
+    }
 }
 
 /// The refusal of a node that cannot tell who a user is.

@@ -32,11 +32,13 @@
 //! counts as a worker's: it is valid for calls, but not for a link. On [`handler::Command::Judge`], a removed or
 //! demoted node loses its open connections, whichever side dialled.
 //!
-//! A connection ends when its certificate expires or its root is no longer trusted. When this node gets new roots
-//! ([`Credentials::replace`]), it closes the connections that would now fail a handshake. There is one exception.
-//! Managers that were all off until their certificates expired have no leader, and only a leader can renew them. So
-//! where [`handler::Handler::admits_expired`] allows it, an expired manager is a peer for a few seconds at a time. It
-//! exchanges Raft messages, and can request nothing but a certificate.
+//! The store also decides what the end of a certificate means. A node that [`handler::Handler::admits_expired`] keeps
+//! its connections and may open new ones, unless it is known to use a newer certificate. Any other connection ends when
+//! its certificate expires, and a new one can request nothing but a certificate. A manager with an expired certificate
+//! gets our hello at once, because it may ask for a renewal without sending its own.
+//!
+//! A connection also ends when its root is no longer trusted. When this node gets new roots ([`Credentials::replace`]),
+//! it closes the connections that would now fail a handshake.
 //!
 //! A connection that asks for a stream (`transport::stream`) leaves the loop once its caller is accepted: on TLS by the
 //! protocol name in its handshake, and on the local socket by a hello with that name.

@@ -2,6 +2,7 @@
 //!
 //! One thread serves the whole process, and runs only while there are streams. Nothing in it blocks.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -74,7 +75,9 @@ impl Watch {
                 }
                 why
             }),
-            _ if wall_ms() > self.expires_ms => Err("its certificate has expired".to_owned()),
+            _ if wall_ms() > self.expires_ms && !stream.0.ignores_expiry.load(Relaxed) => {
+                Err("its certificate has expired".to_owned())
+            }
             Role::Server if is_ready(&stream, PEER_HAS_CLOSED) => Err("it has closed the connection".to_owned()),
             Role::Server | Role::Requester => {
                 // A send that is under way is sign of life enough.

@@ -19,6 +19,7 @@ mod transfer;
 
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -47,6 +48,8 @@ struct Shared {
     on_close: Mutex<Option<Vec<CloseHook>>>,
     /// Why this end has closed the stream.
     verdict: OnceLock<String>,
+    /// See [`Stream::ignore_expiry`].
+    ignores_expiry: AtomicBool,
 }
 
 type CloseHook = Box<dyn FnOnce() + Send>;
@@ -73,6 +76,7 @@ impl Stream {
             output: Mutex::default(),
             on_close: Mutex::new(Some(Vec::new())),
             verdict: OnceLock::new(),
+            ignores_expiry: AtomicBool::new(false),
         }))
     }
 
@@ -96,6 +100,11 @@ impl Stream {
     /// Closes the stream once `check` fails. It is called about twice a second, and must not block.
     pub fn guard(&self, check: impl FnMut() -> Result<(), String> + Send + 'static) {
         keeper::watch(self, keeper::Role::Guard(Box::new(check)));
+    }
+
+    /// Keeps the stream open when the other side's certificate expires. A guard must then decide about that.
+    pub fn ignore_expiry(&self) {
+        self.0.ignores_expiry.store(true, Relaxed);
     }
 
     /// As [`Self::guard`], and sends the error to the other end if that does not block.

@@ -163,7 +163,7 @@ pub struct CaSettings {
     pub signing_ca_key: Sensitive,
     /// Raised to force a rotation.
     pub force_rotate: u64,
-    /// For so long after its end a certificate still gets its node a new one, milliseconds.
+    /// For so long after the end of its certificate a node is still a member, and gets a new one, milliseconds.
     pub expired_grace_ms: u64,
 }
 
@@ -172,6 +172,9 @@ impl CaSettings {
     pub const VALIDITY: Duration = Duration::from_secs(90 * 86_400);
     /// For so long after its end a certificate still gets its node a new one in a new swarm: a year.
     pub const EXPIRED_GRACE: Duration = Duration::from_secs(365 * 86_400);
+    /// The grace of a swarm that sets no limit: a hundred years, which is the most that every release accepts.
+    #[doc(hidden)]
+    pub const UNLIMITED_GRACE: Duration = Duration::from_secs(36_500 * 86_400);
 }
 
 /// A certificate authority outside the swarm.

@@ -500,6 +500,46 @@ fn an_expired_certificate_cannot_renew_while_a_newer_one_is_in_use() {
 }
 
 #[test]
+fn the_holder_of_a_listed_nodes_current_key_is_a_member_for_the_grace_and_nobody_else() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let (mut swarm, _) = Swarm::founded();
+    let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
+    let renew = |swarm: &mut Swarm, seed: u64, now_ms| {
+        let key = pki::generate_key(&mut SeededEntropy::new(seed));
+        let asked = IssueRequest { csr: pki::signing_request(&key).unwrap(), ..request("") };
+        swarm.ask_as(&caller(id, Role::Worker, false), &asked, seed.into(), now_ms).unwrap();
+        NodeIdentity::new(&swarm.chain_of(id).0, key).unwrap()
+    };
+    let is_member = |state: &State, shown: &NodeIdentity, now_ms| expiry::is_still_member(state, shown.leaf(), now_ms);
+    let old = renew(&mut swarm, 60, NOW_MS);
+    swarm.set_node(id, |node| node.certificate.in_use = true);
+    let lagging = swarm.state.clone();
+    let new = renew(&mut swarm, 61, NOW_MS + 60_000);
+    let end_ms = new.identity().not_after_ms;
+
+    // The node may never have received the new certificate, and a lagging store does not know it.
+    assert!(is_member(&swarm.state, &old, end_ms + 1000));
+    assert!(is_member(&lagging, &new, end_ms + 1000));
+    swarm.set_node(id, |node| node.certificate.in_use = true);
+    assert!(!is_member(&swarm.state, &old, end_ms + 1000));
+    assert!(is_member(&swarm.state, &new, end_ms + YEAR_MS));
+    assert!(!is_member(&swarm.state, &new, end_ms + YEAR_MS + 1));
+
+    // The old key stays out after the new certificate has expired too.
+    let late_ms = end_ms + 15 * YEAR_MS;
+    swarm.set_cluster(|cluster| cluster.spec.ca.expired_grace_ms = CaSettings::UNLIMITED_GRACE.as_millis() as u64);
+    assert!(is_member(&swarm.state, &new, late_ms) && !is_member(&swarm.state, &old, late_ms));
+    let expired = caller(id, Role::Worker, true);
+    check_refusal(swarm.ask_as(&expired, &request(""), 62, late_ms), Code::FailedPrecondition, "uses a newer");
+    // An older manager passes the holder of the current key on as expired.
+    let mut cluster = swarm.cluster().clone();
+    cluster.feature_level = expiry::LEVEL - 1;
+    assert_eq!(expiry::check_renewal(&cluster, &swarm.node(id), late_ms), Ok(()));
+
+    assert!(!is_member(&Swarm::founded().0.state, &new, late_ms), "the store does not list the node");
+}
+
+#[test]
 fn a_zero_grace_period_refuses_an_expired_certificate() {
     let (mut swarm, _) = Swarm::founded();
     swarm.set_cluster(|cluster| cluster.spec.ca.expired_grace_ms = 0);

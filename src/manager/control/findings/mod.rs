@@ -28,6 +28,7 @@ mod dependencies;
 mod deploys;
 mod dns;
 mod flapping;
+mod grace;
 mod images;
 mod keys;
 mod left_stopped;
@@ -60,6 +61,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     let troubles = services::judge(round, tracker);
     nodes::judge(round, &troubles);
     nodes::judge_disks(round);
+    grace::judge(round);
     deploys::judge_stacks(round, &troubles);
     backups::judge(round, &troubles);
     left_stopped::judge(round);

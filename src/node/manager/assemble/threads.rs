@@ -196,6 +196,7 @@ impl Starter<'_> {
             store: store.clone(),
             net: self.net.clone(),
             own: self.context.own.clone(),
+            skew: leader.skew.clone(),
             users: Users { store: store.clone(), attendance: attendance.clone() },
             rendezvous: workloads.rendezvous.clone(),
             surveys,

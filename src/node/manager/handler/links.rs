@@ -8,6 +8,8 @@ use skep_transport::access::EXPIRED_HINT;
 /// How long this node must be leaderless before it stops because of a rejection by a manager whose node id is unknown,
 /// such as one from `--peer`.
 const TRUST_REJECTION_AFTER_MS: u64 = 10_000;
+/// A larger change of a peer's clock offset is no drift.
+const CLOCK_JUMP_MS: u64 = 60_000;
 
 impl NodeHandler {
     pub(super) fn peer_greeted(&mut self, caller: &Caller, hello: &Hello, is_heard: bool) -> Result<(), Status> {
@@ -26,6 +28,7 @@ impl NodeHandler {
         }
         member.store.view(|state| level::admit(state, hello.feature_level))?;
         member.requests.service().workloads.levels.note(hello.node_id, hello.feature_level);
+        self.peers_revision = self.peers_revision.max(hello.revision);
         let known = self.peers.iter().find(|peer| peer.node_id == hello.node_id);
         if known.is_some_and(|peer| peer.addr != hello.advertise) && !hello.advertise.is_empty() {
             self.met.insert(hello.node_id, hello.advertise.clone());
@@ -54,6 +57,20 @@ impl NodeHandler {
             self.refusals.insert(Some(node), (monotonic(), told));
         }
         Err(status)
+    }
+
+    /// Lets `skep status` name a node that runs and is refused for its certificate. It would otherwise look dead.
+    pub(super) fn note_refused_renewal(&mut self, now: Instant, caller: &Caller) {
+        let (Some(member), &Caller::Node { node_id, expired, .. }) = (&self.member, caller) else { return };
+        let describe = |state: &State| {
+            let node = state.node(node_id)?;
+            let status = ca::expiry::check_renewal(state.cluster()?, node, wall_ms()).err()?;
+            let name = &node.description.hostname;
+            Some(format!("a machine runs as node {name}, and is refused: {status}{}", in_brackets(&status.hint)))
+        };
+        if expired && let Some(told) = member.store.view(describe) {
+            self.refusals.insert(Some(node_id), (now, told));
+        }
     }
 
     /// Handles a manager's rejection of this node. `peer` is `None` if the manager is known only by address.
@@ -181,11 +198,18 @@ impl NodeHandler {
     }
 
     pub(super) fn peer_measured(&mut self, peer: NodeId, rtt_us: u64, clock_offset_ms: i64, ping: Ping) {
+        let mut has_jumped = false;
         if let Some(link) = self.links.get_mut(&peer) {
+            has_jumped = link.clock_offset_ms.abs_diff(clock_offset_ms) > CLOCK_JUMP_MS;
             link.rtt_us = rtt_us;
             link.clock_offset_ms = clock_offset_ms;
             link.sync_us = ping.sync_us;
             link.disk_low = ping.disk != DiskLevel::Ok;
+        }
+        if has_jumped {
+            // The skew decides who is admitted, so it must not wait for the next request.
+            self.refreshed = None;
+            self.refresh(monotonic());
         }
         self.follow_peers_clocks();
         let mark = ping.mark.map_or((Index(0), 0), |(index, sum)| (Index(index), sum));

@@ -183,6 +183,8 @@ pub struct NodeHandler {
     /// The store's revision after the socket loop's last iteration. Set only if the leader was then another manager on
     /// this host.
     nearby_revision: Option<Revision>,
+    /// The newest revision that a peer has had at its hello. A store below it is catching up.
+    peers_revision: Revision,
     /// Peers for whom appends were dropped in this iteration of the socket loop.
     unreachable: BTreeSet<NodeId>,
     /// Input was queued for raft in this iteration of the socket loop. Raft is woken once, so that it handles all of
@@ -270,6 +272,7 @@ impl NodeHandler {
             removed_members: Vec::new(),
             connect_grace_until: None,
             nearby_revision: None,
+            peers_revision: Revision(0),
             was_expired: false,
             unreachable: BTreeSet::new(),
             raft_waits: false,
@@ -456,6 +459,10 @@ impl Handler for NodeHandler {
         self.member
             .as_ref()
             .map_or(Duration::ZERO, |member| member.store.view(skep_manager::dispatcher::presence::heartbeat))
+    }
+
+    fn clock_skew_ms(&self) -> i64 {
+        self.member.as_ref().map_or(0, |member| member.skew.load(Relaxed))
     }
 
     fn found_elsewhere(&mut self, manager: NodeId, addr: &str, out: &mut Outbox) {
@@ -660,10 +667,12 @@ impl Handler for NodeHandler {
 
     fn admits_expired(&self, node: NodeId) -> bool {
         let Some(member) = &self.member else { return false };
-        let now_ms = wall_ms();
-        // Accept a peer's expired certificate only if there is no leader, or if ours has expired too. Otherwise the
-        // peer can have the leader renew its certificate.
-        let in_need = self.leadership.leader.is_none() || self.own.identity().is_expired(now_ms);
-        in_need && member.store.view(|state| state.member_of(node).is_some() && ca::may_come_back(state, node, now_ms))
+        // A manager whose clock is far from those of the others goes by theirs.
+        let now_ms = wall_ms().saturating_add_signed(self.clock_skew_ms());
+        member.store.view(|state| ca::expiry::is_within_grace(state, node, now_ms))
+    }
+
+    fn is_superseded(&self, certificate: &[u8]) -> bool {
+        self.member.as_ref().is_none_or(|it| it.store.view(|state| ca::expiry::is_superseded(state, certificate)))
     }
 }

@@ -41,6 +41,12 @@ impl NodeHandler {
             request.caller = Caller::Node { node_id, role: Role::Manager, cluster_id, expired: false };
         }
         match request.call {
+            // A store that is months behind takes the key of an old disk for the current one.
+            Call::Issue if matches!(by, Principal::Node { .. }) && !request.forwarded && self.is_catching_up() => {
+                let status = Status::new(Code::Unavailable, "this manager is catching up with the others");
+                return out.refuse(request.stream, status.with_hint("ask another manager"));
+            }
+            Call::Issue => self.note_refused_renewal(now, &request.caller),
             Call::Watch => self.watched.store(true, Relaxed),
             Call::Session if is_for_tasks => self.watched.store(true, Relaxed),
             Call::Write | Call::Report if envelope::is_v2(&request.body) => {
@@ -72,6 +78,10 @@ impl NodeHandler {
         }
         self.step(out, |requests, effects| requests.request_by(now, request, by, effects));
         self.drain_backlog(now, out);
+    }
+
+    fn is_catching_up(&self) -> bool {
+        self.member.as_ref().is_some_and(|member| member.store.revision() < self.peers_revision)
     }
 
     /// Passes a request to rotate the data key to the key manager's thread, because the net thread must not wait for

@@ -4,7 +4,7 @@
 //! that its tasks name. Another manager's request is passed to no further manager.
 //!
 //! A stream ends when this manager stops, and when the node at its other end is removed, is demoted, or has a certificate
-//! that has expired or lost its root.
+//! that has lost its root or no longer makes it a member (`ca::expiry`).
 //!
 //! | file | job |
 //! |---|---|
@@ -46,6 +46,7 @@ use super::users::Users;
 use crate::common::description::non_member_hello;
 use crate::common::operations;
 use skep_base::history::History;
+use skep_base::pki;
 use skep_base::sys::limits::{allow_open_files, is_kept_back};
 use skep_base::sys::metrics::{Gauge, Metrics};
 use skep_base::sys::mutex::lock;
@@ -58,6 +59,7 @@ use skep_base::types::workload::wire::Assignment;
 use skep_base::types::{Code, NodeId, ObjectId, Role, Standing, Status};
 use skep_consensus::store::Store;
 use skep_manager::backup;
+use skep_manager::ca::{Skew, expiry};
 use skep_manager::control::scope::{self, Scope};
 use skep_manager::images::blobs::Blobs;
 use skep_manager::notify::Peers;
@@ -80,6 +82,7 @@ struct Server {
     store: Arc<Store>,
     net: NetHandle<Completion>,
     own: SharedIdentity,
+    skew: Skew,
     credentials: Credentials,
     rendezvous: Rendezvous,
     blobs: Blobs,
@@ -108,6 +111,7 @@ pub struct Parts {
     pub store: Arc<Store>,
     pub net: NetHandle<Completion>,
     pub own: SharedIdentity,
+    pub skew: Skew,
     pub users: Users,
     pub rendezvous: Rendezvous,
     pub surveys: Surveys,
@@ -150,6 +154,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         store,
         net,
         own,
+        skew,
         users,
         rendezvous,
         surveys,
@@ -170,6 +175,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         store,
         net,
         own,
+        skew,
         credentials,
         rendezvous,
         blobs: Blobs::open(data_dir),
@@ -332,11 +338,20 @@ impl Server {
         let is_stopped = self.is_stopped.clone();
         let certificates = stream.peer_certificates();
         let mut checked = None;
+        let skew = self.skew.clone();
+        let leaf = certificates.first().cloned().unwrap_or_else(|| Vec::new().into());
+        // The certificate of a user names no node, and `check_user` follows its key.
+        let identity = pki::identity_of(&leaf).ok();
+        stream.ignore_expiry();
         stream.guard(move || {
+            let now_ms = wall_ms().saturating_add_signed(skew.load(Relaxed));
+            let has_lapsed = identity.is_some_and(|identity| identity.is_expired(now_ms))
+                && !store.view(|state| expiry::is_still_member(state, &leaf, now_ms));
             let why = match (standing, store.view(|state| state.standing(node))) {
                 _ if is_stopped.load(Relaxed) => "this manager stops",
                 (Some(_), Standing::Removed | Standing::Unknown) => "it was removed from the swarm",
                 (Some(Standing::Manager), Standing::Worker) => "it was demoted",
+                _ if has_lapsed => "its certificate has expired",
                 _ if !credentials.still_trusts(&mut checked, &certificates) => "its certificate has lost its root",
                 _ => return Ok(()),
             };

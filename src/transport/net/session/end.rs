@@ -163,12 +163,11 @@ impl<H: Handler> Net<H> {
                     info!("closing the session with {addr}: the node has stopped responding");
                     return self.close(id);
                 }
-                // A link with an expired certificate ends with its timer, even if the wall clock was changed meanwhile.
-                if !connection.is_expired_peer() && connection.expires_ms > wall_ms() {
+                let Some(connection) = self.connections.get(id) else { return };
+                if connection.expires_ms > wall_ms() || self.is_member_despite_expiry(connection) {
                     return self.watch_expiry(id);
                 }
-                let level = if connection.is_expired_peer() { log::Level::Debug } else { log::Level::Info };
-                log!(level, "closing the connection with {addr}: its certificate has expired");
+                info!("closing the connection with {addr}: its certificate has expired");
                 self.close(id);
             }
             // An unresponsive address must not keep us from trying the remaining ones.

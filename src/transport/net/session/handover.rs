@@ -8,7 +8,7 @@ use skep_base::types::access::Principal;
 /// The queue of the thread that serves streams.
 pub(crate) type Handovers = Sender<Handover>;
 
-/// A connection whose caller is local, a user, or a node of this swarm with a valid certificate. That of a founder is anonymous.
+/// A connection whose caller is local, a user, or a member of this swarm. That of a founder is anonymous.
 #[derive(Debug)]
 pub struct Handover {
     /// In non-blocking mode.
@@ -37,7 +37,11 @@ impl<H: Handler> Net<H> {
             return self.hand_over_stream(id, Principal::User(user), early);
         }
         let certificates = connection.link.tls().and_then(|tls| tls.peer_certificates());
-        match pki::classify(certificates, wall_ms()) {
+        let class = match pki::classify(certificates, wall_ms()) {
+            pki::Class::Expired(identity) if self.is_member_despite_expiry(connection) => pki::Class::Valid(identity),
+            class => class,
+        };
+        match class {
             pki::Class::Valid(Identity { node_id, role, cluster_id, .. })
                 if cluster_id == self.settings.cluster_id
                     && !self.is_outdated(connection)

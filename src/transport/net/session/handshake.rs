@@ -5,9 +5,6 @@ use rustls::pki_types::UnixTime;
 
 use super::*;
 
-/// The lifetime of a link with a manager whose certificate has expired. The redial picks up any renewed certificate.
-const EXPIRED_LINK_LIFETIME_MS: u64 = 5000;
-
 impl<H: Handler> Net<H> {
     /// Reports that an outgoing connection was refused: by the peer if `by_them`, otherwise by this node.
     pub(super) fn refused_dial(&mut self, id: ConnectionId, dial: &Dial, status: &Status, by_them: bool) {
@@ -61,6 +58,16 @@ impl<H: Handler> Net<H> {
         {
             self.handler.found_elsewhere(identity.node_id, &dial.addr, &mut self.out);
         }
+        let is_still_member = matches!(class, pki::Class::Expired(_)) && self.is_member_despite_expiry(connection);
+        let class = match class {
+            // A manager that dials sends no hello if it knows that its certificate has expired, so it has its own case.
+            pki::Class::Expired(identity)
+                if is_still_member && (dialled.is_some() || identity.role == Role::Worker) =>
+            {
+                pki::Class::Valid(identity)
+            }
+            class => class,
+        };
         match (class, dialled) {
             (pki::Class::Valid(identity) | pki::Class::Expired(identity), _)
                 if identity.cluster_id != self.settings.cluster_id =>
@@ -79,15 +86,9 @@ impl<H: Handler> Net<H> {
                 self.set_caller(id, &identity, false, Stage::Greeting);
                 self.send_hello(id);
             }
-            (pki::Class::Expired(identity), Some(expected)) => {
-                let is_link = connection.dial.as_ref().is_some_and(|dial| matches!(dial.purpose, Purpose::Peer(_)));
-                let is_expected = identity.node_id == expected && identity.role == Role::Manager;
-                if !is_link || !is_expected || !self.handler.admits_expired(expected) {
-                    let status = self.expired(&identity);
-                    return self.refuse(id, &status);
-                }
-                self.set_caller(id, &identity, true, Stage::Greeting);
-                self.send_hello(id);
+            (pki::Class::Expired(identity), Some(_)) => {
+                let status = self.expired(&identity);
+                self.refuse(id, &status);
             }
             (pki::Class::None, Some(_)) => {
                 let message = "the other side has no valid certificate";
@@ -114,7 +115,7 @@ impl<H: Handler> Net<H> {
                 self.handler.worker_connected(identity.node_id);
             }
             (pki::Class::Expired(identity), None) => {
-                self.set_caller(id, &identity, true, Stage::Open);
+                self.set_caller(id, &identity, !is_still_member, Stage::Open);
                 self.reclassify(id, Class::Anonymous);
                 self.send_hello(id);
             }
@@ -127,6 +128,16 @@ impl<H: Handler> Net<H> {
                 self.send_hello(id);
             }
         }
+    }
+
+    /// Whether the store lists the node at the other end with the key that it has shown, so that the end of its
+    /// certificate only calls for a renewal.
+    pub(super) fn is_member_despite_expiry(&self, connection: &Connection) -> bool {
+        let Some(certificate) = connection.link.tls().and_then(|tls| tls.peer_certificates()?.first()) else {
+            return false;
+        };
+        pki::identity_of(certificate).is_ok_and(|identity| self.handler.admits_expired(identity.node_id))
+            && !self.handler.is_superseded(certificate)
     }
 
     /// Builds the status that refuses a dialled manager whose certificate has expired.
@@ -145,9 +156,8 @@ impl<H: Handler> Net<H> {
     fn set_caller(&mut self, id: ConnectionId, identity: &Identity, expired: bool, stage: Stage) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let Identity { node_id, role, cluster_id, not_after_ms, .. } = *identity;
-        // A link with an expired certificate is short-lived, because the other side will soon have a new certificate.
         connection.shown.certificate_ends_ms = not_after_ms;
-        connection.expires_ms = if expired { wall_ms().saturating_add(EXPIRED_LINK_LIFETIME_MS) } else { not_after_ms };
+        connection.expires_ms = not_after_ms;
         connection.caller = Some(Caller::Node { node_id, role, cluster_id, expired });
         connection.stage = stage;
     }
@@ -176,13 +186,18 @@ impl<H: Handler> Net<H> {
     }
 
     /// Sets the connection's timer to its certificate's expiry, or to its session's idle timeout if that is earlier.
+    /// After the expiry the timer runs for a second at a time, and the store is asked each time.
     pub(super) fn watch_expiry(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(id) else { return };
         let left_ms = connection.expires_ms.saturating_sub(wall_ms());
         // Recheck at least daily, because the wall clock may be changed.
         let left = Duration::from_millis(left_ms.saturating_add(1000)).min(Duration::from_secs(86_400));
         let silent = connection.keeps_session().then(|| connection.heard + self.session_silence());
-        let end = self.now + left;
+        let mut end = self.now + left;
+        if left_ms == 0 {
+            // Requests must not put off the check.
+            end = connection.deadline.map_or(end, |deadline| deadline.min(end));
+        }
         self.set_deadline(id, Some(silent.map_or(end, |silent| silent.min(end))));
     }
 
@@ -209,7 +224,7 @@ impl<H: Handler> Net<H> {
         let Some(caller) = connection.caller.clone() else { return };
         let shown = ManagerClaim { raft_id: hello.raft_id, ..connection.shown };
         let Some(node) = caller.node_id() else { return };
-        let is_expired_peer = matches!(caller, Caller::Node { expired: true, .. });
+        let has_our_hello = connection.stage == Stage::Open;
         let for_a_call = header.flags & END != 0;
         let standing = self.handler.standing(node);
         let admitted = match standing {
@@ -253,7 +268,7 @@ impl<H: Handler> Net<H> {
             }
             // A caller with an expired certificate already got our hello, since it may request a renewal without
             // sending its own.
-            None if is_expired_peer => {}
+            None if has_our_hello => {}
             None => self.send_hello(id),
         }
         // A connection opened only for calls does not become a peer link.
@@ -278,17 +293,12 @@ impl<H: Handler> Net<H> {
         links.any(|link| link.answered_ns > 0 && self.now.since(Instant::from_nanos(link.answered_ns)) < lately)
     }
 
-    /// Handles a hello on an open connection. Only a manager with an expired certificate may send one, to become a
-    /// peer.
+    /// Handles a hello on an open connection. Only a manager that is a member despite its expired certificate may send
+    /// one.
     pub(super) fn late_hello(&mut self, id: ConnectionId, header: Header, body: &Bytes) {
         let Some(connection) = self.connections.get(id) else { return };
         match connection.caller {
-            Some(Caller::Node { node_id, role: Role::Manager, expired: true, .. })
-                if !connection.authenticated
-                    && header.flags & END == 0
-                    && self.handler.standing(node_id) != Standing::Removed
-                    && self.handler.admits_expired(node_id) =>
-            {
+            Some(Caller::Node { role: Role::Manager, expired: false, .. }) if !connection.authenticated => {
                 self.hello(id, header, body);
             }
             Some(Caller::Node { node_id, expired: true, .. }) => {

@@ -13,7 +13,9 @@ impl<H: Handler> Net<H> {
         let Some(connection) = self.connections.get_mut(id) else { return };
         // Only managers receive this node's status.
         let report = if connection.class == Class::Manager { self.handler.ping() } else { Ping::default() };
-        let pong = Ping { sent_ns: asked.sent_ns, wall_ms: wall_ms(), ..report };
+        // A worker judges its certificate by this time. With a wrong one it would renew without end.
+        let skew_ms = if connection.class == Class::Worker { self.handler.clock_skew_ms() } else { 0 };
+        let pong = Ping { sent_ns: asked.sent_ns, wall_ms: wall_ms().saturating_add_signed(skew_ms), ..report };
         connection.link.lanes.push_urgent(FrameKind::Pong, 0, 0, pong.encode().into());
         self.answer_queued(id, false);
         self.follow_heartbeat(id);

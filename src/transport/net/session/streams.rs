@@ -21,7 +21,9 @@ impl<H: Handler> Net<H> {
         }
         let Some(by) = connection.caller.clone() else { return };
         let authenticated = connection.authenticated;
-        let by = self.acting(by);
+        // A manager whose certificate has expired may call without a hello. Its history is then unchecked, so it has
+        // only the rights of a worker.
+        let mut by = if authenticated { self.acting(by) } else { by.acting(Standing::Worker) };
         let Some(connection) = self.connections.get_mut(id) else { return };
         let stream = StreamId { connection: id, stream: header.stream };
         let streams = match connection.class {
@@ -55,6 +57,14 @@ impl<H: Handler> Net<H> {
             return self.refuse_request(stream, &status);
         }
         let Some(connection) = self.connections.get(id) else { return };
+        // The leader relies on this word, and the store may have changed since the handshake.
+        let is_renewal = request.call == Call::Issue && request.forwarded.is_none();
+        if let Caller::Node { expired, .. } = &mut by
+            && (is_renewal || !authenticated)
+            && wall_ms() / 1000 > connection.expires_ms / 1000
+        {
+            *expired = !self.is_member_despite_expiry(connection);
+        }
         let Admitted { principal, action, witness, body: inner } = match self.admit_call(connection, &by, &request) {
             Ok(admitted) => admitted,
             Err(status) => return self.refuse_request(stream, &status),

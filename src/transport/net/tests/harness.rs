@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant as Clock};
 
@@ -113,6 +114,7 @@ pub struct Recorder {
     streams: BTreeMap<StreamId, (u32, u32)>,
     pub refuse: Option<Status>,
     pub admits_expired: bool,
+    pub is_superseded: Arc<AtomicBool>,
     pub standings: Standings,
 }
 
@@ -238,6 +240,10 @@ impl Handler for Recorder {
     fn admits_expired(&self, _: NodeId) -> bool {
         self.admits_expired
     }
+
+    fn is_superseded(&self, _: &[u8]) -> bool {
+        self.is_superseded.load(Ordering::SeqCst)
+    }
 }
 
 /// Lists the given nodes as managers, workers or removed. All other nodes are unknown.
@@ -252,6 +258,7 @@ pub struct Setup {
     pub quiet: bool,
     pub refuse: Option<Status>,
     pub admits_expired: bool,
+    pub is_superseded: Arc<AtomicBool>,
     pub standings: Standings,
     pub listen: Option<SocketAddr>,
 }
@@ -308,6 +315,7 @@ impl Running {
             streams: BTreeMap::new(),
             refuse: setup.refuse,
             admits_expired: setup.admits_expired,
+            is_superseded: setup.is_superseded.clone(),
             standings: setup.standings,
         };
         let (handle, inbox) = channel(100_000, &metrics).unwrap();

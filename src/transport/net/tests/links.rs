@@ -436,7 +436,7 @@ fn a_link_is_made_anew_when_the_manager_at_its_other_end_moves_to_another_root()
 }
 
 #[test]
-fn managers_with_expired_certificates_are_peers_where_they_may_and_ask_for_nothing() {
+fn members_with_expired_certificates_keep_their_links_until_their_keys_are_superseded() {
     let swarm = Authority::new(20);
     let expired = |net: &Running| {
         let identity = swarm.identity_at(net.id, Role::Manager, skep_base::sys::time::wall_ms() - 48 * 3_600_000);
@@ -444,7 +444,9 @@ fn managers_with_expired_certificates_are_peers_where_they_may_and_ask_for_nothi
     };
     let start = |id, admits_expired| Running::start_with(&swarm, id, Setup { admits_expired, ..Setup::default() });
     let mut one = start(1, true);
-    let mut two = start(2, true);
+    let is_superseded = std::sync::Arc::<std::sync::atomic::AtomicBool>::default();
+    let setup = Setup { admits_expired: true, is_superseded: is_superseded.clone(), ..Setup::default() };
+    let mut two = Running::start_with(&swarm, 2, setup);
     for net in [&one, &two] {
         expired(net);
     }
@@ -458,9 +460,17 @@ fn managers_with_expired_certificates_are_peers_where_they_may_and_ask_for_nothi
     let second = two.id;
     for (net, peer) in [(&mut one, second), (&mut two, first)] {
         net.send(call(1, peer, Call::Query, b"x"));
-        let (code, message) = refused(net.wait_reply(1));
-        assert_eq!(code, skep_base::types::Code::Unauthenticated, "{message}");
+        assert!(matches!(net.wait_reply(1), Reply::Answer { .. }));
     }
+    // Each ping takes a second, and so does each check of the certificate.
+    for _ in 0..7 {
+        one.wait("a ping", |event| matches!(event, Event::Measured(..)).then_some(()));
+    }
+    assert_eq!(one.counter("skep_net_dials_total{result=\"ok\"}"), 1);
+
+    is_superseded.store(true, std::sync::atomic::Ordering::SeqCst);
+    two.wait("the end of the link", |event| matches!(event, Event::Disconnected(..)).then_some(()));
+    one.wait("a refusal", |event| matches!(event, Event::TurnedAway(..)).then_some(()));
 
     // Both sides must admit expired certificates.
     let mut strict = start(3, false);
