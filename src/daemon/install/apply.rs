@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::changes::Changes;
 use super::firewall::{FirewallChange, Purpose, closed_by_plain_rules, members};
+use super::mounts;
 use super::packages::Package;
 use super::record::Record;
 use super::systemd::{self, Cursor, UnitState, systemctl};
@@ -292,6 +293,15 @@ impl Installation {
         }
         for path in units::scope_drop_ins() {
             self.changes.write(&path, units::SCOPE_TEXT.as_bytes(), 0o644)?;
+        }
+        let mounts = mounts::drop_in_text(Path::new(SYSTEM_DATA_DIR));
+        for path in mounts::drop_ins() {
+            match &mounts {
+                Some(text) => self.changes.write(&path, text.as_bytes(), 0o644)?,
+                None if self.before.phase.is_some() => self.changes.remove(&path)?,
+                // An empty directory may be just the mount point of a disk that is missing.
+                None => {}
+            }
         }
         let Some(group) = self.flags.get("socket-group") else { return self.changes.remove(&units::group_drop_in()) };
         if systemd::run("getent", &["group", group]).is_err() {

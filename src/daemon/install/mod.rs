@@ -26,6 +26,7 @@ mod changes;
 mod exceptions;
 pub mod firewall;
 mod joining;
+mod mounts;
 mod packages;
 mod plan;
 mod record;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::changes::Changes;
+use super::mounts;
 use super::record::Record;
 use super::systemd::{self, UnitState, systemctl};
 use super::units::{self, DAEMON};
@@ -318,7 +319,7 @@ fn remove_units(purges: bool) -> Result<(), Failure> {
             remove(&unit.drop_in_dir())?;
         }
     }
-    for path in units::scope_drop_ins().into_iter().chain([units::group_drop_in()]) {
+    for path in units::scope_drop_ins().into_iter().chain([units::group_drop_in()]).chain(mounts::drop_ins()) {
         remove(&path)?;
         // It stays if it has other drop-ins.
         let _ = path.parent().map(fs::remove_dir);

@@ -50,7 +50,7 @@ pub mod usage;
 pub use anonymous::{adopt, anonymous_data};
 pub use copies::{Copies, Staged};
 pub use local_data::BackupSource;
-pub use paths::INNER_COPY_PREFIX;
+pub use paths::{INNER_COPY_PREFIX, unescape};
 pub use stores::Stores;
 pub use survey::survey;
 pub use transfer::{replace, transfer};
