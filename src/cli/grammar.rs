@@ -78,6 +78,15 @@ impl Cli {
         })?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
         let given = |name, source| matches.value_source(name) == Some(source);
+        cli.common.works_alone = matches!(
+            cli.command,
+            Command::Exec(_)
+                | Command::Project(ProjectCommand::Logs(_))
+                | Command::Service(ServiceCommand::Logs { .. })
+                | Command::Stack(StackCommand::Logs { .. })
+                | Command::Task(TaskCommand::Logs { .. })
+                | Command::Volume(VolumeCommand::Export(_))
+        );
         cli.common.is_limited = given("timeout", ValueSource::CommandLine);
         if given("data_dir", ValueSource::CommandLine) && given("socket", ValueSource::EnvVariable) {
             // An explicit directory overrides a socket from the environment.

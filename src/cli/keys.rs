@@ -208,8 +208,8 @@ fn look_up(common: &Common) -> Result<Vec<Annotations>, Failure> {
 /// Connects without the warning about stale reads, which the command itself gives.
 fn connect(common: &Common, is_stale: bool) -> Result<CommandContext, Failure> {
     let out = Output::new(Box::new(std::io::sink()), common.json);
-    let mut context = CommandContext::open(&Common { stale: false, ..common.clone() }, out)?;
-    context.stale = is_stale;
+    let mut context = CommandContext::open(&Common { stale: false, works_alone: false, ..common.clone() }, out)?;
+    context.stale = is_stale || (common.works_alone && context.lone_node().is_some());
     Ok(context)
 }
 

@@ -76,6 +76,7 @@ fn check_node(data_dir: &Path, socket: &Path) -> Ended {
         stale: false,
         timeout: DOCTOR_TIMEOUT,
         is_limited: true,
+        works_alone: false,
         socket: vec![socket.to_owned()],
         data_dir: Some(data_dir.to_owned()),
         is_dir_given: true,

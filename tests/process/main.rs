@@ -8,6 +8,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod alone;
 mod autolock;
 mod backup;
 mod bounds;

@@ -479,6 +479,7 @@ mod tests {
             stale: false,
             timeout: Duration::from_secs(30),
             is_limited: false,
+            works_alone: false,
             socket: vec![node.socket().to_owned()],
             data_dir: None,
             is_dir_given: false,

@@ -57,6 +57,9 @@ pub struct Common {
     /// Such a command follows no context.
     #[arg(skip)]
     pub is_about_this_machine: bool,
+    /// The command also works on a worker and on a manager without a majority, for that node's own tasks.
+    #[arg(skip)]
+    pub works_alone: bool,
     /// This machine's firewall. `None` where no code for it is at hand.
     #[arg(skip)]
     pub firewall: Option<&'static dyn LocalFirewall>,

@@ -13,7 +13,7 @@ use super::heartbeat::{self, Pause};
 use super::output::{Output, warn};
 use super::remote;
 use skep_base::sys::time::monotonic;
-use skep_base::types::api::{Admin, Answer, Call, Filter, QueryKind, Write};
+use skep_base::types::api::{Admin, Answer, Call, Filter, QueryKind, RaftState, StatusReport, Write};
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, NodeId, Object, Status};
@@ -73,7 +73,13 @@ impl CommandContext {
             data_dir: if selected.is_none() { data_dir(common).ok() } else { None },
             selected,
         };
-        if context.manager_without_leader().is_some() {
+        if common.works_alone
+            && let Some(status) = context.lone_node()
+        {
+            context.stale = true;
+            let what = if status.role == RaftState::Worker { "is a worker" } else { "has no majority" };
+            warn(context.out.json, &format!("this node {what}, so it answers only for its own tasks and volumes"));
+        } else if context.manager_without_leader().is_some() {
             let text = "this manager has no leader, so other nodes and their tasks, sites and data are shown in their \
                         last known state";
             warn(context.out.json, text);
@@ -91,6 +97,18 @@ impl CommandContext {
             Ok(Answer::Status(status)) if status.voters > 0 && status.leader.is_none() => Some(status.node_id),
             _ => None,
         }
+    }
+
+    /// Returns the status of the node behind the control socket, if it is a worker or a manager without a majority.
+    ///
+    /// A manager that reaches a majority does not count, because it will soon have a leader.
+    pub fn lone_node(&mut self) -> Option<Box<StatusReport>> {
+        if self.selected.is_some() {
+            return None;
+        }
+        let Ok(Answer::Status(status)) = self.client.query(QueryKind::Status, true, self.timeout) else { return None };
+        let lacks_majority = status.voters > 0 && status.leader.is_none() && status.reachable <= status.voters / 2;
+        (status.role == RaftState::Worker || lacks_majority).then_some(status)
     }
 
     /// Whether the manager may be on another machine.

@@ -14,15 +14,17 @@ use bytes::Bytes;
 
 use skep_base::codec::envelope;
 use skep_base::codec::request::Ping;
-use skep_base::sys::metrics::Metrics;
+use skep_base::sys::metrics::{Gauge, Metrics};
 use skep_base::sys::mutex::lock;
+use skep_base::sys::queue::{Receiver, bounded};
 use skep_base::sys::thread::Thread;
 use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::access::Principal;
 use skep_base::types::api::{Answer, Call, FEATURE_LEVEL, Hello, PROTOCOL, Query, QueryKind};
 use skep_base::types::{Caller, ClusterId, Code, Lineage, NodeId, Position, Revision, Standing, Status};
 use skep_manager::control;
 use skep_transport::net::handler::{Handler, Incoming, Outbox, Reply, StreamId};
-use skep_transport::net::{self, NetHandle, routes};
+use skep_transport::net::{self, Handover, NetHandle, routes};
 
 /// A message that says what a join is waiting for, shared with the handler of status requests.
 #[derive(Clone, Debug, Default)]
@@ -82,6 +84,12 @@ pub trait StartupHandler: Send + 'static {
     /// The node and cluster ids; zero while they are unknown.
     fn identity(&self) -> (NodeId, ClusterId);
     fn answer(&self, request: &Incoming) -> Result<Bytes, Status>;
+    /// As [`Self::answer`], with the caller. `is_owner` says that it is root or the daemon's user.
+    fn answer_for(&self, request: &Incoming, _by: Principal, _is_owner: bool) -> Result<Bytes, Status> {
+        self.answer(request)
+    }
+    /// Takes a stream on the control socket. It must not block. Dropping the stream closes it.
+    fn take_stream(&self, _handover: Handover) {}
     /// The error for requests that this handler does not serve.
     fn refusal(&self) -> Status;
     /// Answers an HTTP probe with status code, content type and body.
@@ -155,6 +163,8 @@ pub struct StartupServer {
 
 /// How long shutdown waits for callers to read their pending answers.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most streams that can begin in one turn of the net loop.
+const STREAM_QUEUE: usize = 16;
 
 impl StartupServer {
     /// Starts serving on clones of the listeners, so that the node can use the originals afterwards.
@@ -168,6 +178,8 @@ impl StartupServer {
         let (handle, mut inbox) = net::channel(1, &metrics)?;
         inbox.site = handler.site();
         inbox.operations = super::operations::of_call;
+        let (streams, handovers) = bounded(STREAM_QUEUE, Gauge::default());
+        inbox.streams = Some(streams);
         let (node_id, cluster_id) = handler.identity();
         let config = net::Config {
             listen: None,
@@ -181,7 +193,7 @@ impl StartupServer {
             seed: 0,
             metrics,
         };
-        let thread = net::spawn(config, StartupAdapter(Box::new(handler)), inbox)?;
+        let thread = net::spawn(config, StartupAdapter(Box::new(handler), handovers), inbox)?;
         Ok(Self { net: Some(handle), thread: Some(thread) })
     }
 }
@@ -200,7 +212,16 @@ impl Drop for StartupServer {
 
 /// Adapts a [`StartupHandler`] to the net thread. Only local callers can connect, and no peer is dialled. The handler
 /// is boxed so that the net loop is compiled once for all startup handlers.
-struct StartupAdapter(Box<dyn StartupHandler>);
+struct StartupAdapter(Box<dyn StartupHandler>, Receiver<Handover>);
+
+impl StartupAdapter {
+    fn serve(&self, request: &Incoming, by: Principal, is_owner: bool, out: &mut Outbox) {
+        match self.0.answer_for(request, by, is_owner) {
+            Ok(body) => out.answer(request.stream, body),
+            Err(status) => out.refuse(request.stream, status),
+        }
+    }
+}
 
 impl Handler for StartupAdapter {
     type Completion = ();
@@ -222,9 +243,20 @@ impl Handler for StartupAdapter {
     }
 
     fn request(&mut self, _: Instant, request: Incoming, out: &mut Outbox) {
-        match self.0.answer(&request) {
-            Ok(body) => out.answer(request.stream, body),
-            Err(status) => out.refuse(request.stream, status),
+        self.serve(&request, Principal::from(&request.caller), false, out);
+    }
+
+    fn request_by(&mut self, _: Instant, request: Incoming, by: Principal, out: &mut Outbox) {
+        self.serve(&request, by, false, out);
+    }
+
+    fn request_by_owner(&mut self, _: Instant, request: Incoming, by: Principal, out: &mut Outbox) {
+        self.serve(&request, by, true, out);
+    }
+
+    fn turn_ended(&mut self, _: Instant, _: &mut Outbox) {
+        while let Some(handover) = self.1.try_recv() {
+            self.0.take_stream(handover);
         }
     }
 
@@ -246,7 +278,6 @@ impl Handler for StartupAdapter {
     fn disconnected(&mut self, _: NodeId, _: bool, _: &mut Outbox) {}
     fn measured(&mut self, _: NodeId, _: u64, _: i64, _: Ping) {}
     fn completed(&mut self, _: Instant, _: Vec<()>, _: &mut Outbox) {}
-    fn turn_ended(&mut self, _: Instant, _: &mut Outbox) {}
 
     fn ping(&mut self) -> Ping {
         Ping::default()

@@ -241,6 +241,11 @@ impl TaskHost {
         self.uplink.connect()
     }
 
+    /// The task manager, for a request on the control socket that needs no leader.
+    pub fn own_tasks(&self) -> Result<&TaskManager, Status> {
+        self.manager.as_deref().ok_or_else(|| Status::new(Code::FailedPrecondition, "this node runs no tasks"))
+    }
+
     pub const fn runs_tasks(&self) -> bool {
         self.manager.is_some()
     }

@@ -5,6 +5,7 @@
 //! becomes a worker through `rolled_back`.
 
 mod locked;
+mod own_tasks;
 mod relay;
 mod role_loop;
 mod rolled_back;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::own_tasks::{self, OwnTasks};
 use super::relay::AttachmentRelay;
 use crate::common::StartError;
 use crate::common::description::non_member_hello;
@@ -30,6 +31,7 @@ use skep_base::sys::metrics_text::CONTENT_TYPE;
 use skep_base::sys::queue::{Sender, bounded};
 use skep_base::sys::thread::Thread;
 use skep_base::sys::time::{correction_ms, wall_ms};
+use skep_base::types::access::Principal;
 use skep_base::types::api::{
     Admin, Answer, Call, Query, QueryKind, RaftState, ReportedState, SessionItem, StatusReport,
 };
@@ -39,9 +41,8 @@ use skep_base::types::workload::wire::{NodeCall, NodeReport};
 use skep_base::types::{ClusterId, Code, NodeId, Role, Status};
 use skep_manager::control;
 use skep_transport::client::{Client, ClientError};
-use skep_transport::net::Site;
 use skep_transport::net::handler::Incoming;
-use skep_transport::net::routes;
+use skep_transport::net::{Handover, Site, routes};
 use skep_worker::agent::duplicate::Duplicate;
 use skep_worker::agent::outside::{Parts, RemoteSwarm};
 use skep_worker::agent::run::{Agent, Observer};
@@ -95,6 +96,7 @@ impl Worker {
             blocked_reason: context.blocked_reason.clone(),
             site: context.site.clone(),
             metrics: context.tasks.runs_tasks().then(|| context.metrics.clone()),
+            own_tasks: OwnTasks::new(identity.node_id, description.hostname.clone(), context.tasks.clone()),
             relay: AttachmentRelay::new(context.tasks.clone()),
             tasks: context.tasks.clone(),
             dir: context.dir.clone(),
@@ -270,6 +272,7 @@ struct WorkerHandler {
     in_doubt: Arc<Mutex<bool>>,
     address: OwnAddress,
     blocked_reason: Arc<Mutex<String>>,
+    own_tasks: OwnTasks,
     relay: AttachmentRelay,
     tasks: TaskHost,
     dir: Arc<DataDir>,
@@ -354,6 +357,18 @@ impl StartupHandler for WorkerHandler {
             Ok(Query { what: QueryKind::Status, .. }) => Ok(control::encode(&Answer::Status(Box::new(self.status())))),
             _ => Err(self.refusal()),
         }
+    }
+
+    fn answer_for(&self, request: &Incoming, by: Principal, is_owner: bool) -> Result<Bytes, Status> {
+        match self.own_tasks.read_in(request) {
+            Some(read) if is_owner => self.own_tasks.answer(read, by, request.deadline),
+            Some(_) => Err(own_tasks::deny(by)),
+            None => self.answer(request),
+        }
+    }
+
+    fn take_stream(&self, handover: Handover) {
+        self.own_tasks.take_stream(handover);
     }
 
     fn refusal(&self) -> Status {

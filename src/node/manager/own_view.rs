@@ -28,6 +28,10 @@ impl OwnView {
         Self { hostname, raft, tasks, no_room_since: Arc::default() }
     }
 
+    pub const fn tasks(&self) -> &TaskHost {
+        &self.tasks
+    }
+
     /// Only the controllers learn that the full disks of followers block the majority.
     pub fn set_lacks_room(&self, lacks_room: bool) {
         let mut since = lock(&self.no_room_since);

@@ -11,8 +11,9 @@ use skep_base::sys::queue::{Sender, bounded};
 use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::access::Principal;
-use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use skep_base::types::{Code, Status};
+use skep_base::types::workload::LogPosition;
+use skep_base::types::workload::wire::{LogPages, WorkloadAnswer, WorkloadRead};
+use skep_base::types::{Code, ObjectId, Status};
 use skep_consensus::store::{State, Store};
 use skep_manager::control::scope::Scope;
 use skep_manager::control::{findings, workload};
@@ -28,8 +29,15 @@ const QUEUE: usize = 256;
 pub struct Query {
     pub stream: StreamId,
     pub by: Principal,
-    pub what: WorkloadRead,
+    pub what: Question,
     pub deadline: Instant,
+}
+
+#[derive(Debug)]
+pub enum Question {
+    Read(WorkloadRead),
+    /// The logs of this node's tasks, while there is no leader.
+    OwnLogs(Vec<(ObjectId, LogPosition)>),
 }
 
 /// The thread ends when the sender is dropped.
@@ -42,16 +50,32 @@ pub fn spawn(
     let (queries, inbox) = bounded::<Query>(QUEUE, metrics.queue("queries"));
     let thread = thread::spawn("queries", move || {
         while let Some(Query { stream, by, what, deadline }) = inbox.recv() {
-            let result = match monotonic() < deadline {
-                true => answer(&store.snapshot(), &own_view, by, &what).map(|it| envelope::encode_v2(&it).into()),
-                false => Err(Status::new(Code::DeadlineExceeded, "other reads were answered until its time was over")
-                    .with_hint("give it more time: `--timeout 30s`")),
-            };
-            // If the queue is full, the answer is dropped and the caller times out.
-            let _ = net.send(Completion::Answered { stream, result });
+            match what {
+                _ if monotonic() >= deadline => {
+                    let late = Status::new(Code::DeadlineExceeded, "other reads were answered until its time was over");
+                    reply(&net, stream, Err(late.with_hint("give it more time: `--timeout 30s`")));
+                }
+                Question::Read(what) => reply(&net, stream, answer(&store.snapshot(), &own_view, by, &what)),
+                Question::OwnLogs(tasks) => {
+                    let for_pages = net.clone();
+                    let send = move |pages: Result<LogPages, Status>| {
+                        reply(&for_pages, stream, pages.map(WorkloadAnswer::Logs))
+                    };
+                    if let Err(status) = own_view.tasks().own_tasks().and_then(|it| it.read_logs(tasks, Box::new(send)))
+                    {
+                        reply(&net, stream, Err(status));
+                    }
+                }
+            }
         }
     })?;
     Ok((queries, thread))
+}
+
+fn reply(net: &NetHandle<Completion>, stream: StreamId, answer: Result<WorkloadAnswer, Status>) {
+    let result = answer.map(|answer| envelope::encode_v2(&answer).into());
+    // If the queue is full, the answer is dropped and the caller times out.
+    let _ = net.send(Completion::Answered { stream, result });
 }
 
 fn answer(state: &State, own_view: &OwnView, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {

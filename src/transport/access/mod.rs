@@ -61,6 +61,14 @@ pub fn peer_of(socket: impl AsFd) -> LocalCaller {
     }
 }
 
+/// Whether the process at the other end of a Unix socket is root's, or that of the user who runs this daemon.
+///
+/// The daemon's own process does not count, because its Docker API acts for others.
+pub fn is_owner(socket: impl AsFd) -> bool {
+    peer_of(&socket) != LocalCaller::Daemon
+        && credentials::of_peer(socket).is_ok_and(|peer| peer.uid.is_root() || peer.uid == rustix::process::geteuid())
+}
+
 const fn granted(principal: Principal) -> &'static [Permission] {
     use Permission::{
         Administer, Attach, Deploy, Enroll, Exec, Node, Observe, Operate, Pull, Push, Read, ReadKeys, View,

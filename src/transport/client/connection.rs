@@ -169,14 +169,19 @@ impl Connection {
         Ok(Self::over(Box::new(transport), format!("the manager on {}", target.destination), false))
     }
 
-    /// Turns a connection without TLS into a stream. `hello` is the manager's.
-    pub(super) fn request_stream(mut self, hello: &Hello, deadline: Instant) -> Result<Stream, ClientError> {
+    /// Turns a connection without TLS into a stream. `hello` is the manager's, or with `may_be_worker` any node's.
+    pub(super) fn request_stream(
+        mut self,
+        hello: &Hello,
+        may_be_worker: bool,
+        deadline: Instant,
+    ) -> Result<Stream, ClientError> {
         let unfit = |why, hint| ClientError::Unreachable(Status::new(Code::FailedPrecondition, why).with_hint(hint));
         if hello.feature_level < stream::LEVEL {
             let hint = "upgrade it, or use the socket of another manager";
             return Err(unfit("the manager's version of skep is too old for this", hint));
         }
-        if hello.raft_id.is_none() {
+        if hello.raft_id.is_none() && !(may_be_worker && hello.feature_level >= stream::OWN_TASKS_LEVEL) {
             let hint = "run the command on a manager; `skep status` shows what this node is";
             return Err(unfit("this node is not a running manager", hint));
         }

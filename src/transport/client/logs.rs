@@ -193,8 +193,11 @@ impl Client {
         };
         logs.begin_round(logs.options.tail)?;
         // Resolve names to ids, because another service may take over a name while logs are followed.
-        for service in &mut logs.filter.services {
-            *service = logs.client.service(service, logs.options.stale, timeout)?.service.id.to_string();
+        // A worker knows services only by their names.
+        if logs.client.hello.raft_id.is_some() {
+            for service in &mut logs.filter.services {
+                *service = logs.client.service(service, logs.options.stale, timeout)?.service.id.to_string();
+            }
         }
         Ok(logs)
     }

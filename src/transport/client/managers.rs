@@ -214,7 +214,7 @@ impl Managers {
         let is_in_use = lock(&self.ranking).order[0] == index;
         let Target::Tls(target) = &self.targets[index] else {
             let (connection, hello) = self.connect_to(index, deadline)?;
-            return connection.request_stream(&hello, deadline);
+            return connection.request_stream(&hello, false, deadline);
         };
         // A stream over TLS has no hello, which alone tells the manager's history.
         if !is_in_use {

@@ -51,7 +51,8 @@ impl Dialer {
 
     /// As [`Self::request`], with any first message.
     pub fn open(&self, opening: &Message, timeout: Duration) -> Result<Stream, Status> {
-        let stream = self.connect(timeout)?;
+        let may_be_worker = matches!(opening, Message::Open(request) if request.needs_no_leader());
+        let stream = self.connect(may_be_worker, timeout)?;
         stream.begin_requesting();
         stream.send(opening).map_err(of_manager)?;
         Ok(stream)
@@ -59,7 +60,7 @@ impl Dialer {
 
     /// Connects to the manager that has asked for it with this ticket. The manager then sends a request.
     pub fn dial_back(&self, ticket: u128, timeout: Duration) -> Result<Stream, Status> {
-        let stream = self.connect(timeout)?;
+        let stream = self.connect(false, timeout)?;
         stream.send(&Message::Open(Request::DialBack { ticket }))?;
         stream.begin_serving();
         Ok(stream)
@@ -169,14 +170,14 @@ impl Dialer {
         Client::connect(self.0.clone(), timeout)
     }
 
-    fn connect(&self, timeout: Duration) -> Result<Stream, Status> {
+    fn connect(&self, may_be_worker: bool, timeout: Duration) -> Result<Stream, Status> {
         let deadline = monotonic() + timeout;
         let stream = match &self.0 {
             Target::Tls(target) => Connection::tls_stream(target, deadline),
             Target::Any(managers) => managers.stream(deadline),
-            other => {
-                other.connect(deadline).and_then(|(connection, hello)| connection.request_stream(&hello, deadline))
-            }
+            other => other
+                .connect(deadline)
+                .and_then(|(connection, hello)| connection.request_stream(&hello, may_be_worker, deadline)),
         };
         stream.map_err(ClientError::into_status)
     }

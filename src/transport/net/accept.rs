@@ -265,8 +265,10 @@ impl<H: Handler> Net<H> {
             audit::denied(principal, "", denial);
             self.inbox.witness.denied(principal, None, "", denial);
         }
+        let is_owner = access::is_owner(&socket);
         let link = Link::new(Socket::Unix(socket), None);
         let mut connection = Connection::new(link, Stage::Open, Class::Local, None);
+        connection.is_owner = is_owner;
         connection.caller = Some(Caller::Local);
         connection.principal = Some(principal);
         connection.authenticated = true;

@@ -117,6 +117,8 @@ pub(super) struct Connection {
     pub reads_to_end: bool,
     /// A write failed. The remaining input may hold the reason, so it is read before the connection is closed.
     pub write_failed: bool,
+    /// See [`crate::access::is_owner`].
+    pub is_owner: bool,
     /// When the other side's certificate expires, in milliseconds since 1970.
     pub expires_ms: u64,
     /// The value of `Credentials::changes` when the handshake began.
@@ -154,6 +156,7 @@ impl Connection {
             readable: false,
             reads_to_end: false,
             write_failed: false,
+            is_owner: false,
             expires_ms: u64::MAX,
             credentials: 0,
             output_ended: false,

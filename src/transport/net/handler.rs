@@ -189,6 +189,13 @@ pub trait Handler: Send {
     fn request_by(&mut self, now: Instant, request: Incoming, _by: Principal, out: &mut Outbox) {
         self.request(now, request, out);
     }
+    /// As [`Handler::request_by`], for a local caller that is root or the daemon's user. The principal does not show that,
+    /// because it names the person behind `sudo`.
+    #[doc(hidden)]
+    #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
+    fn request_by_owner(&mut self, now: Instant, request: Incoming, by: Principal, out: &mut Outbox) {
+        self.request_by(now, request, by, out);
+    }
     /// The caller cancelled a request, or its connection closed.
     fn cancelled(&mut self, stream: StreamId, out: &mut Outbox);
     /// The receiver of a stream granted credit. `available` is the new total in bytes. A stream starts with

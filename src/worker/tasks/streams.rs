@@ -84,14 +84,31 @@ impl Streams {
 
     /// Does not block. If the node cannot dial back, the manager tells its client that the node did not answer.
     pub fn open(&self, ticket: u128, helpers: Option<Helpers>, trends: Trends) {
-        let (Some(claim), Ok(dialer)) = (self.threads.claim(1), self.manager.dialer()) else { return };
+        if let Ok(dialer) = self.manager.dialer() {
+            self.spawn(move || dial_back(&dialer, ticket), helpers, trends);
+        }
+    }
+
+    /// Serves a stream whose other end is in this daemon. Does not block.
+    pub fn accept(&self, stream: Stream, helpers: Option<Helpers>, trends: Trends) {
+        stream.begin_serving();
+        self.spawn(move || Ok(stream), helpers, trends);
+    }
+
+    fn spawn(
+        &self,
+        connect: impl FnOnce() -> Result<Stream, Status> + Send + 'static,
+        helpers: Option<Helpers>,
+        trends: Trends,
+    ) {
+        let Some(claim) = self.threads.claim(1) else { return };
         let options = self.options.clone();
         let served = self.served.claim(1);
         let is_stopped = self.is_stopped.clone();
         let open = self.open.clone();
         let data_dir = self.data_dir.clone();
         let run = move || {
-            let stream = match dial_back(&dialer, ticket) {
+            let stream = match connect() {
                 Ok(stream) => stream,
                 Err(status) => return warn!("cannot open the stream that a manager has asked for: {status}"),
             };
@@ -159,7 +176,7 @@ fn serve(
     data_dir: &Path,
     trends: &Trends,
 ) -> Result<(), Status> {
-    // The node has dialled a manager, which has authorized the request.
+    // A manager, or this daemon for its control socket, has authorized the request.
     let (request, principal) = stream.receive()?.into_request().ok_or_else(unexpected)?;
     let who = principal.map_or_else(|| "a manager".to_owned(), |principal| principal.to_string());
     let refused = |why: String| Status::new(Code::FailedPrecondition, why);

@@ -18,6 +18,8 @@ pub const LEVEL: u32 = 4;
 pub const DOCTOR_LEVEL: u32 = 5;
 pub const MACHINE_LEVEL: u32 = 6;
 pub const COPY_LEVEL: u32 = 7;
+/// The feature level from which a worker serves [`Request::needs_no_leader`] on its control socket.
+pub const OWN_TASKS_LEVEL: u32 = 9;
 /// The most data in one message.
 pub const CHUNK_BYTES: usize = 128 << 10;
 pub const MAX_ACCESS_LINES: u32 = 10_000;
@@ -58,6 +60,22 @@ pub enum Message {
     Done,
     /// As [`Self::Open`], from a manager that passes on the request of this principal. Sent only at feature level 5.
     OpenFor(Principal, Request),
+}
+
+impl Request {
+    /// Whether a node serves this on its control socket without a leader: an exec, or a step of an export.
+    ///
+    /// Whatever changes a volume must follow the assignments that hold the volume, and so needs a leader.
+    pub fn needs_no_leader(&self) -> bool {
+        use transfer::Action::{Inspect, ListReplaced, Read, ReadCopy};
+        match self {
+            Self::Task { action, .. } => matches!(action, TaskAction::Exec(_)),
+            Self::Volumes { action: VolumeAction::Transfer(action), .. } => {
+                matches!(**action, Inspect { .. } | Read { .. } | ListReplaced | ReadCopy { .. })
+            }
+            _ => false,
+        }
+    }
 }
 
 impl Message {

@@ -23,11 +23,13 @@ impl Target {
         let timeout = context.timeout;
         let parts: Vec<_> = word.splitn(2, '.').collect();
         let states = vec![TaskState::Starting, TaskState::Running];
+        let is_manager = context.client.hello().raft_id.is_some();
         let is_id = word.len() == ID_CHARS && !word.contains('.');
         let tasks = match context.client.tasks(&TaskFilter::of_service(parts[0]).with_states(states), stale, timeout) {
             Err(error) if error.status().code == Code::NotFound && parts.len() == 1 => {
                 return match context.client.task(word, stale, timeout) {
-                    Err(other) if other.status().code == Code::NotFound && !is_id => {
+                    // A worker knows only its own tasks, and says so.
+                    Err(other) if other.status().code == Code::NotFound && !is_id && is_manager => {
                         Err(Failure::refused(Code::NotFound, "no service has this name, and no task this id")
                             .with_hint("`skep service ls` lists the services"))
                     }
@@ -46,7 +48,12 @@ impl Target {
                     || *rest == format!("{slot}.{}", it.task.id)
             }
         };
-        let rank = |it: &TaskSummary| (!it.task.is_wanted(), !it.task.is_serving(), it.task.slot, it.node_name.clone());
+        // Without a leader, the tasks of other nodes are out of reach.
+        let alone = context.manager_without_leader();
+        let rank = |it: &TaskSummary| {
+            let is_out_of_reach = alone.is_some() && it.task.node_id != alone;
+            (is_out_of_reach, !it.task.is_wanted(), !it.task.is_serving(), it.task.slot, it.node_name.clone())
+        };
         let mut tasks: Vec<_> = tasks.into_iter().filter(is_meant).collect();
         tasks.order_by_key(rank);
         let mut tasks = tasks.into_iter();

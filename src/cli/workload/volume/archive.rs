@@ -96,7 +96,17 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
         return Err(Failure::usage("standard output is a terminal").with_hint("add `>FILE.tar` to the command"));
     }
     let name = resolve_name(session.context, &args.volume)?;
-    let named = args.node.as_deref().map(|node| Peer::named(session.context, node)).transpose()?;
+    let alone = if session.context.stale { session.context.lone_node() } else { None };
+    let named = match (&alone, args.node.as_deref()) {
+        (Some(here), node) => Some(Peer::for_lone_export(session.context, here, &name, node)?),
+        (None, Some(node)) => Some(Peer::named(session.context, node)?),
+        (None, None) => None,
+    };
+    // Only a leader makes plans.
+    let subject_on = |context: &mut CommandContext, name: &str, node: &Peer| match alone {
+        Some(_) => subject(name, None),
+        None => planned_subject(context, name, node),
+    };
 
     if args.replaced {
         let (source, copy) = replaced::choose(session.context, &name, args.id.as_deref(), named)?;
@@ -129,7 +139,7 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
 }
 
 /// Describes the volume `name` for a request that reads it on `node`.
-fn subject_on(context: &mut CommandContext, name: &str, node: &Peer) -> Subject {
+fn planned_subject(context: &mut CommandContext, name: &str, node: &Peer) -> Subject {
     // The plan is needed only to learn whether processes mount the volume. If the leader refuses the plan, go on
     // without it: the reasons to refuse an import do not apply to an export.
     let plan = context.client.plan_transfer(&Intent::import(name, node.id, node.id), context.timeout);

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::bounded;
 use skep_base::sys::thread;
-use skep_base::types::api::{Answer, Filter, QueryKind};
+use skep_base::types::api::{Answer, Filter, QueryKind, RaftState, StatusReport};
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::workload::stream::{Message, Request, VolumeAction};
 use skep_base::types::workload::volumes::transfer::{Action, Inspection, Plan, Subject};
@@ -39,6 +39,29 @@ impl Peer {
             return Err(unexpected());
         };
         if let Object::Node(node) = &*object { Ok(Self::of(context, node)) } else { Err(unexpected()) }
+    }
+
+    /// Returns the node from which a lone node exports `name`: itself, unless `--node` or the last known claim names another.
+    pub fn for_lone_export(
+        context: &mut CommandContext,
+        here: &StatusReport,
+        name: &str,
+        named: Option<&str>,
+    ) -> Result<Self, Failure> {
+        let own = Self::new(context, here.node_id, &here.name);
+        match named {
+            Some(node) if node == "self" || node == here.name || node == here.node_id.to_string() => Ok(own),
+            Some(node) => Self::named(context, node),
+            None if here.role == RaftState::Worker => Ok(own),
+            None => match context.client.record::<Claim>(name, true, context.timeout)? {
+                Some(claim) if claim.value.node != own.id => {
+                    let why = format!("it is on node {}, and this manager has no majority", claim.value.hostname);
+                    Err(Failure::refused(Code::FailedPrecondition, why)
+                        .with_hint("run the command there; `--node self` reads an older copy that this node may have"))
+                }
+                _ => Ok(own),
+            },
+        }
     }
 
     /// Returns the node of a claim, even if that node was removed from the swarm.
@@ -162,7 +185,8 @@ pub fn resolve_name(context: &mut CommandContext, name: &str) -> Result<String, 
     }
 
     let mut names = Vec::new();
-    for volume in context.client.volumes(false, context.timeout)? {
+    let is_stale = context.stale && context.lone_node().is_some();
+    for volume in context.client.volumes(is_stale, context.timeout)? {
         if path_of(&volume.claim.name).map(Path::new) == Some(Path::new(path)) {
             names.push(volume.claim.name);
         }

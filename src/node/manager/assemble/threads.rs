@@ -205,7 +205,7 @@ impl Starter<'_> {
             history,
             witness,
             outages,
-            runs_tasks: self.context.tasks.runs_tasks(),
+            tasks: self.context.tasks.clone(),
             doctor: self.context.tasks.doctor(),
             inputs: self.stream_inputs.take().ok_or_else(|| internal("streams are served already"))?,
         };

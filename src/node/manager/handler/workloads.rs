@@ -2,6 +2,7 @@
 //! events to the streams that send nodes their assignments.
 
 use super::*;
+use crate::manager::queries::Question;
 use crate::manager::workloads::decode;
 use crate::manager::{queries, streams};
 use skep_base::types::workload::wire::{NodeCall, WorkloadQuery};
@@ -24,12 +25,14 @@ impl NodeHandler {
             }
             _ => match decode(request) {
                 Ok(WorkloadQuery::Read { what, .. }) => {
-                    let busy = || Status::new(Code::ResourceExhausted, "this manager is busy: too many reads wait");
-                    let refused = member.queries.try_send(queries::Query { stream, by, what, deadline }).is_err();
-                    refused.then(|| logbroker::Effect::Answer { caller: stream, result: Err(busy()) })
+                    member.ask_queries(queries::Query { stream, by, what: Question::Read(what), deadline })
                 }
                 Ok(WorkloadQuery::Logs { node, mut tasks, relayed }) => {
                     match member.store.view(|state| scope::narrow(state, by, |it| it.narrow_logs(state, &mut tasks))) {
+                        // Without a leader this node has no stream of assignments that could carry the read.
+                        Ok(()) if node == self.identity.node_id && self.leadership.leader.is_none() && !relayed => {
+                            member.ask_queries(queries::Query { stream, by, what: Question::OwnLogs(tasks), deadline })
+                        }
                         Ok(()) => self.begin_log_read(LogRead { caller: stream, node, tasks, deadline }, relayed),
                         Err(status) => Some(logbroker::Effect::Answer { caller: stream, result: Err(status) }),
                     }
@@ -56,13 +59,14 @@ impl NodeHandler {
         let Some(member) = &self.member else { return };
         let mut assignments = member.requests.service().workloads.assignments();
         let here = records.into_iter().filter(|(node, record)| assignments.send(*node, record)).map(|(node, _)| node);
+        let has_leader = self.leadership.leader.is_some();
         let peers = self
             .links
             .values()
             .filter(|link| link.alive)
             .map(|link| (link.node_id, self.met.get(&link.node_id).unwrap_or(&link.addr).clone()));
         // The caller may have timed out.
-        let _ = reply.try_send(streams::NodesReply { here: here.collect(), peers: peers.collect() });
+        let _ = reply.try_send(streams::NodesReply { here: here.collect(), peers: peers.collect(), has_leader });
     }
 
     /// Handles another manager's reply to a relayed request for task logs.
@@ -120,5 +124,14 @@ impl NodeHandler {
             }
             None => {}
         }
+    }
+}
+
+impl Membership {
+    /// Passes a query to the thread `queries`. Returns the refusal if that has no room.
+    fn ask_queries(&self, query: queries::Query) -> Option<logbroker::Effect<StreamId>> {
+        let caller = self.queries.try_send(query).err()?.0.stream;
+        let busy = Status::new(Code::ResourceExhausted, "this manager is busy: too many reads wait");
+        Some(logbroker::Effect::Answer { caller, result: Err(busy) })
     }
 }

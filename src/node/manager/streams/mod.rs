@@ -45,6 +45,7 @@ use super::leader::LeaderHandle;
 use super::users::Users;
 use crate::common::description::non_member_hello;
 use crate::common::operations;
+use crate::common::task_host::TaskHost;
 use skep_base::history::History;
 use skep_base::pki;
 use skep_base::sys::limits::{allow_open_files, is_kept_back};
@@ -92,6 +93,7 @@ struct Server {
     outages: Peers,
     /// The data directory, if this node has no task manager to run its jobs on backups.
     own_jobs_dir: Option<PathBuf>,
+    tasks: TaskHost,
     doctor: Doctor,
     /// Makes the thread `blobs` look now. `true` has it delete the blobs that wait for a name.
     upkeep: Sender<bool>,
@@ -120,7 +122,7 @@ pub struct Parts {
     pub history: Arc<History>,
     pub witness: Arc<Witness>,
     pub outages: Peers,
-    pub runs_tasks: bool,
+    pub tasks: TaskHost,
     pub doctor: Doctor,
     pub inputs: Inputs,
 }
@@ -163,7 +165,7 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         history,
         outages,
         witness,
-        runs_tasks,
+        tasks,
         doctor,
         inputs,
     } = parts;
@@ -182,7 +184,8 @@ pub fn spawn(parts: Parts, data_dir: &Path, metrics: &Metrics) -> io::Result<()>
         history,
         outages,
         witness,
-        own_jobs_dir: (!runs_tasks).then(|| data_dir.to_owned()),
+        own_jobs_dir: (!tasks.runs_tasks()).then(|| data_dir.to_owned()),
+        tasks,
         doctor,
         upkeep,
         threads: Mutex::default(),

@@ -45,6 +45,7 @@ pub struct NodesReply {
     pub here: BTreeSet<NodeId>,
     /// The managers that answer, with their addresses.
     pub peers: Vec<(NodeId, String)>,
+    pub has_leader: bool,
 }
 
 impl Rendezvous {

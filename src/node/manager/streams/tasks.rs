@@ -40,11 +40,18 @@ impl Server {
                     .with_hint("upgrade that node"));
             }
             // Without a leader, a manager that the store shows as down may be back.
-            let obstacle = if matches!(request, Request::Doctor { .. }) { None } else { self.obstacle(node) };
+            let is_alone = node == self.here && request.needs_no_leader() && !self.ask(Vec::new())?.has_leader;
+            let obstacle =
+                if is_alone || matches!(request, Request::Doctor { .. }) { None } else { self.obstacle(node) };
             if let Some(why) = obstacle.or_else(|| self.entry_obstacle(node, request)) {
                 return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
             }
-            match self.open_once_connected(stream, node, request, &by).map_err(|it| naming(&node_name, it))? {
+            let opened = if is_alone {
+                self.open_own(stream, request, by.principal).map(Some)
+            } else {
+                self.open_once_connected(stream, node, request, &by)
+            };
+            match opened.map_err(|it| naming(&node_name, it))? {
                 Some((server, mut first)) => {
                     if let (Request::Entry { action: EntryAction::Traffic, .. }, Message::Json(json)) =
                         (request, &mut first)
@@ -70,6 +77,15 @@ impl Server {
         let result = reach();
         entry.end(result.as_ref());
         result
+    }
+
+    /// Gives the request to this node's own task manager, which has no stream of assignments without a leader. Returns
+    /// the stream, with its first answer.
+    fn open_own(&self, client: &Stream, request: &Request, by: Principal) -> Result<(Stream, Message), Status> {
+        let stream = self.tasks.own_tasks()?.open_stream(by, request.clone())?;
+        let closing = stream.clone();
+        client.on_close(move || closing.close());
+        stream.receive().map(|first| (stream, first))
     }
 
     /// As [`Self::open`], with a short wait for a node that has just started, or that is on its way from a lost manager to

@@ -76,6 +76,7 @@ impl<H: Handler> Net<H> {
         let patience = if principal.is_stranger() { &caller } else { &Caller::Local };
         let deadline = self.now + routes::deadline(request.call, patience, request.deadline_ms);
         let call = request.call;
+        let is_owner = connection.is_owner;
         let prefix = body.len() - inner.len();
         // Advance in place: slicing a `Bytes` would allocate a reference count.
         body.advance(prefix);
@@ -90,7 +91,11 @@ impl<H: Handler> Net<H> {
         if call == Call::Session {
             self.follow_heartbeat(id);
         }
-        self.handler.request_by(self.now, incoming, principal, &mut self.out);
+        if is_owner {
+            self.handler.request_by_owner(self.now, incoming, principal, &mut self.out);
+        } else {
+            self.handler.request_by(self.now, incoming, principal, &mut self.out);
+        }
     }
 
     /// Adjusts the role from the caller's certificate to the role that the store now allows, such as after a demotion.

@@ -88,6 +88,7 @@ impl Machine {
                 let entry = self.tasks.entry(assigned.id).or_default();
                 if let Some(task) = &assigned.task {
                     entry.service_name = Some(task.service_annotations.name.clone());
+                    entry.slot = task.slot;
                 }
                 let known = entry.assigned.take().and_then(|known| known.task);
                 assigned.task = if assigned.state < TaskState::Starting { assigned.task.or(known) } else { None };

@@ -30,6 +30,7 @@ use skep_base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 
 mod assignments;
 mod boot;
+mod held;
 mod memo;
 mod reconcile;
 mod restarts;
@@ -146,6 +147,8 @@ struct Entry {
     assigned: Option<AssignedTask>,
     /// It comes with the whole task. A daemon gets that only for a task that it may start or restart.
     service_name: Option<String>,
+    /// It comes with `service_name`.
+    slot: u64,
     /// The executor that has the task, or was asked to start it.
     holder: Option<usize>,
     status: Option<TaskStatus>,

@@ -82,6 +82,7 @@ impl Entry {
         let grant = grant.and_then(|Grant { task, terms }| Some((task.or_else(sent_before)?, terms)));
         if let Some((task, _)) = &grant {
             self.service_name = Some(task.service_annotations.name.clone());
+            self.slot = task.slot;
         }
         if grant.is_some() || self.restarts.is_some() {
             self.restarts.get_or_insert_default().grant = grant;

@@ -1,4 +1,4 @@
-//! The thread `logs`, which reads the logs of tasks for a manager.
+//! The thread `logs`, which reads the logs of tasks for a manager, or for a caller on the control socket.
 
 use std::io;
 use std::sync::Arc;
@@ -18,10 +18,17 @@ use skep_base::types::{Code, ObjectId, Status};
 use skep_transport::client::ClientError;
 
 pub(super) struct LogRead {
-    link: u64,
-    request: u64,
+    reader: Reader,
     tasks: Vec<(ObjectId, LogPosition, Holder)>,
 }
+
+enum Reader {
+    Manager { link: u64, request: u64 },
+    Local(LogReply),
+}
+
+/// Takes the answer to a read on the node's control socket. It must not block.
+pub type LogReply = Box<dyn FnOnce(Result<LogPages, Status>) + Send>;
 
 /// The executor that has a task, if one does.
 type Holder = Option<Arc<dyn Executor>>;
@@ -32,23 +39,38 @@ impl Runner {
     pub(super) fn read_logs(&mut self, request: u64, tasks: Vec<(ObjectId, LogPosition)>) -> Result<(), Status> {
         let is_own_probe = tasks == Instance::probe(Some(self.connector.instance()));
         let tasks = if is_own_probe { Vec::new() } else { tasks };
-        for (id, from) in &tasks {
-            self.machine.followers.read(uptime(), *id, *from);
-        }
-        let with_executor =
-            |(id, from)| (id, from, self.machine.holder(id).map(|holder| self.executors[holder].0.clone()));
-        let read = LogRead { link: self.links, request, tasks: tasks.into_iter().map(with_executor).collect() };
+        let read = self.begin_log_read(Reader::Manager { link: self.links, request }, tasks);
         // A probe names no task of this node, and must not wait behind a slow read.
         let result = if read.tasks.iter().all(|(.., holder)| holder.is_none()) {
-            read_pages(&read)
+            read_pages(&read.tasks)
         } else if let Err(Full(_)) = self.log_reads.try_send(read) {
-            Err(Status::new(Code::Internal, "too many of its logs are being read"))
+            Err(too_many_reads())
         } else {
             return Ok(());
         };
         let Some(link) = &mut self.link else { return Ok(()) };
         link.stream.call(&NodeCall::Logs { request, result }).map_err(ClientError::into_status)
     }
+
+    pub(super) fn read_logs_locally(&mut self, tasks: Vec<(ObjectId, LogPosition)>, reply: LogReply) {
+        let read = self.begin_log_read(Reader::Local(reply), tasks);
+        if let Err(Full(LogRead { reader: Reader::Local(reply), .. })) = self.log_reads.try_send(read) {
+            reply(Err(too_many_reads()));
+        }
+    }
+
+    fn begin_log_read(&mut self, reader: Reader, tasks: Vec<(ObjectId, LogPosition)>) -> LogRead {
+        for (id, from) in &tasks {
+            self.machine.followers.read(uptime(), *id, *from);
+        }
+        let with_executor =
+            |(id, from)| (id, from, self.machine.holder(id).map(|holder| self.executors[holder].0.clone()));
+        LogRead { reader, tasks: tasks.into_iter().map(with_executor).collect() }
+    }
+}
+
+fn too_many_reads() -> Status {
+    Status::new(Code::Internal, "too many of its logs are being read")
 }
 
 /// The thread ends when the sender is dropped.
@@ -57,19 +79,25 @@ pub(super) fn spawn_log_reader(wake: Wake, metrics: &Metrics) -> io::Result<(Sen
     let (answers, outbox) = bounded(LOG_READS, metrics.queue("log_answers"));
     thread::spawn("logs", move || {
         while let Some(read) = inbox.recv() {
-            // An answer without room is dropped, and its reader hears that the node did not answer.
-            let _ = answers.try_send((read.link, NodeCall::Logs { request: read.request, result: read_pages(&read) }));
-            wake.wake();
+            let result = read_pages(&read.tasks);
+            match read.reader {
+                Reader::Manager { link, request } => {
+                    // An answer without room is dropped, and its reader hears that the node did not answer.
+                    let _ = answers.try_send((link, NodeCall::Logs { request, result }));
+                    wake.wake();
+                }
+                Reader::Local(reply) => reply(result),
+            }
         }
     })?;
     Ok((reads, outbox))
 }
 
-fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
-    let share = (LOG_ANSWER_BYTES / read.tasks.len().max(1)).max(SMALLEST_PAGE_BYTES);
+fn read_pages(tasks: &[(ObjectId, LogPosition, Holder)]) -> Result<LogPages, Status> {
+    let share = (LOG_ANSWER_BYTES / tasks.len().max(1)).max(SMALLEST_PAGE_BYTES);
     let mut pages = Vec::new();
     let mut bytes = 0;
-    for (id, from, executor) in &read.tasks {
+    for (id, from, executor) in tasks {
         let page =
             executor.as_ref().map_or_else(|| Ok(LogPage::default()), |executor| executor.logs(*id, *from, share));
         let page =

@@ -1,6 +1,7 @@
 //! The thread `tasks`: the executors and the clock around the machine.
 
 mod connection;
+mod local;
 mod logs;
 
 use std::collections::BTreeMap;
@@ -116,6 +117,7 @@ struct SharedState {
     devices: Devices,
     /// What the executors have last said of the tasks that they hold.
     statuses: BTreeMap<ObjectId, DetailedStatus>,
+    local_calls: local::LocalCalls,
     stop: Option<Detach>,
     shutdown: ShutdownState,
     /// The leader has stored a description that says so.
@@ -406,6 +408,7 @@ impl Runner {
             for effect in effects {
                 self.carry_out(effect);
             }
+            self.serve_local_calls();
             self.keep_spares();
             if let Some(tasks) = self.machine.take_announced() {
                 self.announced.save(&tasks);
