@@ -159,12 +159,13 @@ impl LocalSwarm {
         }
         self.tasks.set_fallback(if self.attendance.refusal(now).is_some() { peers } else { Vec::new() });
         // Report to the leader even if no node is connected.
-        if let Some(here) = self.vouching.check(now, period, here)
+        let round = self.store.view(dispatcher::presence::round_length);
+        if let Some(here) = self.vouching.check(now, round, here)
             && let Err(status) = self.ask(Call::Vouch, &envelope::encode(&here).into())
         {
             debug!("the leader did not hear who keeps a session here: {status}");
         }
-        self.vouching.next_check(period)
+        self.vouching.next_check(round)
     }
 
     /// Calls this manager's own services with this node's identity.

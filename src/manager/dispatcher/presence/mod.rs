@@ -7,6 +7,9 @@
 //! term, so a new leader first waits. The store holds only the state, written when it changes. A thousand workers cost one message
 //! a round and not a thousand heartbeats.
 //!
+//! A long period is meant for workers on costly links. Managers talk all the time for Raft. So a round lasts the default period at
+//! most, and a worker may miss as many more rounds as its period is longer.
+//!
 //! A silent node is not marked down while it holds a lease to start tasks (`tasks::lease`), nor while it may still be waiting for
 //! the managers from before a recovery. Thousands of nodes take longer than the missed rounds to reconnect after a manager's death, so
 //! the silent ones also get more rounds while a crowd is still coming back.
@@ -133,7 +136,7 @@ impl Presence {
         if self.silent_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
             self.due.extend(self.silent.drain(..).map(|id| (id, DOWN)));
         }
-        let period_ms = heartbeat(state).as_millis() as u64;
+        let period_ms = round_length(state).as_millis() as u64;
         let next_ms = (state.count(Kind::Node) > 1).then_some(now_ms.saturating_add(period_ms));
         match self.round_ends_ms {
             None => self.round_ends_ms = next_ms,
@@ -207,8 +210,9 @@ impl Presence {
         self.shims.end_round(state, shims);
         // A manager needs no session. One that has become a worker has no link any more.
         vouched.extend(words.keys().chain(reachable).filter(|node| state.member_of(**node).is_some()));
-        self.attendance.absences().add(self.absences.end_round(state, &vouched, words.clone()));
-        let shared_rounds = SHARED.max((SHARED * VOUCH).div_duration_f64(heartbeat(state)) as u32);
+        let present = self.not_absent(state, &vouched);
+        self.attendance.absences().add(self.absences.end_round(state, &present, words.clone()));
+        let shared_periods = SHARED.max((SHARED * VOUCH).div_duration_f64(heartbeat(state)) as u32);
         let mut once = BTreeSet::new();
         // Several managers vouch for the same manager.
         let sessions = words.into_values().flatten().filter(|node| state.member_of(*node).is_none());
@@ -225,8 +229,9 @@ impl Presence {
             if is_ready && rounds > 0 {
                 missed.insert(node.id, rounds);
             }
-            let is_shared = self.shared.get(&node.id).is_some_and(|rounds| *rounds >= shared_rounds);
-            if is_ready && rounds >= allowed && !self.is_spared(now_ms, state, node) {
+            let is_shared =
+                self.shared.get(&node.id).is_some_and(|rounds| *rounds >= rounds_in(shared_periods, state, node.id));
+            if is_ready && rounds >= rounds_in(allowed, state, node.id) && !self.is_spared(now_ms, state, node) {
                 self.silent.push(node.id);
             }
             match is_ready {
@@ -252,6 +257,17 @@ impl Presence {
         }
         self.missed = missed;
         self.has_news = true;
+    }
+
+    /// Returns the nodes that were vouched for in this round, or within their heartbeat period.
+    fn not_absent(&self, state: &State, vouched: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut present = vouched.clone();
+        for node in state.nodes().filter(|node| node.status.state == NodeState::Ready) {
+            if self.missed.get(&node.id).map_or(1, |rounds| rounds + 1) < rounds_in(1, state, node.id) {
+                present.insert(node.id);
+            }
+        }
+        present
     }
 
     /// Returns the node as it is to be stored.
@@ -328,6 +344,19 @@ pub fn heartbeat(state: &State) -> Duration {
     state.cluster().map_or(VOUCH, |cluster| Duration::from_millis(cluster.spec.heartbeat_period_ms.max(1)))
 }
 
+/// How long a round lasts, and how often a manager vouches. An older manager speaks only once in a heartbeat period.
+pub fn round_length(state: &State) -> Duration {
+    if state.feature_level() >= SHORT_ROUNDS_LEVEL { heartbeat(state).min(VOUCH) } else { heartbeat(state) }
+}
+
+/// Returns how many rounds it takes until so many of the node's heartbeat periods have passed.
+fn rounds_in(periods: u32, state: &State, node: NodeId) -> u32 {
+    if state.member_of(node).is_some() {
+        return periods;
+    }
+    (periods * heartbeat(state)).as_millis().div_ceil(round_length(state).as_millis()) as u32
+}
+
 /// How long a lease to start tasks lasts in this swarm.
 pub fn lease(state: &State) -> Duration {
     state.cluster().map_or(LEASE, |cluster| lease_length(cluster.spec.raft.profile, cluster.feature_level))
@@ -337,6 +366,9 @@ pub fn lease(state: &State) -> Duration {
 fn is_watched(node: &Node) -> bool {
     matches!(node.status.state, NodeState::Ready | NodeState::Down)
 }
+
+/// From this feature level on, managers vouch at the default period even if the swarm has a longer one.
+const SHORT_ROUNDS_LEVEL: u32 = 9;
 
 /// A round that a manager has not spoken in is looked at again so often in a period.
 const LOOKS_PER_ROUND: u64 = 5;

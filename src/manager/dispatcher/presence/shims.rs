@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{MISSED, heartbeat};
+use super::{MISSED, heartbeat, rounds_in};
 use skep_base::types::object::{Node, TaskState};
 use skep_base::types::workload::facts::Unattended;
 use skep_base::types::{NodeId, ObjectId};
@@ -41,7 +41,7 @@ impl Shims {
             self.reports.insert(node, (self.round, Unattended { failed_tasks }));
         }
         let allowed = (MISSED / 2).max(SHORTEST_SILENCE.div_duration_f64(heartbeat(state)) as u32);
-        self.reports.retain(|_, (round, _)| self.round - *round < allowed);
+        self.reports.retain(|node, (round, _)| self.round - *round < rounds_in(allowed, state, *node));
     }
 
     /// Returns the report to store with a node that is down. A node that has announced its shutdown has stopped its tasks.

@@ -446,3 +446,24 @@ fn a_node_whose_shim_reports_goes_down_as_unattended_and_stays_so_until_the_shim
     assert_eq!(bench.silence(), 3 * VOUCH);
     assert_eq!(unattended(&bench), [false, false]);
 }
+
+#[test]
+fn a_long_heartbeat_period_delays_the_loss_of_a_worker_and_not_that_of_a_manager() {
+    let mut bench = Bench::new(2);
+    let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
+    cluster.feature_level = SHORT_ROUNDS_LEVEL;
+    cluster.spec.heartbeat_period_ms = 600_000;
+    bench.apply(vec![Operation::Create(Object::Cluster(cluster))], 2);
+    let join = MemberChange::AddLearner { raft_id: RaftId(2), node_id: NodeId(11), addr: "b:1".to_owned() };
+    assert!(bench.state.apply_member_change(&join));
+    bench.look();
+    assert!(bench.silence() < (MISSED + 1) * VOUCH);
+    let is_down =
+        |bench: &Bench| [10, 11].map(|id| bench.state.node(NodeId(id)).unwrap().status.state == NodeState::Down);
+    assert_eq!(is_down(&bench), [false, true]);
+    assert_eq!(bench.round(&[11]), [(11, NodeState::Ready)]);
+    for _ in 0..(MISSED * 120 - MISSED - 2) {
+        assert_eq!(bench.round(&[11]), []);
+    }
+    assert_eq!(bench.round(&[11]), [(10, NodeState::Down)]);
+}

@@ -168,8 +168,13 @@ pub fn targets(state: &State, here: NodeId) -> Targets {
 ///
 /// A worker leaves a silent manager after three periods. With the default period that is too late for a successor that the
 /// worker has to run or to route to, so the worker is told a shorter one. The leader's rounds keep the swarm's period.
+///
+/// A long period is not for managers.
 pub(super) fn heartbeat_of(state: &State, node: NodeId) -> Duration {
     let period = presence::heartbeat(state);
+    if state.node(node).is_some_and(|node| node.role == Role::Manager) {
+        return period.min(VOUCH);
+    }
     let must_change_managers_early = state.count(Kind::Node) <= MAX_NODES_WITH_SHORT_PERIOD
         && state.node(node).is_some_and(|node| node.role == Role::Worker)
         && state.nodes().filter(|node| node.role == Role::Manager).count() > 1
