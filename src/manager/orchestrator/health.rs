@@ -218,9 +218,13 @@ impl Survey<'_> {
             }
             false => series.last().map(|first| self.entered_ms(first.task)),
         };
+        // Tasks that could not start, as for a failed pull, are disproved by the first one that serves.
+        let is_overcome = newest.task.is_serving()
+            && !series.is_empty()
+            && series.iter().all(|it| it.task.status.state == TaskState::Rejected);
         Some(Crash {
             at_ms,
-            loop_began_ms: if restarts >= LOOP_RESTARTS { began_ms } else { None },
+            loop_began_ms: if restarts >= LOOP_RESTARTS && !is_overcome { began_ms } else { None },
             proof_ms: series.first().map_or(0, |it| life_ms(it).saturating_mul(2).min(longest_ms)),
             serves_since_ms: newest.task.is_serving().then(|| self.entered_ms(newest.task)),
         })

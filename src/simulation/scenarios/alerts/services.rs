@@ -81,6 +81,22 @@ fn a_crash_loop_is_one_alert_at_any_pace() {
 }
 
 #[test]
+fn a_service_that_serves_after_failed_starts_is_not_said_to_keep_crashing() {
+    for (end, is_loop) in [(TaskState::Rejected, false), (TaskState::Failed, true)] {
+        let mut world = swarm(1, &[Spec::replicated("a", 1)]);
+        for _ in 0..8 {
+            let task = world.serving("a").pop_first().unwrap();
+            world.node(1).kill_as(task, end);
+            world.run(if is_loop { 40_000 } else { 6000 });
+        }
+        world.run(if is_loop { 0 } else { 50_000 });
+        let found = skep_manager::control::findings::read(&world.state(), world.wall_ms()).findings;
+        assert_eq!(found.iter().any(|finding| finding.summary.contains("keeps crashing")), is_loop, "{found:?}");
+        assert!(is_loop || found.is_empty(), "{found:?}");
+    }
+}
+
+#[test]
 fn power_cuts_that_take_a_nodes_records_are_no_crash_loop() {
     let mut world = swarm(1, &[Spec::replicated("a", 1)]);
     for _ in 0..15 {
