@@ -66,6 +66,11 @@ pub fn is_awaited(task: &Task) -> bool {
         && task.annotations.labels.contains_key(AWAITED_LABEL)
 }
 
+/// Returns the desired state that an awaited task keeps. One that has not started may still have a restart delay to wait for.
+pub fn desired_state_on_return(task: &Task) -> TaskState {
+    if task.status.state < TaskState::Starting { TaskState::Ready } else { TaskState::Running }
+}
+
 /// Whether a change of a node or of a claim may alter which tasks are stand-ins.
 pub fn changes_stand_ins(store: &Store, change: Changed<'_>) -> bool {
     match change {

@@ -72,6 +72,9 @@ pub struct SimNode {
     pub boot_memo_writes: usize,
     /// A planted fault: it writes that only after it has sent a report.
     pub saves_late: bool,
+    /// The tasks that its assignments have shown as running.
+    heard_running: BTreeSet<ObjectId>,
+    unsent_ends: BTreeSet<ObjectId>,
     boots: u64,
     is_synced_since_boot: bool,
     pub power: Power,
@@ -159,6 +162,8 @@ impl SimNode {
             boot_memo: None,
             boot_memo_writes: 0,
             saves_late: false,
+            heard_running: BTreeSet::new(),
+            unsent_ends: BTreeSet::new(),
             boots: 0,
             is_synced_since_boot: false,
             power: Power::On,
@@ -175,6 +180,15 @@ impl SimNode {
     /// Whether it boots alone, and has had no whole set of assignments since its last boot.
     pub const fn has_booted_alone(&self) -> bool {
         self.boot_memo.is_some() && !self.is_synced_since_boot
+    }
+
+    /// Whether a power cut has kept it from sending the end of this task.
+    pub fn was_about_to_report(&self, task: ObjectId) -> bool {
+        self.unsent_ends.contains(&task)
+    }
+
+    pub fn has_heard_running(&self, task: ObjectId) -> bool {
+        self.heard_running.contains(&task)
     }
 
     pub fn survey(&self, sources: &BTreeSet<String>) -> Survey {
@@ -215,6 +229,9 @@ impl SimNode {
     /// The task manager's next report, in the node's dialect.
     pub fn take_report(&mut self, now: Instant) -> Option<StatusBatch> {
         let report = self.machine.take_report(now)?;
+        if self.power == Power::Off || self.power == Power::OffAfter(0) {
+            self.unsent_ends.extend(report.0.iter().filter(|(_, it)| it.state.is_terminal()).map(|(id, _)| *id));
+        }
         let dialect = self.dialect;
         let entries = report.into_statuses().flat_map(|(id, mut reported)| {
             match dialect {
@@ -248,6 +265,8 @@ impl SimNode {
 
     /// Returns the tasks that ran.
     pub fn end_by_reboot(&mut self, now_ms: u64) -> Vec<ObjectId> {
+        self.power = Power::Off;
+        while self.take_report(Instant::from_nanos(now_ms * 1_000_000)).is_some() {}
         self.memo = None;
         self.boots += 1;
         self.is_synced_since_boot = false;
@@ -298,6 +317,13 @@ impl SimNode {
             buffer.drain(..end);
         }
         self.is_synced_since_boot |= records.iter().any(|record| matches!(record, Assignment::Synced { .. }));
+        for record in &records {
+            if let Assignment::Task(task) = record
+                && task.state == TaskState::Running
+            {
+                self.heard_running.insert(task.id);
+            }
+        }
         let is_whole = |it: &&Assignment| matches!(it, Assignment::Overlay(_) | Assignment::IngressPorts { .. });
         self.whole_lists += records.iter().filter(is_whole).count();
         records

@@ -62,7 +62,60 @@ fn tasks_of_every_executor_resume_after_a_boot_without_a_majority() {
     }
 }
 
+#[test]
+#[ignore = "slow: waits for a restart delay"]
+fn tasks_of_every_executor_that_await_their_restart_serve_without_a_majority() {
+    if !needs::tool("haproxy") {
+        return;
+    }
+    let Some(site) = Site::start("") else { return };
+    site.await_restarts("20s");
+    site.lose_the_majority();
+    assert_eq!(site.manager().processes("(busybox )?httpd -f.*"), 0);
+    site.each_node_serves_its_own_tasks();
+    site.the_returning_manager_restarts_nothing();
+}
+
+#[test]
+#[ignore = "slow: waits for a leader after two boots"]
+fn tasks_of_every_executor_that_await_their_restart_resume_after_a_boot() {
+    if !needs::tool("haproxy") {
+        return;
+    }
+    let Some(mut site) = Site::start("--boot-alone") else { return };
+    site.await_restarts("10m");
+    site.lose_the_majority();
+    site.boot_alone(0);
+    site.boot_alone(2);
+    site.each_node_serves_its_own_tasks();
+    site.the_returning_manager_restarts_nothing();
+}
+
 impl Site {
+    /// Crashes all tasks, and returns once their nodes have the successors.
+    fn await_restarts(&self, delay: &str) {
+        let manager = self.manager();
+        for (name, _) in SERVICES {
+            manager.skep(&format!("service update -q --restart-delay {delay} {name}")).ok();
+        }
+        self.crash_all();
+        for (name, _) in SERVICES {
+            manager.until_says(&format!("service ps {name}"), "assigned");
+            manager.until_says(&format!("service why {name}"), "waits for its restart delay");
+        }
+        // A node gets this answer's request behind its assignments.
+        manager.skep("service logs engine").ok();
+    }
+
+    fn the_returning_manager_restarts_nothing(&self) {
+        let pids = self.pids();
+        let h2 = &self.swarm.hosts[1];
+        h2.start_node(&self.node_flags(h2));
+        self.serves();
+        self.manager().until_eq(SERVICES.len(), || self.running_tasks().len());
+        assert_eq!(self.pids(), pids);
+    }
+
     fn start(flags: &'static str) -> Option<Self> {
         let builtin = Containers::Builtin(Runtime::Crun);
         let swarm = Swarm::prepare([builtin, builtin, Containers::Engine])?;

@@ -34,6 +34,7 @@ mod disks;
 mod doctor;
 mod draining;
 mod embedding;
+mod emptied_volumes;
 mod engines;
 mod events;
 mod explaining;

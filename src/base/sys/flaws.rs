@@ -11,6 +11,10 @@ pub enum Flaw {
     EndBeforeLastWrite,
     /// A deploy judges its sites before its services have converged.
     SitesBeforeServices,
+    /// A task that waits for its restart keeps its grant although its volume is held.
+    WaitingGrantIgnoresHold,
+    /// A node leaves a task that waits for its restart out of its boot memo.
+    BootMemoOmitsWaitingTask,
 }
 
 /// Returns whether `flaw` was planted in this thread. Without debug assertions it never is, and its code is compiled out.

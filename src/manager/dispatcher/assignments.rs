@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::address::changes_backends;
 use super::gathering::{Gathering, Urgency};
+use super::grants;
 use super::ingress::ingress_ports_of;
 use super::node_list::SharedList;
 use super::overlays::{self, Overlays};
@@ -326,7 +327,8 @@ impl<K: Copy + Ord> Assignments<K> {
         }
     }
 
-    /// Marks the tasks whose grants depend on something else that has changed: their node, a claim or a restart policy.
+    /// Marks the tasks whose grants depend on something else that has changed: their node, a claim, a restart policy or
+    /// the dependencies of a service.
     fn mark_grants(&mut self, change: Changed<'_>, store: &Store) {
         match change {
             Changed::Node { new: Some(node), .. } => self.change_streams(node.id, |stream| stream.describe(node)),
@@ -337,9 +339,15 @@ impl<K: Copy + Ord> Assignments<K> {
                     }
                 }
             }
-            Changed::Service { old: Some(old), new: Some(new) } if super::grants::differ(&old.spec, &new.spec) => {
+            Changed::Service { old, new } => {
                 let state = store.snapshot();
-                for task in state.tasks(Selector::Service(new.id)) {
+                let mut services = grants::reordered(&state, old, new);
+                if let Some((old, new)) = old.zip(new)
+                    && grants::differ(&old.spec, &new.spec)
+                {
+                    services.extend(state.service(new.id));
+                }
+                for task in services.iter().flat_map(|service| state.tasks(Selector::Service(service.id))) {
                     let Some(node) = task.node_id else { continue };
                     self.change_streams(node, |stream| stream.dirty_tasks.extend([task.id]));
                 }

@@ -21,7 +21,7 @@ use crate::allocator::networks::lacks_addresses;
 use crate::https::mounted;
 use crate::images::names;
 use crate::orchestrator::isolation;
-use crate::traffic::is_awaited;
+use crate::traffic::{desired_state_on_return, is_awaited};
 use crate::{records, volumes};
 use skep_base::codec::envelope;
 use skep_base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
@@ -325,9 +325,15 @@ impl Stream {
             }
             return;
         };
-        let desired_state = if is_stop_held || is_awaited(task) { TaskState::Running } else { task.desired_state };
+        let desired_state = if is_stop_held {
+            TaskState::Running
+        } else if is_awaited(task) {
+            desired_state_on_return(task)
+        } else {
+            task.desired_state
+        };
         let progress = (desired_state, task.status.state, task.status.timestamp);
-        let may_start = task.is_wanted() && task.status.state < TaskState::Starting;
+        let may_start = (task.is_wanted() || is_awaited(task)) && task.status.state < TaskState::Starting;
         let sends_whole = before.is_none() && may_start;
         let is_changed = before.as_ref().is_none_or(|before| before.progress != progress);
         let pull_before = before.as_ref().and_then(|before| before.pull);

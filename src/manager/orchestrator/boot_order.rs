@@ -2,12 +2,14 @@
 //!
 //! A task that replaces one which ended with its node keeps the desired state `Ready` until the services that it depends on have
 //! reached their condition. Without that, a program without a restart policy would start before its database, exit and stay down.
+//! So does the run of a scheduled job, which after a boot is often due at once. A node that has no leader orders its own tasks,
+//! by what [`all_needed`] has told it.
 //!
 //! Every wait ends. Its limit counts only while the task has a node to start on, so that it does not pass while the machine is off.
 //! A task does not wait for a service that is removed, stopped or given up, nor for one that in turn depends on its own. In place
 //! of a job that is done, it waits for what that job depends on.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::jobs::{self, Phase};
 use super::record::BootWait;
@@ -19,6 +21,7 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::labels::{DEPENDS_ON, SCHEDULE};
 use skep_base::types::object::{RestartCondition, Service, Task, TaskState};
 use skep_base::types::session::MISSED;
+use skep_base::types::workload::boot_order::{LONGEST_WAIT_MS, PATIENCE_MS, has_started, start_limit_ms};
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::volumes::STACK_LABEL;
@@ -73,6 +76,33 @@ pub(super) fn wait_after(view: &View<'_>, last: &Entry<'_>) -> Option<BootWait> 
     (was_lost && has_dependencies && !view.is_monitored(last)).then_some(BootWait::ForDependencies)
 }
 
+/// The wait that a slot's first task in a run of a job begins with. Deploys order the jobs that have no schedule.
+pub(super) fn wait_of_run(view: &View<'_>) -> Option<BootWait> {
+    let labels = &view.service.spec.annotations.labels;
+    if !labels.contains_key(DEPENDS_ON.key) || SCHEDULE.of(labels).is_none() {
+        return None;
+    }
+    let is_in_doubt = |dependency: &Dependency<'_>| match dependency.progress {
+        Progress::Reached { since_ms } => may_be_off(view, since_ms),
+        Progress::Away | Progress::Starting { .. } | Progress::Held => true,
+    };
+    view.dependencies().iter().any(is_in_doubt).then_some(BootWait::ForDependencies)
+}
+
+/// Returns the services that `service` needs, directly or through others, each with whether it must be ready.
+pub fn all_needed(state: &State, service: &Service) -> BTreeMap<String, bool> {
+    let mut needed = BTreeMap::new();
+    let mut seen = BTreeSet::new();
+    let mut unvisited = named_by(state, service);
+    while let Some((other, must_be_ready)) = unvisited.pop() {
+        if seen.insert((other.id, must_be_ready)) && !leads_to(state, other, service.id) {
+            *needed.entry(other.spec.annotations.name.clone()).or_default() |= must_be_ready;
+            unvisited.extend(named_by(state, other));
+        }
+    }
+    needed
+}
+
 /// What a task that has not been told to start still waits for.
 pub(super) fn hold<'a>(view: &View<'a>, entry: &Entry<'_>) -> Option<Hold<'a>> {
     let wait = entry.record.boot_wait?;
@@ -83,7 +113,7 @@ pub(super) fn hold<'a>(view: &View<'a>, entry: &Entry<'_>) -> Option<Hold<'a>> {
     if awaits_node(view.state, entry.task) {
         return Some(Hold::Node);
     }
-    // Only the orchestrator writes a task that waits, so its last update is the beginning of this wait.
+    // A task that waits is written only by the orchestrator, and when it gets its node, so its last update is the beginning of this wait.
     let since_ms = match wait {
         BootWait::ForNode => view.clock.now_ms(),
         BootWait::ForDependencies => view.clock.restarted_ms(view.clock.updated_ms(entry.task)),
@@ -140,11 +170,9 @@ impl Dependency<'_> {
     }
 
     fn limit_ms(&self) -> u64 {
-        let check = self.service.spec.task.container().and_then(|container| container.healthcheck.as_ref());
-        let start_period_ms = check.map_or(0, |check| check.start_period_ms);
         match self.progress {
             Progress::Away | Progress::Reached { .. } => PATIENCE_MS,
-            Progress::Starting { .. } => PATIENCE_MS.saturating_add(start_period_ms).min(LONGEST_WAIT_MS),
+            Progress::Starting { .. } => start_limit_ms(&self.service.spec.task),
             Progress::Held => LONGEST_WAIT_MS,
         }
     }
@@ -165,14 +193,16 @@ impl Dependency<'_> {
 
 /// Whether a task that the store has shown as running since `reached_ms` may have ended in the same boot.
 fn may_be_stale(view: &View<'_>, reached_ms: u64, since_ms: u64) -> bool {
-    if !view.has_passed(since_ms, REPORTS_MS) {
-        return true;
-    }
-    // After a power cut of all machines, the new leader takes a node that is still off for running until it has missed its heartbeats.
+    !view.has_passed(since_ms, REPORTS_MS) || !restarts_for_ever(view) && may_be_off(view, reached_ms)
+}
+
+/// Whether the node of a task that the store has shown as running since `reached_ms` may be off. After a power cut of all machines,
+/// the new leader takes such a node for running until it has missed its heartbeats.
+fn may_be_off(view: &View<'_>, reached_ms: u64) -> bool {
     let term_began_ms = view.clock.restarted_ms(0);
     let period_ms = view.state.cluster().map_or(0, |cluster| cluster.spec.heartbeat_period_ms);
-    let silence_ms = period_ms.saturating_mul(MISSED.into()).saturating_add(REPORTS_MS);
-    reached_ms <= term_began_ms && !restarts_for_ever(view) && !view.has_passed(term_began_ms, silence_ms)
+    let silence_ms = period_ms.saturating_mul(MISSED.into()).saturating_add(REPORTS_MS).min(PATIENCE_MS);
+    reached_ms <= term_began_ms && !view.has_passed(term_began_ms, silence_ms)
 }
 
 fn restarts_for_ever(view: &View<'_>) -> bool {
@@ -232,11 +262,9 @@ fn has_reached(view: &View<'_>, task: &Task, condition: Condition) -> bool {
             && !node.is_silent()
             && !matches!(node.description.executor(task.spec.executor()), ExecutorState::Unavailable(_))
     });
-    let awaits_health = task.status.state == TaskState::Starting
-        && task.spec.container().is_some_and(|container| container.has_health_check());
     is_watched
         && match condition {
-            Condition::Started => task.status.state == TaskState::Running || awaits_health,
+            Condition::Started => has_started(&task.spec, task.status.state),
             Condition::Healthy => task.is_serving(),
             Condition::Completed => false,
         }
@@ -286,9 +314,5 @@ fn leads_to(state: &State, from: &Service, to: ObjectId) -> bool {
     false
 }
 
-/// How long a task waits for a dependency, beyond the start period of its health check.
-const PATIENCE_MS: u64 = 5 * 60_000;
-/// Bounds a long start period, and the wait for a dependency that itself waits, as for a predecessor that does not stop.
-const LONGEST_WAIT_MS: u64 = 60 * 60_000;
 /// A node that is back reports all tasks that its boot has ended within this time.
 const REPORTS_MS: u64 = 2000;

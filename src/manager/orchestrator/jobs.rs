@@ -8,7 +8,7 @@ use super::index::{SlotIndex, Tag};
 use super::plan::Plan;
 use super::record::{Record, Succession};
 use super::view::{Entry, Slot, SlotKey, View};
-use super::{global, restart, schedule};
+use super::{boot_order, global, restart, schedule};
 use crate::records;
 use skep_base::types::object::{JobStatus, ServiceMode, Task, TaskState};
 use skep_base::types::workload::revision::StackLease;
@@ -53,7 +53,8 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, index: &mut SlotIndex) {
         if plan.is_full() {
             break;
         }
-        plan.create(&index.slot(view, key), None, Record::default(), false);
+        let record = Record { boot_wait: boot_order::wait_of_run(view), ..Record::default() };
+        plan.create(&index.slot(view, key), None, record, false);
     }
 }
 

@@ -51,7 +51,8 @@ use skep_consensus::store::State;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod audit;
-mod boot_order;
+mod awaited_restart;
+pub(crate) mod boot_order;
 pub mod early;
 mod enforcer;
 mod events;

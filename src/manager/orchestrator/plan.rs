@@ -1,5 +1,6 @@
 //! Turns the steps of a pass into operations.
 
+use super::awaited_restart;
 use super::boot_order;
 use super::first_start;
 use super::isolation;
@@ -10,7 +11,7 @@ use super::returns;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::controller::Batch;
 use crate::settings::{proxy_protocol, routes};
-use crate::volumes;
+use crate::{traffic, volumes};
 use skep_base::types::labels;
 use skep_base::types::object::{
     Annotations, ContainerSpec, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskSpec, TaskState,
@@ -130,6 +131,10 @@ impl<'p, 'a> Plan<'p, 'a> {
     /// Lets a waiting task start if its delay is over, its predecessors have ended, and after a boot its dependencies are ready.
     /// Returns whether it has written the task.
     pub fn start_if_due(&mut self, slot: &Slot<'_>, entry: &Entry<'_>) -> bool {
+        if entry.task.desired_state == TaskState::Ready && awaited_restart::has_started_alone(entry) {
+            self.edit(entry.task, TaskEdit::SetDesiredState(self.goal()));
+            return true;
+        }
         let is_due = entry.task.desired_state == TaskState::Ready
             && self.view.has_passed(self.view.clock.created_ms(entry.task), entry.record.delay_ms)
             && !self.has_stopping_task(slot);
@@ -187,7 +192,7 @@ impl<'p, 'a> Plan<'p, 'a> {
         }
         let record = Record { sequence: slot.next_sequence(), ending: Ending::AsReported, ..record };
         // An edit cannot lower the desired state.
-        let task = Task { desired_state: TaskState::Running, ..task.with_labels(record.labels()) };
+        let task = Task { desired_state: traffic::desired_state_on_return(task), ..task.with_labels(record.labels()) };
         self.batch.push(Operation::Update(task.into()));
     }
 

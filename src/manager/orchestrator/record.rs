@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::isolation;
 use crate::https::mounted::{self, TaskCertificate};
-use crate::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
+use crate::scheduler::{PREFERRED_NODE_LABEL, RESTART_NODE_LABEL, preferred_node, restart_node};
 use crate::traffic::AWAITED_LABEL;
 use crate::volumes::{DATA_NODE_LABEL, data_node, hostnames};
 use skep_base::types::object::Task;
@@ -43,13 +43,15 @@ pub struct Record {
     pub pull_for: Option<Revision>,
     /// The scheduler takes this node if it can.
     pub preferred_node: Option<NodeId>,
+    /// The node on which the task before this one has ended. If the task gets that node, the node may start it without a leader.
+    pub restart_node: Option<NodeId>,
     /// Where the slot last ran with a local volume.
     pub data_node: Option<NodeId>,
     /// The entry nodes that reached the task which this one replaces.
     pub reached_by: Vec<NodeId>,
     /// The host name that the slot keeps from task to task.
     pub hostname: Option<String>,
-    /// The task replaces one that ended with its node, and starts after the services that it depends on.
+    /// The task replaces one that ended with its node, or begins a scheduled run, and starts after the services that it depends on.
     pub boot_wait: Option<BootWait>,
     /// The certificates that the task mounts. The list is empty while the task waits for one of them.
     pub certificates: Vec<TaskCertificate>,
@@ -174,6 +176,7 @@ impl Record {
             networking: marked(labels, NETWORKINGS),
             pull_for: number(pull::LABEL).map(Revision),
             preferred_node: preferred_node(task),
+            restart_node: restart_node(task),
             data_node: data_node(task),
             reached_by: reached_by.filter_map(|node| node.parse().ok()).collect(),
             hostname: hostnames::of(task).map(str::to_owned),
@@ -222,7 +225,11 @@ impl Record {
             mark_of(self.networking, NETWORKINGS),
         ];
         labels.extend(marks.into_iter().flatten().map(|key| (key.to_owned(), "1".to_owned())));
-        let nodes = [(PREFERRED_NODE_LABEL, self.preferred_node), (DATA_NODE_LABEL, self.data_node)];
+        let nodes = [
+            (PREFERRED_NODE_LABEL, self.preferred_node),
+            (RESTART_NODE_LABEL, self.restart_node),
+            (DATA_NODE_LABEL, self.data_node),
+        ];
         labels.extend(nodes.into_iter().filter_map(|(key, node)| node.map(|it| (key.to_owned(), it.to_string()))));
         if !self.reached_by.is_empty() {
             let nodes: Vec<String> = self.reached_by.iter().map(NodeId::to_string).collect();

@@ -1,8 +1,8 @@
 //! The restart policy: whether and when a slot gets another task.
 
-use super::boot_order;
 use super::record::{Cause, Record, Restarts, Succession};
 use super::view::{Entry, View};
+use super::{awaited_restart, boot_order};
 use crate::settings;
 use skep_base::sys::backoff::Backoff;
 use skep_base::types::labels::UP;
@@ -95,7 +95,11 @@ pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
         has_ended && life_ms < QUICK_MS
     };
     let quick_failures = if was_quick { restarts.quick_failures + 1 } else { 0 };
-    let policy_delay_ms = if ended_by_itself(last) { restart::delay_ms(&policy, quick_failures) } else { 0 };
+    let policy_delay_ms = if ended_by_itself(last) {
+        restart::delay_ms(&policy, quick_failures)
+    } else {
+        awaited_restart::remaining_delay_ms(view, last)
+    };
     let step_ms = view.clock.step_since_creation_ms(last.task);
     let times_ms = restarts.times_ms.iter().map(|at_ms| at_ms.saturating_add_signed(step_ms)).collect();
     // A replacement that is under way goes on. Its deadline begins again only if the time was lost with a node.

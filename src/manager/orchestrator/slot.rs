@@ -3,7 +3,7 @@
 use super::plan::Plan;
 use super::record::{Cause, Rebalance, Record, Succession};
 use super::view::{Entry, Slot, View};
-use super::{early, first_start, global, isolation, probes, renewal, restart, returns, update};
+use super::{awaited_restart, early, first_start, global, isolation, probes, renewal, restart, returns, update};
 use crate::allocator::networks;
 use crate::volumes::holds;
 use skep_base::types::object::{Task, TaskState};
@@ -103,6 +103,8 @@ fn refill(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
         if last.record.succession == Succession::Stopped && view.is_updating() { None } else { model(view, last.task) };
     if model.is_none() && !view.has_template(last.task) {
         record.restarts = Default::default();
+    } else {
+        record.restart_node = awaited_restart::node_after(view, slot, last);
     }
     plan.create(slot, model, record, false);
     true

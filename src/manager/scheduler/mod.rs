@@ -4,6 +4,9 @@
 //! spreads the service best (`spread`). A task that fits nowhere says so in its status and is tried again whenever a node
 //! changes or a task frees something. Running tasks never move by themselves; `rebalance` plans moves on request.
 //!
+//! A task that waits for its restart is placed at once, if it stays on the node of the task before it. That node can then start it
+//! without a leader.
+//!
 //! Invariants: a task holds its reservations and host ports from its assignment until it has ended (`load`); the sums never
 //! exceed what the node has when the task is assigned; the stored reason has no counts, so a settled swarm writes nothing.
 
@@ -46,6 +49,8 @@ use spread::{Placer, place_on, place_quickly};
 
 /// The label of a task that names the node which the scheduler takes if it can.
 pub const PREFERRED_NODE_LABEL: &str = "skep.preferred-node";
+/// The label of a task that names the node on which the task before it has ended.
+pub const RESTART_NODE_LABEL: &str = "skep.restart-node";
 
 /// The controller.
 #[derive(Debug, Default)]
@@ -199,7 +204,7 @@ impl Scheduler {
             self.retry_all |= mounted::is_waiting(old) && new.is_some_and(|new| !mounted::is_waiting(new));
             // A pending task that did not take what was set aside for it in a batch frees it too.
             self.retry_all |= holds_resources(old) && !keeps_all || is_due(old) && !new.is_some_and(Task::is_wanted);
-            if is_due(old) && !new.is_some_and(is_due) {
+            if turn(old).is_some() && new.and_then(turn) != turn(old) {
                 self.untried.remove(&(group(old), old.id));
                 self.tried.remove(&(group(old), old.id));
                 self.inquiries.forget(old.id);
@@ -208,7 +213,7 @@ impl Scheduler {
         let Some(new) = new else { return };
         self.loads.count(new, 1);
         self.mount_points.task_changed(old, new);
-        if is_due(new) && !old.is_some_and(is_due) {
+        if turn(new).is_some() && old.and_then(turn) != turn(new) {
             self.untried.insert((group(new), new.id));
             self.dirty.mark(group(new));
         }
@@ -218,6 +223,36 @@ impl Scheduler {
 /// Whether a task waits for the scheduler and for nothing else.
 pub fn is_due(task: &Task) -> bool {
     task.status.state == TaskState::Pending && task.desired_state >= TaskState::Running && task.is_wanted()
+}
+
+/// Why the scheduler looks at a task.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    /// It waits for its restart, and takes no other node than its restart node.
+    Early,
+    Due,
+}
+
+fn turn(task: &Task) -> Option<Turn> {
+    if is_due(task) {
+        return Some(Turn::Due);
+    }
+    let is_waiting = task.status.state == TaskState::Pending && task.desired_state == TaskState::Ready;
+    (is_waiting && restart_node(task).is_some()).then_some(Turn::Early)
+}
+
+pub fn restart_node(task: &Task) -> Option<NodeId> {
+    task.annotations.labels.get(RESTART_NODE_LABEL)?.parse().ok()
+}
+
+/// Whether the task has the node on which the task before it has ended. That node may start it without a leader.
+pub fn is_on_restart_node(task: &Task) -> bool {
+    task.was_assigned() && restart_node(task).is_some_and(|node| task.node_id == Some(node))
+}
+
+/// Whether the task has not ended, and has started or may have done so without the leader.
+pub fn may_be_running(task: &Task) -> bool {
+    !task.status.state.is_terminal() && (task.status.state >= TaskState::Starting || is_on_restart_node(task))
 }
 
 pub fn preferred_node(task: &Task) -> Option<NodeId> {
@@ -309,7 +344,7 @@ impl<'a> Round<'a, '_> {
             let has_volume = task.spec.container().is_some_and(ContainerSpec::has_local_volume)
                 || !volumes::claims(self.state, task).is_empty();
             // The one-off tasks of all services are one group.
-            let is_special = has_volume || task.is_one_off();
+            let is_special = has_volume || task.is_one_off() || turn(task) == Some(Turn::Early);
             if task.node_id.is_some() || outgoing.is_some() || preferred_node(task).is_some() || is_special {
                 self.schedule_alone(task, outgoing, batch);
                 shared = None;
@@ -354,11 +389,18 @@ impl<'a> Round<'a, '_> {
             return;
         }
         outgoing.inspect(|old| self.loads.count_replica(old, -1));
-        let placed = preferred_node(task)
+        let early_node = if turn(task) == Some(Turn::Early) { restart_node(task) } else { None };
+        // A node on which the service keeps failing gets the task only if no other node is better.
+        let sound_node = early_node.filter(|node| !self.loads.of(*node).is_failing(task.service_id, self.now_ms));
+        let mut placed = preferred_node(task)
+            .or(sound_node)
             .and_then(|node| place_on(self.state, self.loads, task, node))
             .or_else(|| place_on(self.state, self.loads, task, affinity::home_of(self.state, stack?)?))
             .or_else(|| place_quickly(self.state, self.loads, task, self.now_ms))
             .or_else(|| Placer::new(self.state, self.loads, task, self.now_ms).place(self.loads, task));
+        if let Some((node, generic)) = placed.take_if(|(node, _)| early_node.is_some_and(|early| early != *node)) {
+            self.loads.claim(node, task, &generic, -1);
+        }
         let error = if placed.is_none() { self.no_node(task) } else { String::new() };
         outgoing.inspect(|old| self.loads.count_replica(old, 1));
         if let Some((node, generic)) = placed {
@@ -438,6 +480,10 @@ impl<'a> Round<'a, '_> {
     }
 
     fn explain(&self, task: &Task, cause: Option<TaskCause>, message: &str, error: &str, batch: &mut Batch) {
+        // A task that waits for its restart is tried again when that is due.
+        if turn(task) == Some(Turn::Early) {
+            return;
+        }
         if task.status.message != message || task.status.error != error {
             let message = message.to_owned();
             let error = error.to_owned();

@@ -3,26 +3,32 @@
 //! The controller notes in each claim that its volume exists. From then on, the node never creates an empty volume to
 //! replace a missing one. If a service was pinned while its task was being assigned, the controller makes the missing
 //! claims. For a volume without a claim, it records on which node the volume is used (`places`).
+//!
+//! It also records the losses that nodes find after a boot (`emptied`).
 
 use std::collections::BTreeSet;
 
-use super::{find, hostnames, mounts, names, new_claim, places};
+use super::{emptied, find, hostnames, mounts, names, new_claim, places};
 use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::records::{self, Writer};
-use skep_base::types::object::{NodeState, Task, TaskState};
+use skep_base::types::object::{Node, NodeState, Task, TaskState};
 use skep_base::types::workload::volumes::{self, Claim};
-use skep_base::types::{NodeId, ObjectId, Operation};
+use skep_base::types::{NodeId, ObjectId, Operation, Timestamp};
 use skep_consensus::store::State;
 
 /// The controller that records on which node a task's volumes exist, once the task has begun to run.
 #[derive(Debug, Default)]
 pub struct ClaimKeeper {
     tasks: Dirty<ObjectId>,
+    /// The nodes that may have found a volume empty.
+    nodes: Dirty<NodeId>,
 }
 
 impl Controller for ClaimKeeper {
-    fn rebuild(&mut self, _: &State) {
+    fn rebuild(&mut self, state: &State) {
         *self = Self::default();
+        let has_finding = |node: &&Node| !node.description.facts().emptied_volumes.is_empty();
+        self.nodes.extend(state.nodes().filter(has_finding).map(|node| node.id));
     }
 
     fn found(&mut self, _: &State, tasks: &[&Task]) {
@@ -37,6 +43,12 @@ impl Controller for ClaimKeeper {
             && has_volumes(new)
         {
             self.tasks.mark(new.id);
+        }
+        if let Changed::Node { old: Some(old), new: Some(new) } = change
+            && old.description != new.description
+            && old.description.facts().emptied_volumes != new.description.facts().emptied_volumes
+        {
+            self.nodes.mark(new.id);
         }
     }
 
@@ -56,17 +68,22 @@ impl Controller for ClaimKeeper {
                 updates.note_places(task, node.id, batch);
             }
             updates.note_existence(task, node.id, is_pinned, batch);
-            let is_complete = updates.note_hostname(task, batch);
+            let is_complete = updates.put_all(hostnames::remember(state, task), batch);
             if is_complete { None } else { Some(clock.now_ms() + 1) }
+        });
+        self.nodes.drain(clock.now_ms(), batch, |id, batch| {
+            let claims = emptied::with_new_losses(state, state.node(id)?, Timestamp(clock.wall_ms()));
+            if updates.put_all(claims, batch) { None } else { Some(clock.now_ms() + 1) }
         });
     }
 
     fn retry(&mut self) {
         self.tasks.retry();
+        self.nodes.retry();
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.tasks.next_deadline()
+        self.tasks.next_deadline().into_iter().chain(self.nodes.next_deadline()).min()
     }
 }
 
@@ -114,11 +131,11 @@ impl ClaimUpdates<'_> {
         }
     }
 
-    /// Stores the task's host name in its claims. Returns false if the batch already writes one of these claims. The
-    /// caller must then try again in the next batch.
-    fn note_hostname(&mut self, task: &Task, batch: &mut Batch) -> bool {
+    /// Stores changed claims. Returns false if the batch already writes one of them. The caller must then try again in
+    /// the next batch.
+    fn put_all(&mut self, claims: impl IntoIterator<Item = Claim>, batch: &mut Batch) -> bool {
         let mut is_complete = true;
-        for claim in hostnames::remember(self.state, task) {
+        for claim in claims {
             if self.written.insert(claim.name.clone()) {
                 push_all(batch, records::put_admitted(self.state, &claim));
             } else {

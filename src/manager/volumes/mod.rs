@@ -22,6 +22,7 @@
 
 pub mod affinity;
 pub mod disks;
+mod emptied;
 pub mod holds;
 pub mod hostnames;
 mod keeper;
@@ -158,13 +159,18 @@ pub fn labelled(state: &State, mut task: Task) -> Task {
 
     // List the volumes of a global task too. No claim binds such a task, but it must not recreate a vanished volume.
     let mut existing = Vec::new();
+    let mut watched = BTreeMap::new();
     for name in expanded_names(&task, &NodeFields::default()) {
         if let Some(claim) = find(state, &name)
-            && claim.exists
             && Some(claim.node) == task.node_id
         {
-            existing.push(claim.name);
+            existing.extend(claim.exists.then_some(claim.name));
+            let is_database = emptied::has_database(state, &task, &name);
+            watched.insert(name, is_database);
         }
+    }
+    if !watched.is_empty() {
+        task.annotations.labels.insert(volumes::WATCHED_LABEL.to_owned(), serde_json::json!(watched).to_string());
     }
     if !existing.is_empty() {
         task.annotations.labels.insert(volumes::EXISTING_LABEL.to_owned(), existing.join(","));

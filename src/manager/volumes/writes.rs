@@ -128,7 +128,7 @@ pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Op
     let changes_node = node.is_some_and(|node| node != claim.node);
     // A task that has not started blocks the release only if the claim goes to another node. If a volume has vanished,
     // its tasks are rejected and replaced again and again. Such tasks must not block the release for ever.
-    let blocks_release = |task: &&Task| task.status.state >= TaskState::Starting || changes_node;
+    let blocks_release = |task: &&Task| crate::scheduler::may_be_running(task) || changes_node;
     if is_up && let Some(task) = holders(state, &claim).find(blocks_release) {
         let why = format!("task {} uses it on {}", task.full_name(), claim.hostname);
         let hint = if task.is_wanted() {

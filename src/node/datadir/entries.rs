@@ -55,8 +55,9 @@ pub(crate) fn is_harmless(dir: &Path, name: &str) -> bool {
 /// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
 /// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
-pub(super) const HARMLESS: [&str; 22] = [
+pub(super) const HARMLESS: [&str; 23] = [
     skep_worker::tasks::BOOT_FILE,
+    skep_worker::tasks::BOOT_RESERVE,
     ".boot-memo.new",
     skep_manager::notify::OUTAGE_FILE,
     skep_base::history::HISTORY_DIR,

@@ -10,6 +10,7 @@
 //! managers.json            the managers' addresses, for a node without a log
 //! outage.json              what a manager without a leader has told the receivers of alerts
 //! boot-memo                the tasks that a node with `--boot-alone` resumes (`worker::tasks`)
+//! boot-memo.reserve        room for the next `boot-memo` on a full disk
 //! event-history/           a manager's history of events (`base::history`)
 //! pki/root.crt node.crt    the swarm's root and this node's chain (`node.crt.next` while it is replaced)
 //! pki/node.key             this node's private key and data keys (`keys`)

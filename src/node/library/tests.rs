@@ -118,6 +118,46 @@ fn a_lead_moves_with_a_higher_fence_and_the_swarm_refuses_the_old_one() {
 }
 
 #[test]
+#[ignore = "slow: waits for a leader twice"]
+fn a_function_that_awaits_its_restart_runs_without_a_majority_and_after_a_start_alone() {
+    let (sender, calls) = mpsc::channel();
+    let (fail, failures) = mpsc::channel();
+    let failures = std::sync::Arc::new(std::sync::Mutex::new(failures));
+    let mut swarm = Swarm::start(3, |builder| {
+        let sender = sender.clone();
+        let failures = failures.clone();
+        builder.boot_alone().function("poller", move |task| {
+            sender.send(())?;
+            while task.sleep(Duration::from_millis(10)) {
+                if failures.lock().unwrap().try_recv() == Ok(()) {
+                    return Err("no device".into());
+                }
+            }
+            Ok(())
+        })
+    })
+    .unwrap();
+    let mut spec = ServiceSpec::function("meter", "poller", "");
+    spec.task.placement.get_or_insert_default().constraints.push("node.hostname==node-1".to_owned());
+    spec.task.restart = Some(RestartPolicy { delay_ms: 15_000, ..RestartPolicy::default() });
+    swarm[0].ensure_service(spec).unwrap();
+    calls.recv_timeout(TIMEOUT).unwrap();
+
+    fail.send(()).unwrap();
+    let mut client = swarm[1].client().unwrap();
+    eventually(|| {
+        let tasks = client.tasks(&TaskFilter::of_service("meter"), false, TIMEOUT).unwrap();
+        tasks.iter().any(|it| it.task.status.state == skep_base::types::object::TaskState::Assigned).then_some(())
+    });
+    swarm[0].core().halt();
+    swarm[2].core().halt();
+    assert_eq!(calls.try_recv(), Err(mpsc::TryRecvError::Empty));
+    calls.recv_timeout(TIMEOUT).unwrap();
+    swarm.restart(1).unwrap();
+    calls.recv_timeout(TIMEOUT).unwrap();
+}
+
+#[test]
 fn a_node_that_starts_alone_has_the_last_write_and_runs_its_function() {
     let (sender, polls) = mpsc::channel();
     let mut swarm = Swarm::start(3, |builder| {

@@ -11,6 +11,8 @@ use skep_consensus::store::State;
 #[derive(Default)]
 pub(super) struct Traffic {
     were_healthy: BTreeSet<ObjectId>,
+    /// The tasks that have served while their node had not heard that the store shows it.
+    unknown: BTreeSet<ObjectId>,
     /// For each informed node, its backends that should get no traffic, and since when.
     stale_since_ms: BTreeMap<NodeId, BTreeMap<ObjectId, u64>>,
     /// The ingress ports that the nodes which hear nothing had at their last step.
@@ -20,11 +22,19 @@ pub(super) struct Traffic {
 impl Traffic {
     pub fn ran(&mut self, now_ms: u64, state: &State, node: &SimNode) {
         self.were_healthy.extend(node.live().filter(|it| it.status.state == TaskState::Running).map(|it| it.task.id));
+        for process in node.live().filter(|it| it.status.state == TaskState::Running) {
+            let id = process.task.id;
+            if node.has_heard_running(id) {
+                self.unknown.remove(&id);
+            } else {
+                self.unknown.insert(id);
+            }
+        }
         let former = self.stale_since_ms.remove(&node.id).unwrap_or_default();
         let mut stale = BTreeMap::new();
         for id in node.ingress_ports.iter().flat_map(|port| &port.backends).map(|backend| backend.task) {
             assert!(self.were_healthy.contains(&id), "promise 8: traffic goes to {id}, which was never healthy");
-            if node.is_informed() && !may_get_traffic(state, id) {
+            if node.is_informed() && !may_get_traffic(state, id) && !serves_unknown(state, node, id) {
                 let since_ms = *stale.entry(id).or_insert(former.get(&id).copied().unwrap_or(now_ms));
                 assert!(now_ms - since_ms < DRAIN_MS, "promise 8: node {} is too slow to take {id} out", node.id);
             }
@@ -39,9 +49,24 @@ impl Traffic {
             if node.has_booted_alone() && backends.all(|backend| backend.node == node.id) {
                 kept.clone_from(&node.ingress_ports);
             }
-            assert!(*kept == node.ingress_ports, "promise 8: node {} is cut off, and has not kept its ports", node.id);
+            // Promise 27: a node adds its own healthy tasks to its ports, and takes those out again that no longer serve.
+            let without_added = |ports: &[IngressPort]| {
+                let mut ports = ports.to_vec();
+                for port in &mut ports {
+                    port.backends.retain(|backend| backend.node != node.id || !self.unknown.contains(&backend.task));
+                }
+                ports
+            };
+            let has_kept = without_added(kept) == without_added(&node.ingress_ports);
+            assert!(has_kept, "promise 8: node {} is cut off, and has not kept its ports", node.id);
         }
     }
+}
+
+/// Whether a task of this node is healthy, and its status has not reached the store, as during an outage.
+fn serves_unknown(state: &State, node: &SimNode, id: ObjectId) -> bool {
+    node.processes.get(&id).is_some_and(|process| process.status.state == TaskState::Running)
+        && state.task(id).is_some_and(|task| task.status.state < TaskState::Running)
 }
 
 /// Whether a task is healthy, and is either wanted or was given up only because its node has lost its daemon.

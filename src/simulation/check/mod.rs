@@ -144,6 +144,12 @@ impl Checker {
         self.runs_alone(task, state, nodes);
     }
 
+    /// A node has lost its records. Nothing then tells it that a service's task has started, unless the store shows that.
+    pub fn lost_records(&mut self, state: &State) {
+        let is_unknown = |task: &Task| task.status.state < TaskState::Starting && task.job_iteration.is_none();
+        self.started.retain(|id| !state.task(*id).is_some_and(is_unknown));
+    }
+
     /// An executor was told to run a task again in place.
     pub fn restarted(&mut self, now_ms: u64, task: &Task, state: &State, nodes: &[SimNode]) {
         if !task.service_id.is_some_and(|id| self.may_overlap.contains(&id)) {

@@ -63,6 +63,10 @@ impl Outages {
         self.ended.extend(ends.map(|(id, _)| *id));
     }
 
+    pub fn has_ended(&self, task: ObjectId) -> bool {
+        self.ended.contains(&task)
+    }
+
     /// A node may forget what it has received in the step in which it lost its power, unless it has sent something since.
     pub fn lost_power(&mut self, node: &SimNode) {
         if let Some(memo) = &node.boot_memo

@@ -81,7 +81,9 @@ impl Timers {
     fn check_delays(&self, now_ms: u64, service: &Service, old: &Task, task: &Task) {
         let was = Record::of(old);
         let is = Record::of(task);
-        if old.desired_state == TaskState::Ready && task.desired_state > TaskState::Ready && task.is_wanted() {
+        // A task that its node has resumed after a boot has nothing left to wait for.
+        let is_waiting = old.desired_state == TaskState::Ready && old.status.state < TaskState::Starting;
+        if is_waiting && task.desired_state > TaskState::Ready && task.is_wanted() {
             self.check_delay(now_ms, self.created[&task.id], was.delay_ms, "the restart delay", task);
         }
         let has_passed = was.monitored.is_some() && is.monitored.is_none() && is.failed_update != was.monitored;

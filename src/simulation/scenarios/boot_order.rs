@@ -148,6 +148,111 @@ fn a_crash_and_a_restart_of_the_daemon_wait_for_nothing() {
     assert_eq!(world.serving("web").difference(&before).count(), 1);
 }
 
+#[test]
+fn a_job_that_catches_up_waits_for_its_database_and_an_ordinary_run_for_nothing() {
+    let report = Spec::job("report", 1, 1).runs(Program::Exit { after_ms: 3000, code: 0 });
+    let report = report.restart(RestartCondition::None, 0, 0).label("skep.depends-on", "db:ready");
+    let mut world = project(1, &[db(), report.label("skep.schedule", "0 * * * *")]);
+    world.run(HOUR_MS - world.now_ms % HOUR_MS + 500);
+    assert_eq!(world.serving("report").len(), 1);
+    world.run(10_000);
+
+    world.change_leader(HOUR_MS + 60_000);
+    world.reboot(1);
+    world.run(HOUR_MS + 65_000);
+    let why = world.why("report").concat();
+    assert!(why.contains("waits until db is healthy (depends_on)"), "{why}");
+    let mut has_run = false;
+    world.run_watching(START_MS, |world| {
+        has_run |= !world.serving("report").is_empty();
+        assert!(!has_run || !world.serving("db").is_empty());
+    });
+    assert!(has_run);
+}
+
+#[test]
+fn a_node_that_boots_alone_resumes_in_order_also_through_a_job() {
+    let migrate = Spec::job("migrate", 1, 1).runs(Program::Exit { after_ms: 100, code: 0 });
+    let app = Spec::replicated("app", 1).runs(SLOW).label("skep.depends-on", "migrate:ready");
+    let mut world = boot_alone(&[lasting_web("app:ready"), app, migrate.label("skep.depends-on", "db:ready"), db()]);
+    check_order_alone(&mut world, &["db", "app", "web"]);
+}
+
+#[test]
+fn a_node_that_boots_alone_follows_a_dependency_that_was_added_later() {
+    let mut world = lone_project(&[db(), Spec::replicated("web", 1)]);
+    world.update(&Spec::replicated("web", 1).label("skep.depends-on", "db:ready"));
+    world.run(1000);
+    cut_power(&mut world);
+    check_order_alone(&mut world, &["db", "web"]);
+}
+
+#[test]
+fn a_node_that_loses_its_leader_after_a_boot_goes_on_in_order() {
+    let mut world = lone_project(&[db(), lasting_web("db:ready")]);
+    world.reboot(1);
+    world.run(1000);
+    world.change_leader(HOUR_MS);
+    check_order_alone(&mut world, &["db", "web"]);
+}
+
+#[test]
+fn a_node_that_boots_alone_waits_only_for_what_it_resumes() {
+    for (case, other, dependency) in [
+        ("on another node", db().constraint("node.hostname==n2"), "db:ready"),
+        ("it does not resume", db().restart(RestartCondition::None, 0, 0), "db:ready"),
+        ("in a circle", db().label("skep.depends-on", "web:ready"), "db:ready"),
+        ("in another stack", db().label("com.docker.stack.namespace", "other"), "db:ready"),
+        ("it need only start", db(), "db"),
+    ] {
+        let mut world = boot_alone(&[other, lasting_web(dependency)]);
+        world.run(2000);
+        assert_eq!(world.serving("web").len(), 1, "{case}");
+    }
+}
+
+#[test]
+fn a_node_that_boots_alone_waits_for_a_bounded_time() {
+    for program in [Program::Hang, Program::Unhealthy { after_ms: 200_000 }] {
+        let mut world = boot_alone(&[db().runs(program), lasting_web("db:ready")]);
+        world.run_watching(295_000, |world| assert!(world.serving("web").is_empty()));
+        world.run(10_000);
+        assert_eq!(world.serving("web").len(), 1, "{program:?}");
+    }
+}
+
+/// Returns a swarm whose node n1 boots alone, and gets all tasks that may run there.
+fn lone_project(specs: &[Spec]) -> World {
+    let mut world = World::new(1, 2);
+    world.change_node(1, |node| node.description.state_feature_level());
+    world.let_boot_alone(1);
+    set_availability(&mut world, 2, Availability::Pause);
+    for spec in specs {
+        world.create(spec);
+        world.run(1000);
+    }
+    set_availability(&mut world, 2, Availability::Active);
+    world.run(2 * START_MS);
+    world
+}
+
+/// Boots n1 without a leader, and runs until it begins to resume.
+fn cut_power(world: &mut World) {
+    world.change_leader(HOUR_MS);
+    world.reboot(1);
+    world.run(crate::node::BOOT_WAIT_MS);
+}
+
+fn boot_alone(specs: &[Spec]) -> World {
+    let mut world = lone_project(specs);
+    cut_power(&mut world);
+    world
+}
+
+fn lasting_web(dependencies: &str) -> Spec {
+    web(dependencies).restart(RestartCondition::Any, 5000, 0)
+}
+
 fn db() -> Spec {
     Spec::replicated("db", 1).runs(SLOW)
 }
@@ -171,6 +276,13 @@ fn project(nodes: u128, specs: &[Spec]) -> World {
 /// Checks that no service has a process before the one in front of it is healthy, and that all start without needless delay.
 #[track_caller]
 fn check_order(world: &mut World, services: &[&str]) {
+    check_order_alone(world, services);
+    world.settle();
+}
+
+/// The same check for a swarm that need not have a leader.
+#[track_caller]
+fn check_order_alone(world: &mut World, services: &[&str]) {
     world.run_watching(START_MS * (services.len() as u64 - 1) + 5000, |world| {
         for pair in services.windows(2) {
             let mut processes = world.nodes.iter().flat_map(|node| node.live());
@@ -181,8 +293,8 @@ fn check_order(world: &mut World, services: &[&str]) {
     for service in services {
         assert!(!world.serving(service).is_empty(), "{service}: {:?}", world.why(service));
     }
-    world.settle();
 }
 
+const HOUR_MS: u64 = 3_600_000;
 const START_MS: u64 = 40_000;
 const SLOW: Program = Program::Healthy { after_ms: START_MS };

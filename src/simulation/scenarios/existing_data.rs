@@ -250,3 +250,21 @@ fn the_tasks_of_a_node_with_an_older_disk_stop_and_wait_until_the_loss_is_accept
     set_loss(&mut world, None);
     check_runs(&mut world, "a", [0, 1, 0]);
 }
+
+#[test]
+fn a_volume_that_its_node_has_found_empty_is_one_notice_unless_it_may_shrink() {
+    for may_shrink in [false, true] {
+        let mut world =
+            settled(1, &Spec::replicated("a", 1).in_container().volume("data").label("skep.volumes", "pin"));
+        let claim = |world: &World| skep_manager::volumes::find(&world.state(), "data").unwrap();
+        let mut changed = claim(&world);
+        changed.may_shrink = may_shrink;
+        world.commit(skep_manager::records::put(&world.state(), &changed).unwrap());
+        // The node's clock is ahead.
+        let emptied = [("data".to_owned(), skep_base::types::Timestamp(world.wall_ms() + 600_000))];
+        world.change_node(1, |node| node.description.update_facts(|facts| facts.emptied_volumes = emptied.into()));
+        replaces_nothing(&mut world, 1, |_| {});
+        let expected = (!may_shrink).then(|| "volume data has become empty".to_owned());
+        assert_eq!(claim(&world).loss.map(|loss| loss.describe("data")), expected);
+    }
+}

@@ -137,7 +137,11 @@ fn answer() -> io::Result<()> {
             }
             send(&connection, &Ok::<(), String>(()))
         }
-        Job::IsEmptied(dir) => send(&connection, &Ok::<bool, String>(oci::emptied::is_emptied(&dir))),
+        Job::IsEmptied(dir) => send(&connection, &Ok::<bool, String>(oci::emptied::look_before_start(&dir))),
+        Job::WatchFiles(volumes) => {
+            let seen: Vec<_> = volumes.iter().map(oci::power_cuts::look).collect();
+            send(&connection, &Ok::<_, String>(seen))
+        }
         Job::DiskUsage(dir) => {
             let bytes = dir.exists().then(|| oci::volumes::disk_usage(&dir)).transpose();
             send(&connection, &bytes.map_err(cannot(&format!("measure {}", dir.display()))))

@@ -4,7 +4,7 @@
 //! A cache or a queue that its own task has emptied therefore has no marker. Engines give each volume such a directory
 //! too, and delete the marker with the volume.
 //!
-//! After a loss of power the node looks only once it is back, so it blames what is missing by then on the task.
+//! A loss of power ends a task without that look; `power_cuts` covers it.
 //!
 //! Looking into a volume needs the capabilities of the shim.
 
@@ -12,13 +12,16 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::power_cuts;
 use super::volumes::DATA;
 use skep_base::types::workload::legacy::sentences::vanished;
 
 /// Notes whether the directory `contents` has files, after a task that mounted it has ended, or skep has filled it.
 pub fn note(contents: &Path) {
     let Some(marker) = marker_of(contents) else { return };
-    let noted = match (has_files(contents), marker.exists()) {
+    let has_files = has_files(contents);
+    power_cuts::note_end(contents, has_files);
+    let noted = match (has_files, marker.exists()) {
         (true, false) => File::create(marker).map(drop),
         (false, true) => fs::remove_file(marker),
         _ => Ok(()),
@@ -30,15 +33,23 @@ pub fn note(contents: &Path) {
 
 /// Forgets that `contents` had files, because skep replaces or removes them on purpose.
 pub fn forget(contents: &Path) -> io::Result<()> {
+    power_cuts::forget(contents)?;
     match marker_of(contents) {
         Some(marker) if marker.exists() => fs::remove_file(marker),
         _ => Ok(()),
     }
 }
 
-/// Whether `contents` had files when a task last ended, and has none now.
+/// Whether `contents` has no files, and had some when a task last ended or when its database lost power.
 pub fn is_emptied(contents: &Path) -> bool {
-    marker_of(contents).is_some_and(|marker| marker.exists()) && !has_files(contents)
+    let had_files = marker_of(contents).is_some_and(|marker| marker.exists()) || power_cuts::had_database(contents);
+    had_files && !has_files(contents)
+}
+
+/// Looks into a volume before a task starts on it, and notes what a boot has done. Returns [`is_emptied`].
+pub fn look_before_start(contents: &Path) -> bool {
+    power_cuts::note_start(contents);
+    is_emptied(contents)
 }
 
 /// Fails if the volume `name` was emptied, unless a task that still uses it may have done that.
@@ -64,7 +75,7 @@ fn marker_of(contents: &Path) -> Option<PathBuf> {
 
 /// Whether a tree has anything but directories. Some databases keep their files in a subdirectory of the volume. A tree
 /// that is too large for a quick look, or that cannot be read, counts as having files.
-fn has_files(top: &Path) -> bool {
+pub(super) fn has_files(top: &Path) -> bool {
     let mut pending = vec![top.to_owned()];
     let mut seen = 0;
     while let Some(directory) = pending.pop() {

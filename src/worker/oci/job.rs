@@ -50,6 +50,8 @@ pub enum Job {
     NoteFiles(Vec<PathBuf>),
     /// Answered with whether this directory of a volume has lost all its files since that note.
     IsEmptied(PathBuf),
+    /// Answered with a `power_cuts::Seen` for each of these volumes of running tasks.
+    WatchFiles(Vec<super::power_cuts::Watched>),
     /// Answered with whether each path is a device, or a directory of them.
     Devices(BTreeSet<String>),
     /// Answered with the bytes that a directory takes on its file system.

@@ -51,6 +51,7 @@ pub mod job;
 pub mod launch;
 mod mounts;
 pub mod paths;
+pub mod power_cuts;
 pub mod runtime;
 mod seccomp;
 mod syscalls;

@@ -110,7 +110,7 @@ pub fn is_volume_in_use(data_dir: &Path, name: &str) -> bool {
 pub fn check_not_emptied(name: &str) -> Result<(), String> {
     let data_dir = Path::new("..");
     let contents = Volumes::of(data_dir).dir(name)?.join(DATA);
-    emptied::check(name, || emptied::is_emptied(&contents), || is_volume_in_use(data_dir, name))
+    emptied::check(name, || emptied::look_before_start(&contents), || is_volume_in_use(data_dir, name))
 }
 
 /// Notes which volumes of a task have files, once its processes have ended. The working directory is the shim's.

@@ -84,7 +84,7 @@ impl Attempts {
 /// A program that ends at once must not keep its node busy.
 const SHORTEST_DELAY: Duration = Duration::from_secs(1);
 /// A longer delay would overflow the clock.
-const LONGEST_DELAY: Duration = Duration::from_secs(10 * 365 * 86_400);
+pub const LONGEST_DELAY: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 #[cfg(test)]
 mod tests {

@@ -2,6 +2,7 @@
 //!
 //! The file is [`MAGIC`], the id of the key as 8 bytes in little-endian order, a salt, and the sealed memo. The node's id is the
 //! associated data. An outdated file could resume a task that has a successor, so a file that cannot be replaced is deleted.
+//! On a full disk it is replaced in the space of `boot_reserve`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use zeroize::Zeroizing;
 
+use super::boot_reserve::{self, BOOT_RESERVE};
 use super::machine::BootMemo;
 use skep_base::codec::envelope;
 use skep_base::pki::Keyring;
@@ -54,11 +56,12 @@ impl BootFile {
     /// Reads the file. One that cannot be read is deleted, because this daemon could not take tasks out of it.
     pub fn open(data_dir: &Path, node: NodeId, keys: Keyring) -> Self {
         let path = data_dir.join(BOOT_FILE);
-        let read = files::read(&RealDisk, &path).and_then(|bytes| unseal(&bytes, node, &keys));
+        let bytes = files::read(&RealDisk, &path).inspect(|bytes| boot_reserve::fill(data_dir, bytes.len()));
+        let read = bytes.and_then(|bytes| unseal(&bytes, node, &keys));
         let (key_id, memo) = read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 warn!("cannot read {}, so no task resumes without a leader: {}", path.display(), describe(&error));
-                delete(data_dir);
+                delete_memo(data_dir);
             }
             (keys.newest().id(), BootMemo::default())
         });
@@ -79,21 +82,31 @@ impl BootFile {
         self.key_id = self.keys.newest().id();
         let has_failed_before = self.retry_at.take().is_some();
         if self.memo.is_empty() {
-            return delete(&self.data_dir);
+            return delete_memo(&self.data_dir);
         }
         let path = self.data_dir.join(BOOT_FILE);
-        if let Err(error) = files::replace(&RealDisk, &path, &seal(&self.memo, self.node, &self.keys)) {
+        let bytes = seal(&self.memo, self.node, &self.keys);
+        if let Err(error) = files::replace(&RealDisk, &path, &bytes)
+            && boot_reserve::replace(&self.data_dir, &path, &bytes).is_err()
+        {
             if !has_failed_before {
                 warn!("cannot write {}, so no task would resume after a boot: {}", path.display(), describe(&error));
             }
-            delete(&self.data_dir);
+            delete_memo(&self.data_dir);
             self.retry_at = Some(monotonic() + RETRY_PAUSE);
         }
+        boot_reserve::fill(&self.data_dir, bytes.len());
     }
 }
 
-/// Deletes the file durably, if there is one.
+/// Deletes the file durably, if there is one, and gives up its reserve.
 pub fn delete(data_dir: &Path) {
+    delete_memo(data_dir);
+    // Usually there is none, and one that stays is never read.
+    let _ = RealDisk.remove(&data_dir.join(BOOT_RESERVE));
+}
+
+fn delete_memo(data_dir: &Path) {
     let path = data_dir.join(BOOT_FILE);
     // On a read-only disk, even the removal of a missing file fails.
     if !path.exists() {
@@ -207,8 +220,25 @@ mod tests {
     }
 
     #[test]
+    fn without_room_for_a_new_file_the_memo_and_its_reserve_take_turns() {
+        let (dir, mut file) = written();
+        let inodes = || [BOOT_FILE, BOOT_RESERVE].map(|name| fs::metadata(dir.path().join(name)).unwrap().ino());
+        fs::create_dir(dir.path().join(format!(".{BOOT_FILE}.new"))).unwrap();
+        for secret in [&b"a longer secret"[..], b"short", &[7; 50_000]] {
+            let [memo, reserve] = inodes();
+            file.update(Some(&BootMemo::sample(secret)));
+            assert_eq!(inodes(), [reserve, memo]);
+            assert_eq!(*BootFile::open(dir.path(), NODE, keys(1)).memo(), BootMemo::sample(secret));
+            assert_eq!(fs::metadata(dir.path().join(BOOT_FILE)).unwrap().mode() & 0o077, 0);
+        }
+        delete(dir.path());
+        assert!(!dir.path().join(BOOT_RESERVE).exists());
+    }
+
+    #[test]
     fn a_file_that_cannot_be_replaced_is_deleted_and_written_later() {
         let (dir, mut file) = written();
+        fs::remove_file(dir.path().join(BOOT_RESERVE)).unwrap();
         let obstacle = dir.path().join(format!(".{BOOT_FILE}.new"));
         fs::create_dir(&obstacle).unwrap();
         file.update(Some(&BootMemo::sample(b"newer")));

@@ -22,6 +22,8 @@ pub struct HttpsView {
     /// The tasks of this node that are no longer backends, each after the id of its service. Entry nodes learn of the
     /// change later, and use such a task until then.
     former: Vec<(ObjectId, Backend)>,
+    /// The tasks of this node that serve before the managers know it, each after its service and the port that it serves.
+    unlisted: Vec<(ObjectId, u32, Backend)>,
     /// Whether the view has changed since the last [`Self::take_entry`].
     has_changed: bool,
 }
@@ -78,6 +80,11 @@ impl HttpsView {
         self.has_changed = true;
     }
 
+    pub fn set_unlisted(&mut self, unlisted: Vec<(ObjectId, u32, Backend)>) {
+        self.unlisted = unlisted;
+        self.has_changed |= self.config.is_some();
+    }
+
     pub const fn mark_changed(&mut self) {
         self.has_changed = true;
     }
@@ -93,7 +100,7 @@ impl HttpsView {
             Some(config) => Some(EntryView {
                 revision: self.revision?,
                 config: config.clone(),
-                services: self.services.values().cloned().collect(),
+                services: self.services.keys().map(|id| self.with_unlisted(*id)).collect(),
                 is_encrypted: encryption == Encryption::On,
             }),
         };
@@ -133,7 +140,25 @@ impl HttpsView {
     /// Returns the backends that this node dials or runs, each after the id of its service.
     pub fn backends(&self) -> impl Iterator<Item = (ObjectId, &Backend)> {
         let present = self.services.iter().flat_map(|(id, routes)| routes.dialled().map(|backend| (*id, backend)));
-        present.chain(self.former.iter().map(|(id, backend)| (*id, backend)))
+        let unlisted = self.services.keys().flat_map(|id| self.unlisted_of(*id).map(|(_, backend)| (*id, backend)));
+        present.chain(unlisted).chain(self.former.iter().map(|(id, backend)| (*id, backend)))
+    }
+
+    /// Returns the backends that the routes of a service lack, each after its port.
+    fn unlisted_of(&self, service: ObjectId) -> impl Iterator<Item = (u16, &Backend)> {
+        self.unlisted.iter().filter(move |(owner, ..)| *owner == service).filter_map(move |(_, port, backend)| {
+            let port = u16::try_from(*port).ok()?;
+            let listed = self.services.get(&service)?.backends.get(&port)?;
+            listed.iter().all(|known| known.task != backend.task).then_some((port, backend))
+        })
+    }
+
+    fn with_unlisted(&self, service: ObjectId) -> Arc<ServiceRoutes> {
+        let mut routes = self.services[&service].clone();
+        for (port, backend) in self.unlisted_of(service) {
+            Arc::make_mut(&mut routes).backends.entry(port).or_default().push(backend.clone());
+        }
+        routes
     }
 
     /// Returns an inlet for each task of this node that entry nodes reach through the tunnel. The shim's proxy takes an

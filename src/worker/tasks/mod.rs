@@ -13,7 +13,8 @@
 //! - A job's task with the restart condition `none` starts only once the store shows it as ready. Its executor's record may not
 //!   outlive a loss of power, so after a boot such a task counts as started; see `announced`.
 //! - Without a leader, a task that crashes is restarted in place, unless its end has been sent; see `machine::restarts`.
-//! - A node that boots alone resumes such tasks after a boot too; see `machine::boot`.
+//! - So is a task that was waiting for its restart on this node, which needs no lease either; see `machine::first_starts`.
+//! - A node that boots alone resumes such tasks after a boot too, in the order of their dependencies; see `machine::boot`.
 //! - A status is repeated until the assignments show it.
 //! - An ended task that the swarm has removed keeps its log until its followers have read it; see `followers`.
 //! - Secrets are in memory only, and only while their tasks may be started or restarted. The `records` for this node are in
@@ -25,6 +26,7 @@ mod admission;
 mod announced;
 mod attempts;
 mod boot_file;
+mod boot_reserve;
 mod devices;
 mod doctor;
 mod entry;
@@ -45,9 +47,11 @@ mod spares;
 mod streams;
 mod trends;
 mod tunnel;
+mod volume_watch;
 mod volumes;
 
 pub use boot_file::{BOOT_FILE, BootAlone, delete as delete_boot_file};
+pub use boot_reserve::BOOT_RESERVE;
 pub use doctor::Doctor;
 pub use https_view::EntryView;
 pub use lease::LeaseRequest;

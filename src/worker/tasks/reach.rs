@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::executor::access::Helpers;
 use crate::helper;
 use crate::oci::job::{self, Job};
+use crate::oci::power_cuts::{Seen, Watched};
 use crate::restic;
 use skep_base::sys::error::describe;
 use skep_base::types::workload::backup::order::Order;
@@ -52,6 +53,10 @@ pub fn processes(helpers: &Helpers, task: ObjectId) -> Result<Value, String> {
 
 pub fn devices(helpers: &Helpers, paths: BTreeSet<String>) -> Result<BTreeMap<String, bool>, String> {
     answer(open(helpers, &Job::Devices(paths), Some(TIMEOUT))?)
+}
+
+pub fn watch_files(helpers: &Helpers, volumes: Vec<Watched>) -> Result<Vec<Seen>, String> {
+    answer(open(helpers, &Job::WatchFiles(volumes), Some(TIMEOUT))?)
 }
 
 pub fn disk_usage(helpers: &Helpers, dir: PathBuf) -> Result<Option<u64>, String> {

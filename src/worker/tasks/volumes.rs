@@ -40,9 +40,13 @@ impl NodeVolumes<'_> {
         if let Some(path) = path_of(name) {
             return reach::disk_usage(self.helpers, path.into());
         }
+        self.contents(name)?.map_or(Ok(None), |dir| reach::disk_usage(self.helpers, dir))
+    }
+
+    /// Returns the directory that has a volume's files, or `None` if the node has no such volume.
+    pub fn contents(&self, name: &str) -> Result<Option<PathBuf>, String> {
         let own = Volumes::of(self.data_dir).contents(name).filter(|dir| dir.exists());
-        let found = own.map_or_else(|| self.of_engine(name), |dir| Ok(Some(dir)))?;
-        found.map_or(Ok(None), |dir| reach::disk_usage(self.helpers, dir))
+        own.map_or_else(|| self.of_engine(name), |dir| Ok(Some(dir)))
     }
 
     /// A volume that is not there is no error.

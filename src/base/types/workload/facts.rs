@@ -15,9 +15,9 @@ use super::https::dns::LegoReport;
 use super::instance::Instance;
 use super::legacy::plugins;
 use super::{extensible, printable, tunnel};
-use crate::types::ObjectId;
 use crate::types::api::FEATURE_LEVEL;
 use crate::types::object::NodeDescription;
+use crate::types::{ObjectId, Timestamp};
 
 /// A node that does not state a fact has its default. A whole description has at most 16 KiB.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +45,9 @@ pub struct NodeFacts {
     pub was_rolled_back: bool,
     /// The node resumes its tasks if it boots without a leader.
     pub boots_alone: bool,
+    /// The volumes of running tasks that had files before a boot and none after it, each with when the node found that.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub emptied_volumes: BTreeMap<String, Timestamp>,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.

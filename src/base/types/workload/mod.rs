@@ -15,6 +15,7 @@ use super::{NodeId, ObjectId};
 pub mod addresses;
 pub mod archive;
 pub mod backup;
+pub mod boot_order;
 pub mod change;
 pub mod checkup;
 mod constructors;

@@ -2,11 +2,15 @@
 //!
 //! The managers send a [`Grant`] for each task that may be restarted, and withdraw it when the task is to stop or one of its
 //! volumes is held. `worker::tasks` decides when to use it.
+//!
+//! A task that waits for its restart has a grant too, if it is to run on the node on which the task before it has ended.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::sys::backoff::Backoff;
-use crate::types::object::{RestartPolicy, Task};
+use crate::types::object::{PortConfig, RestartPolicy, Task};
 
 /// Allows a node to restart one task. The node keeps the task's secrets and configs for as long as it has the grant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,6 +29,44 @@ pub struct Terms {
     pub used_attempts: u64,
     /// The restarts in place that the node has reported. A new daemon counts on from there.
     pub restarts: u64,
+}
+
+/// What a node must know to do the leader's part in starting a task.
+///
+/// [`Grant`] is released and cannot grow. So a manager sends this as a label of the grant's task, which older nodes ignore.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Directions {
+    /// It is set if the node may also make the task's first start.
+    pub first_start: Option<FirstStart>,
+    /// The services that start before the task after a boot, each with whether it must be healthy.
+    pub dependencies: BTreeMap<String, bool>,
+    /// The node's address in lists of backends. It is empty if the task has no ports.
+    pub host: String,
+    /// The ingress ports of the task's service.
+    pub ingress_ports: Vec<PortConfig>,
+}
+
+/// What a task that replaces an ended one has to wait for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FirstStart {
+    pub delay_ms: u64,
+    /// A boot has ended the task before it, so it waits for its dependencies.
+    pub follows_boot: bool,
+}
+
+impl Directions {
+    pub fn of(task: &Task) -> Self {
+        let json = task.annotations.labels.get(DIRECTIONS_LABEL);
+        json.and_then(|json| serde_json::from_slice(json.as_bytes()).ok()).unwrap_or_default()
+    }
+
+    pub fn add_to(&self, task: &mut Task) {
+        if *self != Self::default() {
+            task.annotations.labels.insert(DIRECTIONS_LABEL.to_owned(), serde_json::json!(self).to_string());
+        }
+    }
 }
 
 /// Whether the policy's delay grows in a crash loop. Whoever has chosen another delay, or a limit, gets exactly that.
@@ -51,3 +93,6 @@ const LONGEST_GROWN_DELAY_MS: u64 = 60_000;
 
 /// The feature level of a node that understands a grant.
 pub const LEVEL: u32 = 6;
+/// The feature level from which a task gets its node, and its grant, while it waits for its restart.
+pub const FIRST_START_LEVEL: u32 = 9;
+const DIRECTIONS_LABEL: &str = "skep.directions";

@@ -87,8 +87,7 @@ impl Machine {
                 self.dirty.insert(assigned.id);
                 let entry = self.tasks.entry(assigned.id).or_default();
                 if let Some(task) = &assigned.task {
-                    entry.service_name = Some(task.service_annotations.name.clone());
-                    entry.slot = task.slot;
+                    entry.learn(task);
                 }
                 let known = entry.assigned.take().and_then(|known| known.task);
                 assigned.task = if assigned.state < TaskState::Starting { assigned.task.or(known) } else { None };

@@ -2,7 +2,8 @@
 //!
 //! To the swarm such a boot is a partition: it has heard of no end, so it treats the tasks as those of a node that is cut off.
 //! The [`BootMemo`] has each task that the node may restart in place, with what the task needs to serve. After a boot the node
-//! waits for a set of assignments. If none comes, it follows the memo, and *resumes* each task under its id.
+//! waits for a set of assignments. If none comes, it follows the memo, and *resumes* each task under its id, after the
+//! tasks that it depends on (`order`). A task that was waiting for its restart resumes too (`first_starts`).
 //!
 //! Invariant: **forget before you acknowledge.** The swarm replaces a task, or touches its volumes, once it has heard of the
 //! task's end. So the caller must store what [`Machine::take_boot_memo`] returns before it sends anything to a manager.
@@ -14,8 +15,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Effect, Entry, Machine};
+use super::{Effect, Entry, Machine, order};
 use crate::tasks::shutdown::Shutdown;
+use skep_base::sys::flaws::{self, Flaw};
 use skep_base::sys::time::Instant;
 use skep_base::types::labels::DISCONNECT_WAIT;
 use skep_base::types::object::{PortConfig, RestartCondition, Task, TaskState};
@@ -64,8 +66,14 @@ pub(super) struct Boot {
 enum Stage {
     /// The machine has booted, and a leader has until this time to answer.
     Waiting(Instant),
-    /// The node follows the memo, and has yet to resume these tasks.
-    Alone(BTreeSet<ObjectId>),
+    /// The node follows the memo.
+    Alone {
+        since: Instant,
+        /// The tasks that it has yet to resume.
+        pending: BTreeSet<ObjectId>,
+        /// When to look at those again, if one waits for a dependency.
+        look_at: Option<Instant>,
+    },
     /// A manager has sent assignments in this boot.
     Led,
 }
@@ -155,7 +163,14 @@ impl Machine {
 
     /// Whether the node follows its memo, for lack of assignments.
     pub(super) fn is_alone(&self) -> bool {
-        self.boot.as_ref().is_some_and(|boot| matches!(boot.stage, Stage::Alone(_)))
+        self.boot.as_ref().is_some_and(|boot| matches!(boot.stage, Stage::Alone { .. }))
+    }
+
+    pub(super) fn has_yet_to_resume(&self, id: ObjectId) -> bool {
+        let Some(Boot { stage: Stage::Alone { pending, .. }, memo, .. }) = &self.boot else { return false };
+        // An earlier daemon of this boot may have resumed it.
+        let is_alive = self.tasks.get(&id).is_some_and(|entry| entry.holder.is_some() && !entry.has_ended());
+        pending.contains(&id) && memo.has_task(id) && !is_alive
     }
 
     /// When [`Self::advance_boot`] has something to do.
@@ -164,6 +179,7 @@ impl Machine {
         match (&boot.stage, boot.silence) {
             (_, Silence::Until(at)) => Some(at),
             (Stage::Waiting(at), _) if self.shutdown == Shutdown::NotBegun => Some(*at),
+            (Stage::Alone { look_at, .. }, _) => *look_at,
             _ => None,
         }
     }
@@ -192,44 +208,54 @@ impl Machine {
             }
             _ => {}
         }
-        match boot.stage {
+        match &mut boot.stage {
             _ if self.synced.is_some() => boot.stage = Stage::Led,
-            Stage::Waiting(at) if now >= at && self.shutdown == Shutdown::NotBegun => {
-                boot.stage = Stage::Alone(boot.memo.tasks.keys().copied().collect());
+            Stage::Waiting(at) if now >= *at && self.shutdown == Shutdown::NotBegun => {
+                let pending = boot.memo.tasks.keys().copied().collect();
+                boot.stage = Stage::Alone { since: now, pending, look_at: None };
                 let memo = boot.memo.clone();
                 self.follow_boot_memo(memo);
+            }
+            Stage::Alone { pending, look_at, .. } if look_at.is_some_and(|at| at <= now) => {
+                *look_at = None;
+                self.dirty.extend(pending.iter());
             }
             _ => {}
         }
     }
 
-    /// Resumes a task of the memo, once its executor has said that it does not run.
-    pub(super) fn resume_after_boot(&mut self, id: ObjectId, now_ms: u64) -> Option<Effect> {
-        let Boot { stage: Stage::Alone(pending), memo, .. } = self.boot.as_mut()? else { return None };
+    /// Resumes a task of the memo, once its executor has said that it does not run, and its dependencies are ready.
+    pub(super) fn resume_after_boot(&mut self, id: ObjectId, now: Instant, now_ms: u64) -> Option<Effect> {
+        let Boot { stage: Stage::Alone { since, .. }, memo, .. } = self.boot.as_ref()? else { return None };
         let saved = memo.tasks.get(&id)?;
         let entry = self.tasks.get(&id)?;
         let executor = self.executors.iter().position(|executor| executor.name == saved.executor)?;
-        // An earlier daemon of this boot may have resumed it.
-        let is_alive = entry.holder.is_some() && !entry.has_ended();
-        if !self.executors[executor].is_ready() || is_alive || !pending.remove(&id) {
+        if !self.executors[executor].is_ready() || !self.has_yet_to_resume(id) {
             return None;
         }
         let has_finished = entry.status.as_ref().is_some_and(|status| status.state == TaskState::Complete);
         let is_done = has_finished && saved.grant.terms.policy.condition != RestartCondition::Any;
         // The restart policy decides about a crash that this daemon has seen.
-        if is_done || entry.withholds_end() {
-            return None;
-        }
+        let must_resume = !is_done && !entry.withholds_end();
+        let must_wait = must_resume && self.awaits_dependency(id, *since, now);
         let state = saved.state;
         let ports = saved.ports.clone();
-        self.resume(id, executor, state, ports, now_ms)
+
+        let Stage::Alone { pending, look_at, .. } = &mut self.boot.as_mut()?.stage else { return None };
+        if must_wait {
+            look_at.get_or_insert(now + order::POLL);
+            return None;
+        }
+        pending.remove(&id);
+        if must_resume { self.start_alone(id, executor, state, ports, now, now_ms) } else { None }
     }
 
     /// Gives its cause to an end that a silent shutdown has brought about. The daemon that knew the cause has not reported it, and
     /// the executor knows only that it was told to stop a task that the swarm still wants.
     pub(super) fn explain_silent_shutdown(&mut self, id: ObjectId) {
         let Some(entry) = self.tasks.get_mut(&id) else { return };
-        let is_wanted = entry.assigned.as_ref().is_some_and(|assigned| assigned.desired_state == TaskState::Running);
+        let desired_state = entry.assigned.as_ref().map(|assigned| assigned.desired_state);
+        let is_wanted = matches!(desired_state, Some(TaskState::Ready | TaskState::Running));
         if self.boot.is_some()
             && is_wanted
             && !entry.is_told_to_stop
@@ -274,14 +300,16 @@ impl Machine {
     fn saved_task(&self, entry: &Entry, before: Option<&SavedTask>) -> Option<SavedTask> {
         let assigned = entry.assigned.as_ref()?;
         let grant = entry.grant_for_boot()?;
-        let is_wanted = assigned.desired_state == TaskState::Running && !assigned.state.is_terminal();
-        if !is_wanted || grant.task.as_deref().is_none_or(has_finite_disconnect_wait) {
+        if !entry.is_wanted() || grant.task.as_deref().is_none_or(has_finite_disconnect_wait) {
             return None;
         }
         let executor = assigned.executor.clone();
         match &entry.status {
             Some(status) if matches!(status.state, TaskState::Starting | TaskState::Running) => {
                 Some(SavedTask { executor, state: status.state, ports: status.ports.clone(), grant })
+            }
+            _ if entry.first_start().is_some() && !flaws::has(Flaw::BootMemoOmitsWaitingTask) => {
+                Some(SavedTask { executor, state: TaskState::Starting, ports: Vec::new(), grant })
             }
             // This end is about to be reported.
             Some(_) if !entry.withholds_end() && !self.is_silent() => None,

@@ -65,9 +65,13 @@ impl Machine {
         self.mark_due_restarts(now);
         while let Some(id) = self.dirty.pop_first() {
             if self.tasks.get(&id).is_some_and(|entry| entry.assigned.is_some()) && self.memo.is_recalled {
-                effects.extend(self.resume_after_boot(id, now_ms));
+                effects.extend(self.resume_after_boot(id, now, now_ms));
                 effects.extend(self.follow_restart(id, now, now_ms));
-                effects.extend(self.reconcile(id, now, now_ms, false));
+                // A task without a record would count as failed while it waits for its dependencies.
+                if !self.has_yet_to_resume(id) {
+                    effects.extend(self.reconcile(id, now, now_ms, false));
+                }
+                self.update_listing(id);
             }
         }
     }

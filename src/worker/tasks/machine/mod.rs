@@ -25,19 +25,24 @@ use skep_base::types::workload::network::Overlay;
 use skep_base::types::workload::pull::PullState;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::tunnel::Encryption;
+use skep_base::types::workload::volumes;
 use skep_base::types::workload::wire::{AssignedTask, Assignment, ShutdownState};
 use skep_base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 
 mod assignments;
 mod boot;
 mod held;
+mod first_starts;
+mod listing;
 mod memo;
+mod order;
 mod reconcile;
 mod restarts;
 mod statuses;
 
 use boot::Boot;
 pub use boot::BootMemo;
+use listing::Listing;
 use memo::Memo;
 use restarts::{Outage, Restarts};
 
@@ -64,6 +69,8 @@ pub struct Machine {
     awaiting_lease: BTreeSet<ObjectId>,
     lease: Lease,
     outage: Outage,
+    /// The tasks that serve, and that the managers do not know to be running.
+    unlisted: BTreeMap<ObjectId, Listing>,
     memo: Memo,
     /// `None` unless the node boots alone.
     boot: Option<Boot>,
@@ -149,6 +156,8 @@ struct Entry {
     service_name: Option<String>,
     /// It comes with `service_name`.
     slot: u64,
+    /// Its pinned volumes, each with whether it has a database. They come with the whole task too.
+    volumes: BTreeMap<String, bool>,
     /// The executor that has the task, or was asked to start it.
     holder: Option<usize>,
     status: Option<TaskStatus>,
@@ -169,11 +178,25 @@ struct Entry {
 }
 
 impl Entry {
+    /// Keeps what the node needs of the whole task after the task has started.
+    fn learn(&mut self, task: &Task) {
+        self.service_name = Some(task.service_annotations.name.clone());
+        self.slot = task.slot;
+        self.volumes = volumes::watched(task);
+    }
+
     /// For a task that no executor has a record of.
     fn may_have_started(&self) -> bool {
         let first_doubtful =
             if self.runs_once() && !self.is_announced { TaskState::Ready } else { TaskState::Starting };
         self.has_reported_start() || self.assigned.as_ref().is_some_and(|assigned| assigned.state >= first_doubtful)
+    }
+
+    /// Whether the swarm wants the task to run, now or after a wait.
+    fn is_wanted(&self) -> bool {
+        self.assigned.as_ref().is_some_and(|assigned| {
+            matches!(assigned.desired_state, TaskState::Ready | TaskState::Running) && !assigned.state.is_terminal()
+        })
     }
 
     fn has_ended(&self) -> bool {
@@ -236,6 +259,7 @@ impl Machine {
             awaiting_lease: BTreeSet::new(),
             lease: Lease::default(),
             outage: Outage::default(),
+            unlisted: BTreeMap::new(),
             memo: Memo::default(),
             boot: None,
             announced_changed: false,
@@ -295,6 +319,9 @@ impl Machine {
                 self.follow_networks(&mut effects);
             }
             self.follow_memo(now, now_ms, &mut effects);
+            if self.is_alone() {
+                self.follow_networks(&mut effects);
+            }
             return effects;
         }
         self.follow_networks(&mut effects);
@@ -306,13 +333,19 @@ impl Machine {
             self.dirty.append(&mut self.awaiting_lease);
         }
         self.mark_due_restarts(now);
+        let mut has_other_listing = false;
         while let Some(id) = self.dirty.pop_first() {
             self.awaiting_lease.remove(&id);
             self.note_boot_memo_may_change();
+            effects.extend(self.follow_first_start(id, now, now_ms));
             effects.extend(self.follow_restart(id, now, now_ms));
             effects.extend(self.reconcile(id, now, now_ms, may_start));
             self.explain_silent_shutdown(id);
             self.update_report(id);
+            has_other_listing |= self.update_listing(id);
+        }
+        if has_other_listing {
+            self.follow_networks(&mut effects);
         }
         effects
     }
@@ -352,6 +385,17 @@ impl Machine {
     /// Returns the name of the service of each running task.
     pub fn running_services(&self) -> BTreeMap<ObjectId, String> {
         self.running().filter_map(|id| Some((id, self.tasks[&id].service_name.clone()?))).collect()
+    }
+
+    /// Returns the pinned volumes of the tasks whose programs run, each with whether it has a database.
+    pub fn watched_volumes(&self) -> BTreeMap<String, bool> {
+        let mut volumes = BTreeMap::new();
+        // A task that is reported as restarting may still be refused for its volume.
+        let runs = |entry: &&Entry| matches!(entry.state_of_run(), Some(TaskState::Starting | TaskState::Running));
+        for (name, is_database) in self.tasks.values().filter(runs).flat_map(|entry| &entry.volumes) {
+            *volumes.entry(name.clone()).or_default() |= is_database;
+        }
+        volumes
     }
 
     /// The executor that has a task's log.
@@ -401,6 +445,7 @@ impl Machine {
         }
         if std::mem::take(&mut self.ingress_ports_changed) {
             let mut ports = self.tunnel.ingress_ports(self.ingress_ports.values().flatten());
+            self.add_unlisted_backends(&mut ports);
             ports.extend(self.https.inlets(self.node.id, encryption));
             effects.push(Effect::Publish(ports));
         }
@@ -412,7 +457,7 @@ impl Machine {
             effects.push(Effect::RoutePorts(RoutePorts::new(self.node.id, &self.route_ports, &self.peers)));
         }
         if std::mem::take(&mut self.overlays_changed) {
-            effects.push(Effect::Networks(self.overlays.all().clone()));
+            effects.push(Effect::Networks(self.overlays_with_unlisted()));
             self.dirty.append(&mut self.awaiting_overlays);
         }
     }

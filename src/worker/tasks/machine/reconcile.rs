@@ -1,6 +1,6 @@
 //! Compares one task with its assignment, and decides whether to start, stop or remove it.
 
-use super::{Effect, Machine};
+use super::{Effect, Entry, Machine};
 use crate::tasks::launch;
 use crate::tasks::overlay_view::OverlayView;
 use crate::tasks::shutdown::Shutdown;
@@ -16,11 +16,8 @@ use skep_base::types::{ObjectId, Timestamp};
 
 impl Machine {
     pub(super) fn reconcile(&mut self, id: ObjectId, now: Instant, now_ms: u64, may_start: bool) -> Option<Effect> {
+        let executor = self.executor_of(self.tasks.get(&id)?);
         let entry = self.tasks.get_mut(&id)?;
-        let executor = entry.holder.or_else(|| {
-            let wanted = &entry.assigned.as_ref()?.executor;
-            self.executors.iter().position(|executor| executor.name == *wanted)
-        });
         let executor_state = executor.map(|executor| &self.executors[executor]);
         if executor_state.is_some_and(|executor| !executor.is_ready() && !executor.never_started(id, entry)) {
             return None;
@@ -99,6 +96,14 @@ impl Machine {
         None
     }
 
+    /// Returns the executor that has the task, or is meant to get it.
+    pub(super) fn executor_of(&self, entry: &Entry) -> Option<usize> {
+        entry.holder.or_else(|| {
+            let wanted = &entry.assigned.as_ref()?.executor;
+            self.executors.iter().position(|executor| executor.name == *wanted)
+        })
+    }
+
     /// Reports that a task is about to start.
     fn announce(&mut self, id: ObjectId, now_ms: u64) {
         let entry = self.tasks.entry(id).or_default();
@@ -115,7 +120,7 @@ impl Machine {
 }
 
 /// Whether each overlay of a task has its endpoint. A task can overtake the record that says so.
-fn is_listed(task: &Task, overlays: &OverlayView) -> bool {
+pub(super) fn is_listed(task: &Task, overlays: &OverlayView) -> bool {
     let lists = |overlay: &Overlay| overlay.endpoints.iter().any(|endpoint| endpoint.task == task.id);
     overlays_of(task).all(|attachment| overlays.get(attachment.network_id).is_some_and(lists))
 }

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::first_starts::Wait;
 use super::{Effect, Entry, Machine};
 use crate::executor::{Launch, Restart};
 use crate::tasks::attempts::Attempts;
@@ -22,7 +23,7 @@ use skep_base::sys::time::Instant;
 use skep_base::types::object::{PortConfig, Task, TaskState, TaskStatus};
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::image::RESTARTS_LABEL;
-use skep_base::types::workload::restart::{Grant, Terms};
+use skep_base::types::workload::restart::{Directions, Grant, Terms};
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::{ObjectId, Timestamp};
 
@@ -35,6 +36,8 @@ pub(super) struct Outage {
     withheld: BTreeMap<ObjectId, Option<Instant>>,
     /// The tasks that a backup on this node has paused.
     paused: BTreeSet<ObjectId>,
+    /// The tasks that the node may start for the first time, if no leader does.
+    pub waiting: BTreeMap<ObjectId, Wait>,
 }
 
 /// The part of an entry that only a task with a grant has.
@@ -42,6 +45,10 @@ pub(super) struct Outage {
 pub(super) struct Restarts {
     /// `None` once the managers have withdrawn it.
     grant: Option<(Box<Task>, Terms)>,
+    /// Those of the grant.
+    directions: Directions,
+    /// When the node has started the task in the leader's place, after a boot or after its wait.
+    started_alone_at: Option<Instant>,
     attempts: Attempts,
     crash: Option<Crash>,
     /// `None` during the task's first run.
@@ -64,6 +71,8 @@ struct Run {
     restart: Restart,
     /// The state that the task had reached before. The store may have it, and a stored state never goes back.
     state: TaskState,
+    /// The state that this run has reached.
+    own_state: TaskState,
     /// The error of a task that is stored as running, and does not serve yet.
     error: String,
     /// The executor may have lost the request.
@@ -74,6 +83,11 @@ impl Outage {
     pub const fn has_begun(&self) -> bool {
         self.since.is_some()
     }
+
+    /// Returns when the node acts by itself, if it has asked for a leader since `asked_at` and gets no answer.
+    pub fn patience_ends_at(&self, asked_at: Instant) -> Instant {
+        self.since.map_or(asked_at, |since| since.min(asked_at)) + PATIENCE
+    }
 }
 
 impl Entry {
@@ -81,12 +95,29 @@ impl Entry {
         let sent_before = || self.assigned.as_ref()?.task.clone();
         let grant = grant.and_then(|Grant { task, terms }| Some((task.or_else(sent_before)?, terms)));
         if let Some((task, _)) = &grant {
-            self.service_name = Some(task.service_annotations.name.clone());
-            self.slot = task.slot;
+            self.learn(task);
+            self.restarts.get_or_insert_default().directions = Directions::of(task);
         }
         if grant.is_some() || self.restarts.is_some() {
             self.restarts.get_or_insert_default().grant = grant;
         }
+    }
+
+    /// Returns the task of the grant, with its directions.
+    pub(super) fn granted(&self) -> Option<(&Task, &Directions)> {
+        let restarts = self.restarts.as_ref()?;
+        Some((&*restarts.grant.as_ref()?.0, &restarts.directions))
+    }
+
+    pub(super) fn started_alone_at(&self) -> Option<Instant> {
+        self.restarts.as_ref()?.started_alone_at
+    }
+
+    /// Returns the state of the task's present run, which after a restart is behind the reported one.
+    pub(super) fn state_of_run(&self) -> Option<TaskState> {
+        let reported = self.status.as_ref()?.state;
+        let run = self.restarts.as_ref().and_then(|restarts| restarts.run.as_ref());
+        Some(run.filter(|_| !reported.is_terminal()).map_or(reported, |run| run.own_state))
     }
 
     /// Returns the grant with the restarts so far, if the task has started and its end has not been released.
@@ -157,7 +188,8 @@ impl Machine {
 
     /// When [`Self::decide`] may have a task to restart or to resume.
     pub fn next_restart(&self) -> Option<Instant> {
-        self.outage.withheld.values().flatten().copied().chain(self.next_boot_step()).min()
+        let first_starts = self.outage.waiting.values().filter_map(|wait| wait.look_at);
+        self.outage.withheld.values().flatten().copied().chain(first_starts).chain(self.next_boot_step()).min()
     }
 
     /// Returns the status of a task that was restarted in place, as the leader would get it.
@@ -174,6 +206,10 @@ impl Machine {
     /// A leader has just answered, so it decides what becomes of the crashed tasks.
     pub(super) fn leader_answered(&mut self) {
         self.outage.since = None;
+        for (id, wait) in &mut self.outage.waiting {
+            wait.note_answer();
+            self.dirty.insert(*id);
+        }
         self.release_ends();
     }
 
@@ -187,7 +223,8 @@ impl Machine {
     }
 
     pub(super) fn mark_due_restarts(&mut self, now: Instant) {
-        for (id, look_at) in &self.outage.withheld {
+        let first_starts = self.outage.waiting.iter().map(|(id, wait)| (id, &wait.look_at));
+        for (id, look_at) in self.outage.withheld.iter().chain(first_starts) {
             if look_at.is_some_and(|at| at <= now) {
                 self.dirty.insert(*id);
             }
@@ -209,6 +246,7 @@ impl Machine {
                     return;
                 }
                 run.must_repeat = false;
+                run.own_state = reported.status.state;
                 run.translate(&mut reported);
                 ports = &run.restart.ports;
             }
@@ -238,8 +276,7 @@ impl Machine {
             return None;
         };
         // The node asks for a leader from the crash on, whatever became of its stream.
-        let leaderless_since = self.outage.since.map_or(crashed_at, |since| since.min(crashed_at));
-        let due_at = allowed_at.max(leaderless_since + PATIENCE);
+        let due_at = allowed_at.max(self.outage.patience_ends_at(crashed_at));
         let look_at = if now < due_at {
             Some(due_at)
         } else if self.outage.paused.contains(&id) {
@@ -258,9 +295,7 @@ impl Machine {
     /// Returns the executor of a task that nothing keeps from being restarted.
     fn restarting_executor(&self, id: ObjectId) -> Option<usize> {
         let entry = self.tasks.get(&id)?;
-        let assigned = entry.assigned.as_ref()?;
-        let is_wanted = assigned.desired_state == TaskState::Running && !assigned.state.is_terminal();
-        let may_run = is_wanted && !entry.is_told_to_stop && self.shutdown == Shutdown::NotBegun;
+        let may_run = entry.is_wanted() && !entry.is_told_to_stop && self.shutdown == Shutdown::NotBegun;
         entry.holder.filter(|holder| may_run && self.executors[*holder].can_restart)
     }
 
@@ -286,19 +321,22 @@ impl Machine {
         let run = Run {
             restart: Restart { ended_at: end.timestamp, ports: crash.ports },
             state: crash.state,
+            own_state: TaskState::Accepted,
             error: format!("restarting in place: {why}"),
             must_repeat: false,
         };
         self.run_again(holder, launch, run, now_ms)
     }
 
-    /// Runs a task again that a boot has ended in `state`. That uses no attempt. The executor may have lost its record of the task.
-    pub(super) fn resume(
+    /// Runs a task that a boot has ended in `state`, or that has waited for its first start. That uses no attempt. The executor may
+    /// have no record of the task.
+    pub(super) fn start_alone(
         &mut self,
         id: ObjectId,
         executor: usize,
         state: TaskState,
         ports: Vec<PortConfig>,
+        now: Instant,
         now_ms: u64,
     ) -> Option<Effect> {
         if self.shutdown != Shutdown::NotBegun || !self.executors[executor].can_restart {
@@ -307,9 +345,11 @@ impl Machine {
         let launch = self.prepare_again(id)?;
         let entry = self.tasks.get_mut(&id)?;
         entry.holder = Some(executor);
+        entry.restarts.as_mut()?.started_alone_at = Some(now);
         let ended_at = entry.status.as_ref().map(|end| end.timestamp).unwrap_or_default();
         let error = "restarting in place: the node has booted without a leader".to_owned();
-        let run = Run { restart: Restart { ended_at, ports }, state, error, must_repeat: false };
+        let restart = Restart { ended_at, ports };
+        let run = Run { restart, state, own_state: TaskState::Accepted, error, must_repeat: false };
         self.run_again(executor, launch, run, now_ms)
     }
 
@@ -365,5 +405,5 @@ impl Machine {
 }
 
 /// A node restarts nothing until it has had no leader for this long. An election takes far less.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE_POLL: Duration = Duration::from_secs(1);

@@ -24,6 +24,7 @@ use super::spares::Spares;
 use super::streams::{StreamOptions, Streams};
 use super::trends::Recorder;
 use super::tunnel::Tunnel;
+use super::volume_watch::{Findings, VolumeWatch};
 use crate::executor::access::Helpers;
 use crate::executor::permits::uptime;
 use crate::executor::{Detach, Executor, NodeInfo, Reporter};
@@ -115,6 +116,7 @@ struct SharedState {
     /// Where it was last found.
     init_program: Option<PathBuf>,
     devices: Devices,
+    volumes: Findings,
     /// What the executors have last said of the tasks that they hold.
     statuses: BTreeMap<ObjectId, DetailedStatus>,
     local_calls: local::LocalCalls,
@@ -161,6 +163,8 @@ impl TaskManager {
         };
         let (log_reads, log_answers) = spawn_log_reader(shared.wake.clone(), metrics)?;
         let refuses_exec = streams.refuses_exec;
+        let findings = shared.lock().volumes.clone();
+        let volume_watch = VolumeWatch::new(&node.data_dir, streams.docker_socket.clone(), findings);
         let streams = Streams::new(streams, node, shared.wake.clone(), metrics);
         let announced = Announced::of(&node.data_dir);
         // Only skep's own executors have helpers.
@@ -203,6 +207,7 @@ impl TaskManager {
             manager_access: None,
             meters: Meters::new(metrics),
             recorder: Recorder::new(&node.data_dir),
+            volume_watch,
             period: DEFAULT_PERIOD,
             pause: Duration::ZERO,
             connect_at: Instant::default(),
@@ -228,6 +233,7 @@ impl TaskManager {
             facts.lacks_init = state.init_program.is_none();
         }
         facts.devices = state.devices.found();
+        facts.emptied_volumes = state.volumes.emptied();
         facts.tunnel = lock(&self.shared.tunnel).report();
         facts.tunnel.follows.take_if(|(encryption, _)| !lock(&self.shared.entry).follows(*encryption));
         facts.port_errors.clone_from(&state.port_errors);
@@ -351,6 +357,7 @@ struct Runner {
     manager_access: Option<Arc<Sensitive>>,
     meters: Meters,
     recorder: Recorder,
+    volume_watch: VolumeWatch,
     period: Duration,
     /// The longest pause before the next attempt to connect.
     pause: Duration,
@@ -426,6 +433,10 @@ impl Runner {
             if self.recorder.is_due() {
                 let is_entry_node = lock(&self.shared.entry).report().is_some();
                 self.recorder.record(self.machine.running_services(), self.helpers(), is_entry_node);
+            }
+            if self.volume_watch.is_due(monotonic()) {
+                let helpers = self.helpers();
+                self.volume_watch.follow(monotonic(), self.machine.watched_volumes(), helpers);
             }
             self.meters.count_tasks(monotonic(), self.machine.states());
             let deadline = self.meters.deadline().into_iter().fold(self.next_deadline(), Instant::min);
@@ -575,7 +586,10 @@ impl Runner {
             Effect::Start(executor, launch) => {
                 self.meters.starts.add(1);
                 if launch.restart.is_some() {
-                    warn!("restarting task {} in place: it has ended, and no leader answers", launch.task.full_name());
+                    warn!(
+                        "restarting task {} in place: it does not run, and no leader answers",
+                        launch.task.full_name()
+                    );
                     self.show_restart(launch.task.id);
                 }
                 self.executors[executor].0.start(*launch);

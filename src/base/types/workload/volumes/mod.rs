@@ -29,6 +29,8 @@ pub const PLACE_PREFIX: char = '~';
 /// The task label that lists the volumes which must already exist on the node. A manager adds it when it sends the
 /// task, and does not store it.
 pub const EXISTING_LABEL: &str = "skep.existing-volumes";
+/// The task label with the JSON of [`watched`]. A manager adds it when it sends the task, and does not store it.
+pub const WATCHED_LABEL: &str = "skep.watched-volumes";
 /// The label that names the stack of a service, and of each volume that the stack has created.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// The service label that names the project's directory. Compose puts the same label on its containers.
@@ -238,6 +240,12 @@ pub fn path_of(name: &str) -> Option<&str> {
 /// Returns the volumes in the task's [`EXISTING_LABEL`].
 pub fn existing_names(task: &Task) -> impl Iterator<Item = &str> {
     task.annotations.labels.get(EXISTING_LABEL).into_iter().flat_map(|names| names.split(','))
+}
+
+/// Returns the task's pinned volumes, each with whether it has the files of a database with a recipe.
+pub fn watched(task: &Task) -> BTreeMap<String, bool> {
+    let json = task.annotations.labels.get(WATCHED_LABEL);
+    json.and_then(|json| serde_json::from_slice(json.as_bytes()).ok()).unwrap_or_default()
 }
 
 /// Fails if a volume in the task's [`EXISTING_LABEL`] is missing on this node. Otherwise the task would get a new,
