@@ -57,7 +57,7 @@ impl Daemon for Node {
             skep_node::Stopped::Outlived(why) => Stopped {
                 reason: why,
                 hint: format!(
-                    "to use the recovered swarm, stop the node's tasks (`skep shim --stop --data-dir {0}`), move \
+                    "its tasks were stopped; to use the recovered swarm, run `skep shim --stop --data-dir {0}`, move \
                      {0} away (keep it: it holds the node's volumes) and start with --join HOST:PORT and one of its \
                      tokens; otherwise stop that swarm's managers and start this one again",
                     self.data_dir().display()

@@ -65,6 +65,7 @@ mod outages;
 mod page;
 mod project;
 mod reach;
+mod refusals;
 mod registries;
 mod replication;
 mod retiring;

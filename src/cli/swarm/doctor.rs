@@ -34,6 +34,7 @@ struct Report {
 #[derive(Clone, Copy, Debug, Default)]
 struct Way {
     has_never_connected: bool,
+    was_dropped: bool,
     is_down: bool,
     is_worker: bool,
     has_executors: bool,
@@ -106,6 +107,7 @@ pub fn run(context: &mut CommandContext) -> Ended {
     let has_old_manager = nodes.iter().any(|node| node.role == Role::Manager && is_old(node));
     let way = |node: &Node| Way {
         has_never_connected: node.has_never_connected(),
+        was_dropped: node.was_dropped(),
         is_down: node.status.state == NodeState::Down,
         is_worker: node.role == Role::Worker,
         has_executors: node.description.instance().is_some(),
@@ -173,12 +175,20 @@ fn name(node: &Node, all: &[Node]) -> String {
 /// Why there is no answer. `error` is `None` for a node that is too old to be asked.
 fn silence(way: Way, error: Option<Status>) -> Finding {
     const THERE: &str = "run `skep doctor` on that machine";
-    let Way { has_never_connected, is_down, is_worker, has_executors, has_leader, has_old_manager } = way;
+    let Way { has_never_connected, was_dropped, is_down, is_worker, has_executors, has_leader, has_old_manager } = way;
     let (severity, text, hint) = match error {
         _ if has_never_connected => (
             Severity::Warn,
             "not asked: it has begun to join, and has never connected".to_owned(),
             "approve it or repeat its join, or remove it with `skep node rm --force NODE`".to_owned(),
+        ),
+        _ if was_dropped => (
+            Severity::Fail,
+            "a recovery or restore has dropped this manager".to_owned(),
+            format!(
+                "clear its machine with `{}`, join it as a new node, and remove this one with `skep node rm NODE`",
+                skep_manager::control::CLEAR_NODE
+            ),
         ),
         _ if is_down => (
             Severity::Fail,

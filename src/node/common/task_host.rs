@@ -216,14 +216,29 @@ impl TaskHost {
         self.manager.as_ref().map_or(without_tasks, |manager| manager.shutdown(begins))
     }
 
-    /// Returns a notice for `skep status` while the node runs tasks that it has resumed.
+    /// Returns a notice for `skep status` while the node runs tasks that it has resumed, or may resume none.
     pub fn resumption_notice(&self) -> Option<String> {
+        if self.is_turned_away() {
+            let notice = "this node was turned away, so until it has a leader it resumes no task and holds no floating address";
+            return Some(notice.to_owned());
+        }
         let tasks = match self.manager.as_ref()?.resumed_tasks() {
             0 => return None,
             1 => "1 task".to_owned(),
             count => format!("{count} tasks"),
         };
         Some(format!("this node has booted without a leader, and has resumed {tasks}"))
+    }
+
+    /// See [`TaskManager::set_turned_away`].
+    pub fn set_turned_away(&self, is_turned_away: bool) {
+        if let Some(manager) = &self.manager {
+            manager.set_turned_away(is_turned_away);
+        }
+    }
+
+    pub fn is_turned_away(&self) -> bool {
+        self.manager.as_ref().is_some_and(|manager| manager.is_turned_away())
     }
 
     /// See [`TaskManager::stop_booting_alone`].

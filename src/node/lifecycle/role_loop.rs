@@ -143,7 +143,7 @@ impl RoleLoop {
         let reason = self.follow();
         let mut detach = Detach::KeepTasks;
         let mut is_interrupted = false;
-        if reason == Stopped::Removed {
+        if self.must_remove_tasks(&reason) {
             // Remove the tasks only after they have ended, because the executors give them only seconds in a removal.
             // That would kill a database in its shutdown.
             self.context.tasks.unfollow();
@@ -168,6 +168,16 @@ impl RoleLoop {
         shared.stop.stop(reason);
         shared.progress.cancel();
         shared.changes.notify();
+    }
+
+    /// Whether the swarm runs this node's tasks elsewhere, so that they must not outlast the daemon.
+    fn must_remove_tasks(&self, reason: &Stopped) -> bool {
+        match reason {
+            Stopped::Removed | Stopped::Outlived(_) => true,
+            // Tasks that a manager has assigned may be those of the original, on this very machine.
+            Stopped::Twice(_) | Stopped::Fenced(_) => self.context.tasks.stop_booting_alone(),
+            Stopped::Asked | Stopped::Demoted | Stopped::Outvoted(_) | Stopped::Rotten(_) => false,
+        }
     }
 
     /// Runs one role after another until the node stops.
@@ -236,6 +246,10 @@ impl RoleLoop {
         if reason != Stopped::Asked {
             // Stop raft first: the writes below may block, and the manager must not vote meanwhile.
             manager.raft.stop();
+        }
+        if reason == Stopped::Removed {
+            // The node may yet turn out to be a worker, but must resume nothing while it asks.
+            self.context.tasks.set_turned_away(true);
         }
         if let Stopped::Fenced(why) = &reason {
             // Save `fenced` in `node.json` at once, so that the node never votes again, however this process ends.

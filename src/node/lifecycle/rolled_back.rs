@@ -21,6 +21,8 @@ use skep_worker::agent::outside::is_final;
 /// Returns once the node is a worker in the swarm, or with the reason for which it must stop. `why` is [`NodeFile::fenced`].
 pub fn step_down(context: &NodeContext, file: &mut NodeFile, why: &str) -> Result<(), Stopped> {
     warn!("this manager must not vote any more, and asks to go on as a worker: {why}");
+    // The boot memo is as old as the log, or belongs to the machine that this one is a copy of.
+    context.tasks.set_turned_away(true);
     let cannot = |cause: &str| Stopped::Fenced(format!("{why}; it cannot go on as a worker: {cause}"));
     match await_consent(context, file) {
         Ok(()) => forget_membership(context, file).map_err(|error| cannot(&error.why)),

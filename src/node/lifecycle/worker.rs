@@ -176,6 +176,7 @@ struct RoleWatcher {
 impl Observer for RoleWatcher {
     fn told(&mut self, identity: &Identity, item: &SessionItem) {
         self.tasks.set_managers(item.managers.clone());
+        self.tasks.set_turned_away(self.link.is_turned_away());
         if !self.was_served()
             && let Err(error) = self.dir.replace(SERVED_FILE, &self.instance_mark())
         {
@@ -215,6 +216,9 @@ impl Observer for RoleWatcher {
 
     fn tick(&mut self) {
         self.address.look(&self.dir, false);
+        if self.link.is_turned_away() {
+            self.tasks.set_turned_away(true);
+        }
         let Some(duplicate) = self.link.duplicate() else { return };
         // Another machine runs as this node, so the tasks in this one's boot memo run there.
         let has_booted_alone = self.tasks.stop_booting_alone();

@@ -3,6 +3,8 @@
 //! Managers of the newer lineage reject the member. That alone does not stop it: a recovery on the minority side of a
 //! partition must not stop a swarm that is healthy or only restarting. The member reports the rejection and keeps
 //! running. It stops only after being both leaderless and rejected for longer than a reboot or a network repair takes.
+//! Its tasks stop with it. What it has resumed after a boot stops at the first rejection (`TaskManager::set_turned_away`).
+//! The newer lineage reports the members that it rejects, because most of them together are a second swarm.
 //! This module reads no clock and does no I/O.
 
 use std::collections::BTreeMap;
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 use skep_base::sys::time::Instant;
 use skep_base::types::NodeId;
-use skep_manager::control::OUTLIVED;
+use skep_manager::control::{CLEAR_NODE, OUTLIVED};
 
 /// A member stops after being both leaderless and rejected for this long.
 const STOP_AFTER: Duration = Duration::from_secs(600);
@@ -71,6 +73,36 @@ impl StaleLineage {
     }
 }
 
+/// Tracks the managers of a former lineage that this manager rejects.
+#[derive(Debug, Default)]
+pub struct FormerManagers {
+    /// When each was last rejected, and its address.
+    rejected: BTreeMap<NodeId, (Instant, String)>,
+}
+
+impl FormerManagers {
+    pub fn rejected(&mut self, now: Instant, node: NodeId, address: &str) {
+        self.rejected.retain(|_, (at, _)| now.since(*at) < REJECTION_TTL);
+        self.rejected.insert(node, (now, address.to_owned()));
+    }
+
+    /// The warning for `skep status`, until the last rejection expires.
+    pub fn notice(&self, now: Instant) -> Option<String> {
+        let recent = self.rejected.values().filter(|(at, _)| now.since(*at) < REJECTION_TTL);
+        let mut addresses: Vec<&str> = recent.map(|(_, address)| address.as_str()).collect();
+        addresses.sort_unstable();
+        let who = match addresses[..] {
+            [] => return None,
+            [one] => format!("a manager from before the recovery or restore runs at {one}"),
+            _ => format!("managers from before the recovery or restore run at {}", addresses.join(" and ")),
+        };
+        Some(format!(
+            "{who}; if most of those managers run, they are a second swarm with the old data; clear each such machine \
+             with `{CLEAR_NODE}`, and join it as a new node"
+        ))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,6 +143,17 @@ mod tests {
         assert_ne!(rejected(&mut stale_lineage, 580, 580, None), Reaction::Stop);
         assert_ne!(rejected(&mut stale_lineage, 600, 1170, Some(590)), Reaction::Stop);
         assert_eq!(rejected(&mut stale_lineage, 1200, 1200, Some(590)), Reaction::Stop);
+    }
+
+    #[test]
+    fn the_newer_lineage_names_the_former_managers_for_as_long_as_they_call() {
+        let mut former = FormerManagers::default();
+        assert_eq!(former.notice(at(0)), None);
+        former.rejected(at(0), NodeId(3), "c:1");
+        former.rejected(at(100), NodeId(2), "b:1");
+        assert!(former.notice(at(179)).unwrap().contains("run at b:1 and c:1;"));
+        assert!(former.notice(at(180)).unwrap().contains("runs at b:1;"));
+        assert_eq!(former.notice(at(280)), None);
     }
 
     #[test]

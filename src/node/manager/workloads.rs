@@ -63,6 +63,13 @@ impl Workloads {
         Self { levels, statuses, controllers: Some(controllers), tasks: Some(tasks), ..Self::default() }
     }
 
+    /// See [`TaskHost::set_turned_away`].
+    pub fn set_turned_away(&self, is_turned_away: bool) {
+        if let Some(tasks) = &self.tasks {
+            tasks.set_turned_away(is_turned_away);
+        }
+    }
+
     pub fn assignments(&self) -> MutexGuard<'_, Assignments<StreamId>> {
         lock(&self.assignments)
     }

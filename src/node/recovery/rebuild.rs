@@ -98,7 +98,7 @@ pub fn succeed(
     }
     for mut node in dropped.iter().filter_map(|member| stored(&state, member.node_id)) {
         node.status.state = NodeState::Down;
-        node.status.message = format!("it was a manager before the swarm began anew from {node_id}");
+        node.status.message = format!("{} from {node_id}", Node::DROPPED);
         operations.push(Operation::Update(Object::Node(Box::new(node))));
     }
     let is_worker = |node: &&Node| node.id != node_id && dropped.iter().all(|member| member.node_id != node.id);

@@ -1,5 +1,6 @@
 //! A worker's connection to the swarm: a session with one manager, and calls to any manager that answers.
 
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ pub type Remember = Box<dyn FnMut(&[(NodeId, String)], Option<Lineage>) + Send>;
 
 /// The status of a worker's connection to a manager. Clones share the status.
 #[derive(Clone, Debug, Default)]
-pub struct Link(Arc<Mutex<LinkState>>, Arc<Mutex<Option<Duration>>>, Arc<OnceLock<Duplicate>>);
+pub struct Link(Arc<Mutex<LinkState>>, Arc<Mutex<Option<Duration>>>, Arc<OnceLock<Duplicate>>, Arc<AtomicBool>);
 
 /// What `skep status` says of a worker's connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,6 +74,16 @@ impl Link {
     #[doc(hidden)]
     pub fn duplicate(&self) -> Option<Duplicate> {
         self.2.get().copied()
+    }
+
+    /// Whether a manager has said since the last session that the node was removed, or has shown that its history is over.
+    #[doc(hidden)]
+    pub fn is_turned_away(&self) -> bool {
+        self.3.load(SeqCst)
+    }
+
+    fn set_turned_away(&self, is_turned_away: bool) {
+        self.3.store(is_turned_away, SeqCst);
     }
 
     /// Pings and the pauses between attempts follow the swarm's heartbeat period from now on.
@@ -199,7 +210,13 @@ impl RemoteSwarm {
         let hello = self.hello.clone();
         let target = self.own.target(addr, wall_ms(), || hello)?;
         let client = Client::tls(target, CALL_TIMEOUT).map_err(ClientError::into_status)?;
-        self.check_lineage(monotonic(), addr, client.hello().lineage)?;
+        if let Err(status) = self.check_lineage(monotonic(), addr, client.hello().lineage) {
+            // A recovery raises the revision. The managers of this node's lineage answer, but none of them serves it.
+            if client.hello().revision > self.revision && self.remotes.have_others_failed(addr) {
+                self.link.set_turned_away(true);
+            }
+            return Err(status);
+        }
         self.revision = self.revision.max(client.hello().revision);
         Ok(client)
     }
@@ -263,6 +280,10 @@ impl RemoteSwarm {
         if status.code == Code::Aborted {
             self.claim(now, addr, status);
             return SwarmEvent::Nothing;
+        }
+        // This holds only until a manager serves the node, so it needs none of the doubts below.
+        if status.is_removal() {
+            self.link.set_turned_away(true);
         }
         // Decides whether to trust a reply that the node was removed. A manager of another lineage (a history forked by
         // a recovery or a restore) may have removed the node while its own lineage has not. An older manager refuses
@@ -407,6 +428,7 @@ impl RemoteSwarm {
                 }
                 if item.is_some() || self.link.state().manager.is_some() {
                     self.remotes.served(&addr);
+                    self.link.set_turned_away(false);
                     self.lineage_seen = Some(monotonic());
                     self.lineage_served = (monotonic(), addr.clone());
                     self.pause = Duration::ZERO;
@@ -479,6 +501,10 @@ impl RemoteSwarm {
                 Err(status) if is_final(&status) => {
                     if status.code == Code::AlreadyExists {
                         self.withdraw(&status);
+                    }
+                    // A node whose certificate has expired begins no session, and hears of its removal only here.
+                    if status.is_removal() && self.session.is_none() {
+                        self.link.set_turned_away(true);
                     }
                     return Err(status);
                 }

@@ -56,6 +56,7 @@ struct Inputs {
     view: Option<Arc<EntryView>>,
     certificates: Arc<Vec<Certificate>>,
     is_shutting_down: bool,
+    is_turned_away: bool,
 }
 
 /// What the thread gives the task manager.
@@ -107,6 +108,19 @@ impl EntryThread {
     pub fn begin_shutdown(&self) {
         if !std::mem::replace(&mut lock(&self.shared.inputs).is_shutting_down, true) {
             self.wake_thread();
+        }
+    }
+
+    /// A node that the managers have turned away gives up the floating address, and its health path fails.
+    pub fn set_turned_away(&self, is_turned_away: bool) {
+        lock(&self.shared.inputs).is_turned_away = is_turned_away;
+        self.wake_thread();
+    }
+
+    /// Stops a proxy that an earlier daemon has left. Without a plan, nothing else makes it give up the floating address.
+    pub fn stop_inherited_proxy(&mut self, helpers: Option<Helpers>) {
+        if self.wake.is_none() {
+            self.set(None, helpers);
         }
     }
 
@@ -179,12 +193,12 @@ impl PlanSender {
 
     fn run(mut self) {
         while !self.shared.must_stop.load(Ordering::SeqCst) {
-            let Inputs { view, certificates, is_shutting_down } = lock(&self.shared.inputs).clone();
+            let Inputs { view, certificates, is_shutting_down, is_turned_away } = lock(&self.shared.inputs).clone();
             if !Arc::ptr_eq(&certificates, &self.certificates.1) {
                 self.certificates = (OsEntropy.next_u64(), certificates);
             }
             let pause = match view {
-                Some(view) => self.serve(view, is_shutting_down),
+                Some(view) => self.serve(view, is_shutting_down || is_turned_away),
                 None => self.withdraw(),
             };
             self.wake.wait(None, pause);
@@ -192,8 +206,8 @@ impl PlanSender {
     }
 
     /// Sends the shim what it lacks, and publishes its report. Returns the time until the next call.
-    fn serve(&mut self, view: Arc<EntryView>, is_shutting_down: bool) -> Duration {
-        self.update_plan(view, is_shutting_down);
+    fn serve(&mut self, view: Arc<EntryView>, must_leave: bool) -> Duration {
+        self.update_plan(view, must_leave);
         let Some((plan_id, plan, _)) = &self.plan else { return INTERVAL };
         if !self.may_serve {
             self.may_serve = true;
@@ -263,7 +277,7 @@ impl PlanSender {
 
     /// Makes a new plan if the view or an address has changed. Until the host names of all nodes have been looked up
     /// once, the old plan stays, so that the proxy keeps its servers.
-    fn update_plan(&mut self, view: Arc<EntryView>, is_shutting_down: bool) {
+    fn update_plan(&mut self, view: Arc<EntryView>, must_leave: bool) {
         // The tunnel's addresses follow from node ids, so with encryption no name is looked up.
         let services: &[Arc<ServiceRoutes>] = if view.is_encrypted { &[] } else { &view.services };
         let dialled = || services.iter().flat_map(|service| service.dialled());
@@ -273,7 +287,7 @@ impl PlanSender {
         let own_ip = own.map(|own| proxy::own_ip(self.resolver.get(&own.host), node.listen_ip));
         has_new_addresses |= own_ip != self.own_ip;
 
-        let is_leaving = view.config.is_leaving || is_shutting_down;
+        let is_leaving = view.config.is_leaving || must_leave;
         let is_current = self
             .plan
             .as_ref()

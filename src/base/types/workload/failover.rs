@@ -34,7 +34,9 @@ impl Node {
     /// Returns the shim's report if the node is *unattended*: it is down only because its daemon does not run.
     #[doc(hidden)]
     pub fn unattended(&self) -> Option<Unattended> {
-        if self.status.state == NodeState::Down { self.description.json_facts().unattended } else { None }
+        // The report about a dropped manager is from before the recovery, and its daemon must not be started.
+        let may_return = self.status.state == NodeState::Down && !self.was_dropped();
+        if may_return { self.description.json_facts().unattended } else { None }
     }
 
     /// Returns whether [`Self::unattended`] has a report.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::round::{LastingFailure, Round, Timer, Verdict, Wait, list};
 use super::services::{HeldUpServices, ServiceTroubles, service_named, serving_tasks, subject_of};
+use crate::control::CLEAR_NODE;
 use crate::control::workload::lost;
 use crate::previews;
 use crate::{records, volumes};
@@ -102,8 +103,13 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: HeldUpServices<'a>, sin
         return LastingFailure { since_ms, draft, complete: None };
     }
 
+    let first_step = if node.was_dropped() {
+        format!("its data directory cannot rejoin, so clear the machine with `{CLEAR_NODE}`, and join it as a new node")
+    } else {
+        "start the machine, or run `skep doctor` on it".to_owned()
+    };
     let complete = move |finding: &mut Finding, _may_scan_tasks: bool| {
-        finding.hint = format!("{}; {}", recovery_steps(state, &held_up).join("; "), finding.hint);
+        finding.hint = format!("{}; {}", recovery_steps(state, first_step.clone(), &held_up).join("; "), finding.hint);
     };
     LastingFailure { since_ms, draft, complete: Some(Box::new(complete)) }
 }
@@ -111,6 +117,7 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: HeldUpServices<'a>, sin
 fn lost_node_summary(node: &Node, held_up: &HeldUpServices<'_>) -> String {
     let noun = if node.role == Role::Manager { "manager" } else { "node" };
     let condition = match (node.description.is_shutting_down(), node.status.state) {
+        _ if node.was_dropped() => "was dropped by a recovery or restore",
         (true, NodeState::Down) => "was shut down, and has not come back",
         (true, _) => "has not finished its shutdown",
         (false, _) => "is down",
@@ -147,8 +154,8 @@ fn removal_hint(state: &State, node: &Node) -> String {
 
 /// Returns advice for a node that is down: first how to bring the node back, and then how to recover its pinned
 /// volumes.
-fn recovery_steps(state: &State, held_up: &HeldUpServices<'_>) -> Vec<String> {
-    let mut steps = vec!["start the machine, or run `skep doctor` on it".to_owned()];
+fn recovery_steps(state: &State, first_step: String, held_up: &HeldUpServices<'_>) -> Vec<String> {
+    let mut steps = vec![first_step];
     let tasks = held_up.values().filter_map(|task| state.task(*task));
     let tasks_with_claim = tasks.filter_map(|task| Some((task, volumes::claims(state, task).into_iter().next()?)));
     for (task, claim) in tasks_with_claim.take(MAX_NAMED_VOLUMES) {

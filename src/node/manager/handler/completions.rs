@@ -28,6 +28,9 @@ impl NodeHandler {
                 self.leadership = leadership;
                 if let Some(member) = &self.member {
                     member.requests.service().attendance.led(now, leadership.leader.is_some());
+                    if leadership.leader.is_some() {
+                        member.requests.service().workloads.set_turned_away(false);
+                    }
                 }
                 self.announce(now, out);
             }

@@ -75,11 +75,14 @@ impl NodeHandler {
 
     /// Handles a manager's rejection of this node. `peer` is `None` if the manager is known only by address.
     pub(super) fn peer_refused_us(&mut self, peer: Option<NodeId>, status: &Status) {
-        if self.member.is_none() {
-            return;
-        }
+        let Some(member) = &self.member else { return };
         let by = peer.map_or_else(|| "a manager".to_owned(), |peer| format!("manager {peer}"));
-        match Greetings::meaning(status) {
+        // A failed handshake has no meaning, so only a manager that this node's roots have verified can turn it away.
+        let meaning = Greetings::meaning(status);
+        if self.leadership.leader.is_none() && meaning.as_ref().is_some_and(|meaning| *meaning != Stopped::Demoted) {
+            member.requests.service().workloads.set_turned_away(true);
+        }
+        match meaning {
             Some(Stopped::Outlived(why)) => self.stale_lineage(monotonic(), peer, &by, why),
             // Do not stop yet. The rejecting address may belong to a removed manager whose certificate is still valid.
             // If this node had really been removed or rolled back, it would have no leader.
@@ -107,6 +110,25 @@ impl NodeHandler {
                 }
             }
         }
+    }
+
+    /// Greets a manager of this swarm that answers at a member's address and is no member, to hear whether it refuses this
+    /// node. The members may all have been replaced since, or the swarm restored on another machine.
+    pub(super) fn greet_stranger(&mut self, manager: NodeId, addr: &str, out: &mut Outbox) {
+        let is_known = manager == self.identity.node_id || self.peers.iter().any(|member| member.node_id == manager);
+        if is_known || self.member.is_none() || self.leadership.leader.is_some() || self.greeting.is_some() {
+            return;
+        }
+        let token = self.own_token();
+        self.greeting = Some(token);
+        out.commands.push(Command::Call {
+            token,
+            to: Target::Address(manager, addr.to_owned()),
+            call: Call::Health,
+            deadline_ms: OWN_DEADLINE_MS,
+            forwarded: None,
+            body: Bytes::new(),
+        });
     }
 
     /// Believes a peer that this manager's certificate has expired, so that the agent renews it. A manager whose clock is

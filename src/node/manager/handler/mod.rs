@@ -1,6 +1,7 @@
 //! The manager's handler on the net thread. It passes requests to the `Requests` state machine, Raft messages to the
 //! raft thread and snapshot parts to the transfer thread, and sends their output.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -16,7 +17,7 @@ use super::leader::Notices;
 use super::queries;
 use super::router::Router;
 use super::snapshots::{Job, Transfer};
-use super::stale_lineage::{Reaction, StaleLineage};
+use super::stale_lineage::{FormerManagers, Reaction, StaleLineage};
 use super::users::Users;
 use super::workloads::Workloads;
 use crate::common::startup_server::{Joiner, Progress, StartupHandler as _};
@@ -163,6 +164,8 @@ pub struct NodeHandler {
     resolving: BTreeMap<u64, (NodeId, Option<String>)>,
     /// The token of the pending call that reports this manager's new address to the leader.
     moving: Option<u64>,
+    /// The token of the pending call to a manager that is no member.
+    greeting: Option<u64>,
     /// When this manager last told the swarm of a new address, on the wall clock.
     moved_ms: Option<u64>,
     /// The machine has lost this manager's address.
@@ -194,6 +197,8 @@ pub struct NodeHandler {
     backlog: VecDeque<Event>,
     /// Tracks rejections by managers of a newer lineage.
     stale_lineage: StaleLineage,
+    /// The managers that this one rejects for their lineage. [`Handler::same_history`] is released with `&self`.
+    former_managers: RefCell<FormerManagers>,
     /// The reply channels of pending in-process requests.
     asking: BTreeMap<StreamId, Sender<Result<Bytes, Status>>>,
     /// The certificate, for `status`.
@@ -263,6 +268,7 @@ impl NodeHandler {
             addresses: Addresses::default(),
             resolving: BTreeMap::new(),
             moving: None,
+            greeting: None,
             moved_ms: None,
             address_warning: None,
             resumption_notice: None,
@@ -279,6 +285,7 @@ impl NodeHandler {
             effects: Vec::new(),
             backlog: VecDeque::new(),
             stale_lineage: StaleLineage::default(),
+            former_managers: RefCell::default(),
             asking: BTreeMap::new(),
             own,
             refusals: BTreeMap::new(),
@@ -359,6 +366,7 @@ impl NodeHandler {
                 .stale_lineage
                 .notice(monotonic())
                 .into_iter()
+                .chain(self.former_managers.borrow().notice(now))
                 .chain(self.address_warning.clone())
                 .chain(self.resumption_notice.clone())
                 .chain(self.move_notice())
@@ -423,7 +431,11 @@ impl Handler for NodeHandler {
 
     fn same_history(&self, hello: &Hello) -> Result<(), Status> {
         let Some(member) = &self.member else { return Ok(()) };
-        same_history(hello, member.lineage, member.store.revision())
+        let verdict = same_history(hello, member.lineage, member.store.revision());
+        if verdict.as_ref().is_err_and(|status| matches!(Greetings::meaning(status), Some(Stopped::Outlived(_)))) {
+            self.former_managers.borrow_mut().rejected(monotonic(), hello.node_id, &hello.advertise);
+        }
+        verdict
     }
 
     fn dialled_by(&mut self, node: NodeId) -> Result<(), Status> {
@@ -467,6 +479,7 @@ impl Handler for NodeHandler {
 
     fn found_elsewhere(&mut self, manager: NodeId, addr: &str, out: &mut Outbox) {
         self.peer_found_at(manager, addr, out);
+        self.greet_stranger(manager, addr, out);
     }
 
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, _out: &mut Outbox) {
@@ -513,6 +526,13 @@ impl Handler for NodeHandler {
             self.relayed_logs(read, reply, out);
         } else if let Some(caller) = self.samples.relayed.remove(&token) {
             samples::relay(caller, reply, out);
+        } else if self.greeting == Some(token) {
+            self.greeting = None;
+            if let Reply::Refused(status) = reply
+                && matches!(Greetings::meaning(&status), Some(Stopped::Removed | Stopped::Outlived(_)))
+            {
+                self.peer_refused_us(None, &status);
+            }
         } else if self.moving == Some(token) {
             self.moving = None;
             if let Reply::Refused(status) = reply {

@@ -5,6 +5,8 @@
 //! waits for a set of assignments. If none comes, it follows the memo, and *resumes* each task under its id, after the
 //! tasks that it depends on (`order`). A task that was waiting for its restart resumes too (`first_starts`).
 //!
+//! Only silence lets a task resume. A node that the managers have turned away may have a successor, so it forgets the memo.
+//!
 //! Invariant: **forget before you acknowledge.** The swarm replaces a task, or touches its volumes, once it has heard of the
 //! task's end. So the caller must store what [`Machine::take_boot_memo`] returns before it sends anything to a manager.
 //!
@@ -60,6 +62,8 @@ pub(super) struct Boot {
     may_have_changed: bool,
     stage: Stage,
     silence: Silence,
+    /// See [`Machine::set_turned_away`].
+    is_turned_away: bool,
 }
 
 #[derive(Debug)]
@@ -74,6 +78,8 @@ enum Stage {
         /// When to look at those again, if one waits for a dependency.
         look_at: Option<Instant>,
     },
+    /// The managers have turned the node away before it had assignments. Whatever runs has resumed, and must stop.
+    TurnedAway,
     /// A manager has sent assignments in this boot.
     Led,
 }
@@ -120,7 +126,15 @@ impl Machine {
     pub fn with_boot_memo(mut self, memo: BootMemo, boot: String, resume_at: Instant) -> Self {
         let stage = if memo.is_empty() || memo.boot == boot { Stage::Led } else { Stage::Waiting(resume_at) };
         let silence = Silence::Open;
-        self.boot = Some(Boot { id: boot, memo, is_unsaved: false, may_have_changed: false, stage, silence });
+        self.boot = Some(Boot {
+            id: boot,
+            memo,
+            is_unsaved: false,
+            may_have_changed: false,
+            stage,
+            silence,
+            is_turned_away: false,
+        });
         self
     }
 
@@ -139,6 +153,40 @@ impl Machine {
     /// Drops the memo for good, so that no task resumes and a shutdown is announced.
     pub fn stop_booting_alone(&mut self) {
         self.boot = None;
+    }
+
+    /// Says whether the managers have turned the node away, and no leader has taken it back. Meanwhile the memo is empty, and
+    /// resumed tasks stop. A leader may still come, because the refusal may be that of a mistaken recovery.
+    pub fn set_turned_away(&mut self, is_turned_away: bool) {
+        let Some(boot) = self.boot.as_mut().filter(|boot| boot.is_turned_away != is_turned_away) else { return };
+        boot.is_turned_away = is_turned_away;
+        boot.may_have_changed = true;
+        if is_turned_away {
+            boot.memo = BootMemo::default();
+            boot.is_unsaved = true;
+            if !matches!(boot.stage, Stage::Led) {
+                boot.stage = Stage::TurnedAway;
+            }
+        }
+    }
+
+    /// Stops the tasks that this or an earlier daemon has resumed, if the node was turned away.
+    pub(super) fn stop_resumed_tasks(&mut self, effects: &mut Vec<Effect>) {
+        if !self.boot.as_ref().is_some_and(|boot| matches!(boot.stage, Stage::TurnedAway)) {
+            return;
+        }
+        for (id, entry) in &mut self.tasks {
+            // The leader must see these ends as those of a shutdown, which every restart policy replaces.
+            if self.synced.is_some() {
+                entry.is_told_to_stop = false;
+                continue;
+            }
+            let Some(holder) = entry.holder.filter(|holder| self.executors[*holder].is_ready()) else { continue };
+            // The mark also rules out the restart of a task that has crashed.
+            if !std::mem::replace(&mut entry.is_told_to_stop, true) && !entry.has_ended() {
+                effects.push(Effect::Stop(holder, *id));
+            }
+        }
     }
 
     /// Whether the machine has booted with a memo, and has had no assignments since. Any task that runs has then resumed.
@@ -283,7 +331,7 @@ impl Machine {
     }
 
     fn present_boot_memo(&self) -> BootMemo {
-        let Some(boot) = &self.boot else { return BootMemo::default() };
+        let Some(boot) = self.boot.as_ref().filter(|boot| !boot.is_turned_away) else { return BootMemo::default() };
         let mut tasks = BTreeMap::new();
         for (id, entry) in &self.tasks {
             if let Some(saved) = self.saved_task(entry, boot.memo.tasks.get(id)) {

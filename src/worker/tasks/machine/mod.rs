@@ -313,6 +313,7 @@ impl Machine {
     pub fn decide(&mut self, now: Instant, now_ms: u64) -> Vec<Effect> {
         let mut effects = self.advance_shutdown(now);
         self.dirty.extend(self.followers.take_due(now));
+        self.stop_resumed_tasks(&mut effects);
         self.advance_boot(now);
         if self.synced.is_none() {
             if self.is_alone() {

@@ -3,6 +3,7 @@ use crate::executor::Reports;
 use skep_base::types::object::Task;
 use skep_base::types::session::LEASE;
 use skep_base::types::workload::LogPosition;
+use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::difference::EndpointChange;
 use skep_base::types::workload::difference::testing::overlay;
 use skep_base::types::workload::network::{EndpointState, OverlayEndpoint};
@@ -373,4 +374,79 @@ fn a_difference_to_an_overlay_that_the_node_lacks_makes_it_connect_again() {
     assert_eq!(machine.assignment(change()), Ok(()));
     assert_eq!(machine.assignment(change()), Err(OutdatedSet));
     assert_eq!(machine.overlays.all().as_slice(), new.as_slice());
+}
+
+/// Returns a machine without a leader that has booted with a running task in its memo, and waits until the time 10 000.
+fn booted_alone() -> Machine {
+    let mut before = ready_machine().with_restarts([true]).with_boot_memo(BootMemo::default(), "one".to_owned(), at(0));
+    let terms = Terms { policy: Default::default(), used_attempts: 0, restarts: 0 };
+    let grant = Some(Grant { task: None, terms });
+    assert_eq!(before.assignment(Assignment::Restartable { task: TASK, grant }), Ok(()));
+    report(&mut before, TaskState::Running, 0, false);
+    before.decide(at(0), 1);
+    let memo = before.take_boot_memo().unwrap().clone();
+
+    // A node that has a leader again keeps its tasks, and gets its memo back.
+    for is_turned_away in [true, false] {
+        before.set_turned_away(is_turned_away);
+        assert!(!stops(&mut before, 0));
+        assert_eq!(before.take_boot_memo().unwrap().has_task(TASK), !is_turned_away);
+    }
+
+    let machine = Machine::new(NodeFields::default(), vec!["process".to_owned()]).with_restarts([true]);
+    let mut machine = machine.with_boot_memo(memo, "two".to_owned(), at(10_000));
+    set_ready(&mut machine);
+    machine
+}
+
+fn stops(machine: &mut Machine, ms: u64) -> bool {
+    machine.decide(at(ms), 1).iter().any(|effect| matches!(effect, Effect::Stop(0, TASK)))
+}
+
+#[test]
+fn a_node_that_is_turned_away_forgets_its_memo_and_resumes_nothing() {
+    let mut machine = booted_alone();
+    machine.set_turned_away(true);
+    assert!(!starts(&mut machine, 1000));
+    assert!(machine.take_boot_memo().unwrap().is_empty());
+    assert!(!starts(&mut machine, 60_000));
+}
+
+#[test]
+fn a_resumed_task_stops_at_a_refusal_and_a_later_leader_hears_of_a_shutdown() {
+    let mut machine = booted_alone();
+    assert!(starts(&mut machine, 10_000));
+    report(&mut machine, TaskState::Running, 10_001, false);
+    assert!(!stops(&mut machine, 11_000));
+    machine.set_turned_away(true);
+    assert!(stops(&mut machine, 12_000));
+    report(&mut machine, TaskState::Shutdown, 12_001, false);
+    assert!(!starts(&mut machine, 60_000));
+
+    machine.set_turned_away(false);
+    machine.connected();
+    assign(&mut machine, TaskState::Running);
+    assert_eq!(machine.assignment(Assignment::Synced { lineage: Lineage::default(), revision: Revision(2) }), Ok(()));
+    machine.decide(at(61_000), 1);
+    assert_eq!(machine.tasks[&TASK].details.cause, Some(TaskCause::NodeShutdown));
+}
+
+#[test]
+fn a_refusal_stops_what_an_earlier_daemon_has_resumed() {
+    let mut machine = booted_alone();
+    machine.set_turned_away(true);
+    assert!(!stops(&mut machine, 0));
+    report(&mut machine, TaskState::Running, 1, true);
+    assert!(stops(&mut machine, 1000));
+}
+
+#[test]
+fn a_resumed_task_that_has_crashed_is_not_restarted_after_a_refusal() {
+    let mut machine = booted_alone();
+    assert!(starts(&mut machine, 10_000));
+    report(&mut machine, TaskState::Running, 10_001, false);
+    report(&mut machine, TaskState::Failed, 11_000, false);
+    assert!(!starts(&mut machine, 11_000));
+    machine.set_turned_away(true);
+    assert!(!starts(&mut machine, 600_000));
 }

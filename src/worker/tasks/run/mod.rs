@@ -128,6 +128,8 @@ struct SharedState {
     hides_shutdown: bool,
     /// See [`TaskManager::stop_booting_alone`].
     must_drop_boot_memo: bool,
+    /// See [`TaskManager::set_turned_away`].
+    turned_away_at: Option<Instant>,
     /// See [`Machine::has_booted_alone`].
     has_booted_alone: bool,
     /// See [`Machine::resumed_tasks`].
@@ -294,6 +296,23 @@ impl TaskManager {
         state.has_booted_alone
     }
 
+    /// Says that a verified manager has refused this node while it had no leader, or that it has a leader again. In between
+    /// the node has no boot memo, stops what it has resumed, and holds no floating address. Does not block.
+    pub fn set_turned_away(&self, is_turned_away: bool) {
+        let mut state = self.shared.lock();
+        if state.turned_away_at.is_some() == is_turned_away {
+            return;
+        }
+        state.turned_away_at = is_turned_away.then(monotonic);
+        drop(state);
+        lock(&self.shared.entry).set_turned_away(is_turned_away);
+        self.shared.wake.wake();
+    }
+
+    pub fn is_turned_away(&self) -> bool {
+        self.shared.lock().turned_away_at.is_some()
+    }
+
     /// Stops the tasks of a node that has left its swarm, each within its own grace period. Blocks until they have ended,
     /// or until `is_cancelled` returns true. Returns false if the wait was cancelled before they had ended.
     pub fn stop_tasks(&self, is_cancelled: &dyn Fn() -> bool) -> bool {
@@ -399,6 +418,7 @@ impl Runner {
                 }
                 return;
             }
+            self.follow_refusal();
             self.take_reports();
             for (key, state) in self.pulls.take_states() {
                 self.machine.pull_state(key, state);
@@ -487,6 +507,14 @@ impl Runner {
         let deadline = self.link.iter().filter_map(|link| link.stream.record_retry_at()).fold(deadline, Instant::min);
         let is_shutting_down = self.shared.lock().shutdown == ShutdownState::UnderWay;
         if is_shutting_down { deadline.min(monotonic() + SHUTDOWN_TICK) } else { deadline }
+    }
+
+    fn follow_refusal(&mut self) {
+        let turned_away_at = self.shared.lock().turned_away_at;
+        self.machine.set_turned_away(turned_away_at.is_some());
+        if turned_away_at.is_some_and(|at| monotonic().since(at) >= INHERITED_PROXY_PATIENCE) {
+            lock(&self.shared.entry).stop_inherited_proxy(self.helpers());
+        }
     }
 
     fn follow_shutdown(&mut self) {
@@ -644,5 +672,7 @@ impl Runner {
 const ASSUMED_PERIOD: Duration = Duration::from_millis(500);
 /// A longer period slows only the heartbeats. The loop wakes twice in this time, and so does a node that connects again.
 const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
+/// Longer than an election, because stopping a proxy also ends the requests that reach this node at its own address.
+const INHERITED_PROXY_PATIENCE: Duration = Duration::from_secs(30);
 const ATTACH_PATIENCE: Duration = Duration::from_secs(2);
 const SHUTDOWN_TICK: Duration = Duration::from_millis(100);

@@ -64,6 +64,16 @@ impl Node {
     #[doc(hidden)]
     pub const AWAITED: &str = "it has not reconnected since the swarm was recovered or restored";
 
+    /// Begins the status message that a recovery or restore stores for each manager that it drops.
+    #[doc(hidden)]
+    pub const DROPPED: &str = "it was a manager before the swarm began anew";
+
+    /// Whether it was a manager that a recovery or restore has dropped. Its data directory can never rejoin.
+    #[doc(hidden)]
+    pub fn was_dropped(&self) -> bool {
+        self.status.state == NodeState::Down && self.status.message.starts_with(Self::DROPPED)
+    }
+
     /// Whether it was ready before a recovery or restore, and has had no session since.
     #[doc(hidden)]
     pub fn is_awaited(&self) -> bool {
