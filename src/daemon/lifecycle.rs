@@ -88,10 +88,11 @@ impl Daemon for Node {
                 ),
                 exit: Exit::Damaged,
             },
-            skep_node::Stopped::Twice(why) if why.starts_with(skep_node::SECOND_SWARM) => Stopped {
+            skep_node::Stopped::Twice(why) if self.has_given_way() => Stopped {
                 reason: why,
                 hint: format!(
-                    "on this box, stop the tasks first (`skep shim --stop --data-dir {0}`), and keep {0}: it holds the volumes",
+                    "clear this box with `skep shim --stop --data-dir {0}; mv {0} {0}.old`, and start skep again; it then \
+                     joins the others",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,

@@ -67,8 +67,6 @@ pub use datadir::{
     NodeFile, Phase, defaults_to_builtin, first_advertised, is_just_restored, is_member, is_worker, joined_through,
     lock_data_dir, phase, retired_logs,
 };
-#[doc(hidden)]
-pub use founders::second_swarm::SECOND_SWARM;
 pub use library::{
     Builder, Canceller, End, Entry, Error, Event, Lead, Map, Node, TaskContext, Transaction, Watch, testing,
 };

@@ -1,7 +1,10 @@
-//! The record of a swarm whose founders have not met yet.
+//! The records of a swarm of founders.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::NodeId;
 use super::record::Record;
 
 /// Exists from the creation of a swarm by its first founder until most founders vote. The swarm takes no write meanwhile: if
@@ -26,5 +29,27 @@ impl Record for Founding {
 
     fn key(&self) -> String {
         Self::KEY.to_owned()
+    }
+}
+
+/// The labels of a lost founder, from its removal until the box that replaces it has taken them over.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Vacancy {
+    /// The new box's entry in the list of founders.
+    pub address: String,
+    pub predecessor: NodeId,
+    pub labels: BTreeMap<String, String>,
+}
+
+impl Vacancy {
+    pub const FEATURE_LEVEL: u32 = 9;
+}
+
+impl Record for Vacancy {
+    const KIND: &'static str = " skep.vacancy";
+
+    fn key(&self) -> String {
+        self.address.clone()
     }
 }

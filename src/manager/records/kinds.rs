@@ -4,7 +4,7 @@ use super::rules::{Entry, Limit, Rules, Series};
 use skep_base::types::access::Permission;
 use skep_base::types::alert::{Alert, AlertSettings};
 use skep_base::types::flaps::Flaps;
-use skep_base::types::founding::Founding;
+use skep_base::types::founding::{Founding, Vacancy};
 use skep_base::types::preview::Preview;
 use skep_base::types::receiver::{Delivery, Receiver, Silence};
 use skep_base::types::user::{Successions, User};
@@ -61,6 +61,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<FailoverSettings>(),
     Entry::of::<Flaps>(),
     Entry::of::<Founding>(),
+    Entry::of::<Vacancy>(),
     Entry::of::<ImageReport>(),
     Entry::of::<LeftStopped>(),
     Entry::of::<Pause>(),
@@ -196,6 +197,23 @@ impl Rules for Founding {
     fn redacted(self) -> Self {
         let Self { founders: _ } = &self;
         self
+    }
+}
+
+impl Rules for Vacancy {
+    const NOUN: &'static str = "vacant address";
+    const LEVEL: u32 = Self::FEATURE_LEVEL;
+    const LIMIT: Limit = Limit { count: 64, bytes: 256 << 10, hint: "" };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { address: _, predecessor: _, labels: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Condvar, Mutex, MutexGuard};
+use std::time::Duration;
 
 use skep_consensus::raft::Stop;
 
@@ -46,11 +47,18 @@ pub struct StopCell<R> {
     changed: Condvar,
     /// An operator asked this node to leave the Raft group.
     leaving: AtomicBool,
+    /// The node stops for its founders' swarm. [`Stopped`] is released, and cannot gain a variant for that.
+    gives_way: AtomicBool,
 }
 
 impl<R> Default for StopCell<R> {
     fn default() -> Self {
-        Self { reason: Mutex::new(None), changed: Condvar::new(), leaving: AtomicBool::new(false) }
+        Self {
+            reason: Mutex::new(None),
+            changed: Condvar::new(),
+            leaving: AtomicBool::new(false),
+            gives_way: AtomicBool::new(false),
+        }
     }
 }
 
@@ -84,6 +92,12 @@ impl<R: Clone + fmt::Debug> StopCell<R> {
         }
     }
 
+    /// Blocks until a reason is set, or for `timeout`. Returns whether there is one.
+    pub fn is_stopped_within(&self, timeout: Duration) -> bool {
+        let waited = self.changed.wait_timeout_while(self.lock(), timeout, |reason| reason.is_none());
+        waited.expect("no code panics while it holds this lock").0.is_some()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<R>> {
         self.reason.lock().expect("no code panics while it holds this lock")
     }
@@ -93,6 +107,20 @@ impl StopCell<Stopped> {
     /// Whether the manager stopped because it was removed or demoted.
     pub fn has_departed(&self) -> bool {
         matches!(*self.lock(), Some(Stopped::Removed | Stopped::Demoted))
+    }
+
+    /// Stops a box whose founders have another swarm, unless it has a reason already.
+    pub fn give_way(&self, why: String) {
+        let mut slot = self.lock();
+        if slot.is_none() {
+            self.gives_way.store(true, SeqCst);
+            *slot = Some(Stopped::Twice(why));
+            self.changed.notify_all();
+        }
+    }
+
+    pub fn has_given_way(&self) -> bool {
+        self.gives_way.load(SeqCst)
     }
 
     /// Set when an operator asks this node to leave the Raft group, and cleared if the request is refused.

@@ -219,7 +219,8 @@ impl TaskHost {
     /// Returns a notice for `skep status` while the node runs tasks that it has resumed, or may resume none.
     pub fn resumption_notice(&self) -> Option<String> {
         if self.is_turned_away() {
-            let notice = "this node was turned away, so until it has a leader it resumes no task and holds no floating address";
+            let notice =
+                "this node was turned away, so until it has a leader it resumes no task and holds no floating address";
             return Some(notice.to_owned());
         }
         let tasks = match self.manager.as_ref()?.resumed_tasks() {

@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::second_swarm::{self, Group, Membership};
+
 /// A random number that names a box for as long as it stays empty and its process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BoxId(pub u64);
@@ -24,11 +26,28 @@ pub enum Answer {
     /// A manager.
     Swarm {
         leads: bool,
+        /// `None` while the manager is still joining.
+        swarm: Option<Membership>,
     },
     /// The box has another secret or another list. The text says which.
     Mismatch(String),
     /// No founder has answered. The text says why.
     Silent(String),
+}
+
+impl Answer {
+    pub const fn swarm(&self) -> Option<&Membership> {
+        match self {
+            Self::Swarm { swarm, .. } => swarm.as_ref(),
+            _ => None,
+        }
+    }
+}
+
+/// Groups the places of a round by their swarms.
+pub fn groups(answers: &[Answer]) -> Vec<Group<'_>> {
+    let memberships: Vec<_> = answers.iter().map(Answer::swarm).collect();
+    second_swarm::groups(&memberships)
 }
 
 /// What the box does after a round. A place is an index into the list.
@@ -51,6 +70,10 @@ pub enum Decision {
 pub enum Awaited {
     /// These places have not answered as founders.
     Answers(Vec<usize>),
+    /// This box answers at no place. It could have one of these, which have not answered as founders.
+    OwnAddress(Vec<usize>),
+    /// The founders have several swarms, and most of them share none.
+    OneSwarm,
     /// One box answers at two places.
     DifferentBoxes,
     /// Another box has the first place.
@@ -84,10 +107,18 @@ impl Machine {
             (0..answers.len()).filter(|place| is_wanted(&answers[*place])).collect()
         };
         let own = places(&|answer| matches!(answer, Answer::Empty(id) | Answer::Founding(id) if *id == self.own));
-        let leaders = places(&|answer| *answer == Answer::Swarm { leads: true });
         let managers = places(&|answer| matches!(answer, Answer::Swarm { .. }));
-        if let (Some(&own), Some(&manager)) = (own.first(), leaders.first().or(managers.first())) {
-            return Decision::Join { own, manager };
+        if let (Some(&own), Some(&manager)) = (own.first(), managers.first()) {
+            let groups = groups(answers);
+            if groups.is_empty() {
+                return Decision::Join { own, manager };
+            }
+            let Some(group) = groups.iter().find(|group| group.is_majority || groups.len() == 1) else {
+                return Decision::Wait(Awaited::OneSwarm);
+            };
+            let leader =
+                group.places.iter().find(|place| matches!(answers[**place], Answer::Swarm { leads: true, .. }));
+            return Decision::Join { own, manager: *leader.unwrap_or(&group.places[0]) };
         }
         let mismatches = places(&|answer| matches!(answer, Answer::Mismatch(_)));
         if !mismatches.is_empty() && mismatches.len() + own.len() == answers.len() {
@@ -95,7 +126,8 @@ impl Machine {
         }
         let missing = places(&|answer| matches!(answer, Answer::Silent(_) | Answer::Mismatch(_)));
         if !missing.is_empty() {
-            return Decision::Wait(Awaited::Answers(missing));
+            let awaited = if own.is_empty() { Awaited::OwnAddress(missing) } else { Awaited::Answers(missing) };
+            return Decision::Wait(awaited);
         }
         let Some(&own_place) = own.first() else { return Decision::GiveUp(Mistake::NotListed) };
         let empty_box = |answer: &Answer| match answer {
@@ -128,8 +160,11 @@ mod tests {
 
     #[test]
     fn of_all_rounds_only_two_of_the_same_different_empty_boxes_found_a_swarm() {
-        let mut kinds =
-            vec![Answer::Silent(String::new()), Answer::Mismatch(String::new()), Answer::Swarm { leads: false }];
+        let mut kinds = vec![
+            Answer::Silent(String::new()),
+            Answer::Mismatch(String::new()),
+            Answer::Swarm { leads: false, swarm: None },
+        ];
         kinds.extend((1..=4).map(|id| Answer::Empty(BoxId(id))));
         kinds.extend((1..=2).map(|id| Answer::Founding(BoxId(id))));
         let mut rounds = Vec::new();
@@ -157,12 +192,26 @@ mod tests {
         let own = || Answer::Empty(OWN);
         let other = || Answer::Empty(BoxId(2));
         let mismatch = || Answer::Mismatch(String::new());
-        let manager = |leads| Answer::Swarm { leads };
+        let manager = |leads| Answer::Swarm { leads, swarm: Some(Membership::sample(1, 1, false)) };
         assert_eq!(check(&[manager(false), own(), manager(true)]), Decision::Join { own: 1, manager: 2 });
         assert_eq!(check(&[mismatch(), own(), manager(false)]), Decision::Join { own: 1, manager: 2 });
         assert_eq!(check(&[own(), other(), mismatch()]), Decision::Wait(Awaited::Answers(vec![2])));
         assert_eq!(check(&[mismatch(), mismatch(), own()]), Decision::GiveUp(Mistake::Mismatch));
         assert_eq!(check(&[manager(true), manager(false), other()]), Decision::GiveUp(Mistake::NotListed));
         assert_eq!(check(&[own(), other(), other()]), Decision::Wait(Awaited::DifferentBoxes));
+        let silent = Answer::Silent(String::new());
+        assert_eq!(check(&[manager(true), manager(false), silent]), Decision::Wait(Awaited::OwnAddress(vec![2])));
+    }
+
+    #[test]
+    fn of_two_swarms_a_box_joins_only_one_that_most_founders_share() {
+        let check = |answers: &[Answer]| Machine::new(OWN).step(answers);
+        let own = || Answer::Empty(OWN);
+        let spare = || Answer::Swarm { leads: true, swarm: Some(Membership::sample(1, 1, true)) };
+        let manager = |node| Answer::Swarm { leads: node == 4, swarm: Some(Membership::sample(2, node, false)) };
+        assert_eq!(check(&[spare(), manager(4), own()]), Decision::Wait(Awaited::OneSwarm));
+        assert_eq!(check(&[spare(), manager(2), manager(3), manager(4), own()]), Decision::Join { own: 4, manager: 3 });
+        let silent = Answer::Silent(String::new());
+        assert_eq!(check(&[spare(), manager(2), manager(4), silent, own()]), Decision::Wait(Awaited::OneSwarm));
     }
 }

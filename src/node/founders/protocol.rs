@@ -36,7 +36,10 @@ pub enum Question {
         id: BoxId,
         place: usize,
     },
+    /// The question of 0.7.0, whose reply has no details.
     Membership,
+    /// A founder that runs 0.7.0 ends the connection.
+    DetailedMembership,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,13 +71,19 @@ pub enum Failure {
 
 /// Asks for the state of the box at `address`.
 pub fn ask_state(founders: &Founders, address: &str) -> Answer {
+    let unexpected = || Answer::Silent("it has sent an unexpected reply".to_owned());
     match ask(founders, address, Question::State) {
         Ok(Reply::Empty(id)) => Answer::Empty(id),
         Ok(Reply::Founding(id)) => Answer::Founding(id),
-        Ok(Reply::Swarm { leads }) => Answer::Swarm { leads },
-        Ok(Reply::Admitted(_) | Reply::NotYet { .. } | Reply::Membership(_)) => {
-            Answer::Silent("it has sent an unexpected reply".to_owned())
+        Ok(Reply::Swarm { leads }) => {
+            let detailed = ask(founders, address, Question::DetailedMembership);
+            match detailed.or_else(|_| ask(founders, address, Question::Membership)) {
+                Ok(Reply::Membership(swarm)) => Answer::Swarm { leads, swarm },
+                Ok(_) => unexpected(),
+                Err(failure) => Answer::Silent(failure.to_string()),
+            }
         }
+        Ok(Reply::Admitted(_) | Reply::NotYet { .. } | Reply::Membership(_)) => unexpected(),
         Err(Failure::Silent(why)) => Answer::Silent(why),
         Err(mismatch) => Answer::Mismatch(mismatch.to_string()),
     }
@@ -82,7 +91,7 @@ pub fn ask_state(founders: &Founders, address: &str) -> Answer {
 
 pub fn ask(founders: &Founders, address: &str, question: Question) -> Result<Reply, Failure> {
     let timeout = match question {
-        Question::State | Question::Membership => STEP_TIMEOUT,
+        Question::State | Question::Membership | Question::DetailedMembership => STEP_TIMEOUT,
         Question::Admission { .. } => ADMISSION_TIMEOUT,
     };
     let (socket, tls) = dial(address).map_err(|error| Failure::Silent(explain(&error)))?;

@@ -10,8 +10,10 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustls::{ServerConfig, ServerConnection};
 
-use super::machine::{Answer, Awaited, BoxId, Decision, Machine, Mistake};
+use super::machine::{self, Answer, Awaited, BoxId, Decision, Machine, Mistake};
 use super::protocol::{self, MOST_CONNECTIONS, Question, Reply};
+use super::report;
+use super::second_swarm::Group;
 use crate::common::description::describe;
 use crate::common::error::internal;
 use crate::common::founders::Founders;
@@ -107,7 +109,7 @@ pub fn wait(
     }
 }
 
-fn ask_all(founders: &Founders, progress: &Progress) -> Result<Vec<Answer>, StartError> {
+pub(super) fn ask_all(founders: &Founders, progress: &Progress) -> Result<Vec<Answer>, StartError> {
     let ask = |address: &String| ask_on_thread(founders, address, protocol::ask_state);
     let pending: Vec<_> = founders.addresses().iter().map(ask).collect::<Result<_, _>>()?;
     pending.iter().map(|answer| receive(answer, progress)).collect()
@@ -152,6 +154,26 @@ fn in_words(awaited: &Awaited, addresses: &[String], answers: &[Answer]) -> Stri
     match awaited {
         Awaited::First => format!("{} to found the swarm", addresses[0]),
         Awaited::DifferentBoxes => "a box of its own at each address: one answers at two of them".to_owned(),
+        Awaited::OneSwarm => {
+            let describe = |group: &Group<'_>| {
+                let at: Vec<&str> = group.places.iter().map(|place| addresses[*place].as_str()).collect();
+                format!("one at {} {}", at.join(" and "), report::contents(group.swarm))
+            };
+            let swarms: Vec<String> = machine::groups(answers).iter().map(describe).collect();
+            format!(
+                "the founders to have only one swarm: there is {}; {}",
+                swarms.join(", and "),
+                report::clearing_advice()
+            )
+        }
+        Awaited::OwnAddress(places) => {
+            let free: Vec<&str> = places.iter().map(|place| addresses[*place].as_str()).collect();
+            format!(
+                "a founder's address: {}; give it {}, where no founder answers",
+                report::not_listed(addresses),
+                free.join(" or ")
+            )
+        }
         Awaited::Answers(places) => {
             let describe = |place: &usize| match &answers[*place] {
                 Answer::Silent(why) => format!("{} ({why})", addresses[*place]),

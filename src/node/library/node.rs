@@ -238,7 +238,7 @@ impl Node {
         Self(Arc::new(Owner(core)))
     }
 
-    pub(super) fn core(&self) -> &Arc<Core> {
+    pub(crate) fn core(&self) -> &Arc<Core> {
         &self.0.0
     }
 
@@ -303,6 +303,13 @@ impl Node {
             (None, End::Failed(why)) => Stopped::Rotten(why),
             (None, _) => Stopped::Asked,
         }
+    }
+
+    /// Whether the node has stopped because most of its founders have another swarm. [`Self::wait`] then returns
+    /// [`Stopped::Twice`].
+    #[doc(hidden)]
+    pub fn has_given_way(&self) -> bool {
+        self.core().shared().is_some_and(|shared| shared.stop.has_given_way())
     }
 
     /// Hands over leadership and stops the threads. Gives up after `deadline`, which is safe because acknowledged

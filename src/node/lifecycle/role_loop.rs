@@ -121,7 +121,8 @@ pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> i
     });
     let pause = Duration::ZERO;
     let retry_at = Instant::default();
-    let role_loop = RoleLoop { context, file, shared: shared.clone(), pause, retry_at, unretired: false };
+    let role_loop =
+        RoleLoop { context, file, shared: shared.clone(), pause, retry_at, unretired: false, has_given_way: false };
     let thread = thread::spawn("node", move || role_loop.run())?;
     Ok((shared, thread))
 }
@@ -136,6 +137,8 @@ struct RoleLoop {
     retry_at: Instant,
     /// Moving the Raft log aside failed at the last demotion, and must be retried before the next join.
     unretired: bool,
+    /// The manager has stopped for its founders' swarm.
+    has_given_way: bool,
 }
 
 impl RoleLoop {
@@ -163,9 +166,13 @@ impl RoleLoop {
             let _ = std::fs::remove_file(&self.context.sockets.path);
         }
         let shared = self.shared.clone();
+        let has_given_way = self.has_given_way;
         // Release the directory's lock before announcing the stop.
         drop(self);
-        shared.stop.stop(reason);
+        match reason {
+            Stopped::Twice(why) if has_given_way => shared.stop.give_way(why),
+            reason => shared.stop.stop(reason),
+        }
         shared.progress.cancel();
         shared.changes.notify();
     }
@@ -241,6 +248,7 @@ impl RoleLoop {
     /// removed from the Raft group or must leave it, and may now be a worker.
     fn manage(&mut self, manager: &Arc<Manager>) -> Option<Stopped> {
         let reason = manager.stop.wait();
+        self.has_given_way = manager.stop.has_given_way();
         self.shared.changes.notify();
         self.context.tasks.unfollow();
         if reason != Stopped::Asked {

@@ -2,6 +2,7 @@
 //!
 //! The box gets the swarm's token for managers, once it has answered at its listed address. A member at that address is removed
 //! first, if it has been silent for long enough. Its claims stay, so the services that need its volumes wait for a person.
+//! Its labels stay in a [`Vacancy`], from which the new box takes them.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,22 +13,31 @@ use super::event_sink::Completion;
 use crate::common::founders::Founders;
 use crate::founders::protocol::{self, MOST_CONNECTIONS, Question, Reply};
 use crate::founders::second_swarm::Membership;
+use crate::founders::watch::OwnSwarm;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::Sensitive;
+use skep_base::types::founding::Vacancy;
+use skep_base::types::object::{Node, Sensitive};
 use skep_base::types::{MemberRole, NodeId, Role};
+use skep_consensus::store::State;
+use skep_manager::records;
 use skep_transport::client::{Client, ClientError};
 use skep_transport::net::{Handover, NetHandle};
 use skep_worker::linux::budget::Pool;
 
 /// Starts the thread `founders`, which ends when the returned queue is dropped. `socket` is the manager's control socket.
-pub fn spawn(founders: Founders, socket: PathBuf, net: NetHandle<Completion>) -> io::Result<Sender<Handover>> {
+pub fn spawn(
+    founders: Founders,
+    own: OwnSwarm,
+    socket: PathBuf,
+    net: NetHandle<Completion>,
+) -> io::Result<Sender<Handover>> {
     let (queue, handovers) = bounded::<Handover>(MOST_CONNECTIONS, Gauge::default());
-    let admission = Arc::new(Admission { founders, socket, net });
+    let admission = Arc::new(Admission { founders, own, socket, net });
     thread::spawn("founders", move || {
         let connections = Pool::new(MOST_CONNECTIONS);
         while let Some(Handover { socket, tls, early, .. }) = handovers.recv() {
@@ -47,6 +57,7 @@ pub fn spawn(founders: Founders, socket: PathBuf, net: NetHandle<Completion>) ->
 
 struct Admission {
     founders: Founders,
+    own: OwnSwarm,
     socket: PathBuf,
     net: NetHandle<Completion>,
 }
@@ -64,7 +75,10 @@ impl Admission {
     fn reply(&self, question: Question) -> Reply {
         let (id, place) = match question {
             Question::State => return Reply::Swarm { leads: self.leads() },
-            Question::Membership => return Reply::Membership(Membership::of(&self.socket)),
+            Question::Membership => {
+                return Reply::Membership(self.own.membership().and_then(Membership::for_older_founder));
+            }
+            Question::DetailedMembership => return Reply::Membership(self.own.membership()),
             Question::Admission { id, place } => (id, place),
         };
         let answers_there = |address: &&String| {
@@ -94,8 +108,11 @@ impl Admission {
         if !members.is_empty() && members.iter().all(|member| !member.leader) {
             return Err(without_leader(&members));
         }
-        if let Some(member) = members.iter().find(|member| member.addr == address) {
-            self.replace(&mut client, member)?;
+        if let Some(member) = predecessor(&members, address, self.founders.addresses().len()) {
+            self.replace(&mut client, member, address)?;
+        }
+        if self.own.view(|state| records::get::<Vacancy>(state, address)).flatten().is_none() {
+            self.keep_labels(&mut client, address, |node| node.was_dropped() && node.status.addr == address)?;
         }
         match client.query(QueryKind::Token(Role::Manager), false, TIMEOUT)? {
             Answer::Token(token) => {
@@ -107,7 +124,7 @@ impl Admission {
     }
 
     /// Always fails, because the member is gone only a moment after its removal. The box then asks again.
-    fn replace(&self, client: &mut Client, member: &MemberReport) -> Result<(), Refusal> {
+    fn replace(&self, client: &mut Client, member: &MemberReport, address: &str) -> Result<(), Refusal> {
         let name = format!("the member {} ({})", member.name, member.node_id);
         let wait = self.founders.replace_after;
         // A member that has never voted is a join that was interrupted.
@@ -115,9 +132,34 @@ impl Admission {
             let wait = short_duration(wait.as_millis() as u64);
             return Err(Refusal(format!("it replaces {name} once that has been silent for {wait}")));
         }
+        self.keep_labels(client, address, |node| node.id == member.node_id)?;
         client.write(Write::RemoveNode { node: member.node_id.to_string(), force: true }, TIMEOUT)?;
-        warn!("an empty founder at {} replaces {name}; services that need its volumes wait for them", member.addr);
+        warn!("an empty founder at {address} replaces {name}; services that need its volumes wait for them");
         Err(Refusal(format!("{name} is being removed")))
+    }
+
+    /// Stores the labels of the box's predecessor, if it has any.
+    fn keep_labels(
+        &self,
+        client: &mut Client,
+        address: &str,
+        is_predecessor: impl Fn(&Node) -> bool,
+    ) -> Result<(), Refusal> {
+        let find = |state: &State| {
+            let node = state.nodes().filter(|node| is_predecessor(node)).max_by_key(|node| node.meta.created_at)?;
+            let labels = node.spec.annotations.labels.clone();
+            Some((Vacancy { address: address.to_owned(), predecessor: node.id, labels }, state.feature_level()))
+        };
+        match self.own.view(find).flatten().filter(|(vacancy, _)| !vacancy.labels.is_empty()) {
+            Some((vacancy, level)) if level >= Vacancy::FEATURE_LEVEL => {
+                client.put_record(&vacancy, None, TIMEOUT)?;
+            }
+            Some((Vacancy { labels, .. }, _)) => {
+                warn!("the swarm is not upgraded yet, so give the founder at {address} its labels by hand: {labels:?}");
+            }
+            None => {}
+        }
+        Ok(())
     }
 
     /// How long this manager has had no connection to a member. `None` if it has one.
@@ -129,6 +171,16 @@ impl Admission {
             Received::TimedOut | Received::Closed => None,
         }
     }
+}
+
+/// Returns the member whose place an empty box at `address` takes. If the addresses were dealt anew, that is a silent one at
+/// whose address another member answers.
+fn predecessor<'a>(members: &'a [MemberReport], address: &str, founders: usize) -> Option<&'a MemberReport> {
+    let is_displaced = |member: &&MemberReport| {
+        !member.reachable && members.iter().any(|other| other.reachable && other.addr == member.addr)
+    };
+    let at_address = members.iter().filter(|member| member.addr == address).min_by_key(|member| member.reachable);
+    at_address.or_else(|| members.iter().find(is_displaced).filter(|_| members.len() >= founders))
 }
 
 fn without_leader(members: &[MemberReport]) -> Refusal {
@@ -148,3 +200,34 @@ fn unexpected() -> Refusal {
 }
 
 const TIMEOUT: Duration = Duration::from_secs(8);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skep_base::types::RaftId;
+
+    /// Returns the index of the member that an empty box at `a` replaces. Each has an address, and is reachable or not.
+    fn check(members: &[(&str, bool)]) -> Option<u128> {
+        let report = |(index, (addr, reachable)): (usize, &(&str, bool))| MemberReport {
+            node_id: NodeId(index as u128),
+            raft_id: RaftId(index as u64),
+            name: String::new(),
+            addr: (*addr).to_owned(),
+            role: MemberRole::Voter,
+            leader: false,
+            reachable: *reachable,
+            matched: None,
+            rtt_us: None,
+        };
+        let members: Vec<MemberReport> = members.iter().enumerate().map(report).collect();
+        predecessor(&members, "a", 3).map(|member| member.node_id.0)
+    }
+
+    #[test]
+    fn a_box_replaces_the_member_at_its_address_or_a_silent_one_whose_address_is_taken() {
+        assert_eq!(check(&[("b", true), ("a", false), ("c", true)]), Some(1));
+        assert_eq!(check(&[("b", true), ("c", true), ("c", false)]), Some(2));
+        assert_eq!(check(&[("b", true), ("c", true), ("d", false)]), None);
+        assert_eq!(check(&[("b", true), ("c", false)]), None);
+    }
+}

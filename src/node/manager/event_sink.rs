@@ -11,6 +11,7 @@ use super::leader::LeaderHandle;
 use super::snapshots::Job;
 use crate::common::changes::Changes;
 use crate::common::stop::{StopCell, Stopped};
+use crate::founders::report::Report;
 use skep_base::sys::queue::Sender;
 use skep_base::sys::thread;
 use skep_base::sys::time::Instant;
@@ -49,6 +50,8 @@ pub enum Completion {
     OwnAddress { advertise: String, warning: Option<String> },
     /// The notice about the tasks that this node has resumed has changed.
     Resumption(Option<String>),
+    /// Others answer at the founders' addresses than before.
+    Founders(Box<Report>),
     /// The leadership changed.
     Leadership(Leadership),
     /// Members changed.

@@ -25,7 +25,7 @@ use crate::datadir::NodeFile;
 use crate::datadir::managers;
 use crate::datadir::managers::managers_of;
 use crate::datadir::open::{Opened, lineage};
-use crate::founders::second_swarm;
+use crate::founders::watch::{OwnSwarm, Watch};
 use skep_base::history::{self, Recorder};
 use skep_base::sys::entropy::{Entropy, OsEntropy};
 use skep_base::sys::metrics::{Gauge, Metrics};
@@ -59,6 +59,7 @@ pub struct Starter<'a> {
     file: NodeFile,
     opened: Opened,
     identity: Identity,
+    own_swarm: OwnSwarm,
     metrics: Metrics,
     stop: Arc<StopCell<Stopped>>,
     watched: Arc<AtomicBool>,
@@ -117,11 +118,10 @@ impl<'a> Starter<'a> {
         net_inbox.operations = operations::of_call;
         net_inbox.streams = Some(streams);
         net_inbox.scrapes = scrapes.0;
+        let own_swarm = OwnSwarm { id: identity.cluster_id, node: identity.node_id, store: Arc::default() };
         if let Some(founders) = context.founders.clone() {
-            if founders.addresses().len() > 1 {
-                second_swarm::watch(founders.clone(), context.sockets.path.clone(), stop.clone()).map_err(internal)?;
-            }
-            let queue = admission::spawn(founders, context.sockets.path.clone(), net.clone()).map_err(internal)?;
+            let socket = context.sockets.path.clone();
+            let queue = admission::spawn(founders, own_swarm.clone(), socket, net.clone()).map_err(internal)?;
             net_inbox.founders = Some(queue);
         }
         let stream_inputs = Some(streams::Inputs { credentials: credentials.clone(), handovers, scrapes: scrapes.1 });
@@ -156,6 +156,7 @@ impl<'a> Starter<'a> {
             file,
             opened,
             identity,
+            own_swarm,
             metrics,
             stop,
             watched,
@@ -198,6 +199,7 @@ impl<'a> Starter<'a> {
         let Recovery { applier, applied, log, hard_state, log_bytes, log_ends } = recovery;
         let member = Member { raft_id, lineage, store: applier.store().clone(), reader: wal.reader() };
         self.check_feature_level(&member.store)?;
+        self.own_swarm.store.get_or_init(|| member.store.clone());
         if self.context.clock_unset {
             set_floor(newest_ms(&member.store));
         }
@@ -268,6 +270,8 @@ impl<'a> Starter<'a> {
         let net_thread = self.net_thread.take().ok_or_else(|| internal("the net thread was not started"))?;
         let (agent, agent_thread) = self.start_agent(&member, leader.attendance)?;
 
+        self.watch_founders()?;
+
         let threads = vec![
             net_thread,
             agent_thread,
@@ -302,6 +306,23 @@ impl<'a> Starter<'a> {
             running: Mutex::new(Some(Running { threads, scrub, space: disk.space, key_manager, agent })),
             store: member.store,
         })
+    }
+
+    fn watch_founders(&self) -> Result<(), StartError> {
+        let Some(founders) = self.context.founders.clone().filter(|founders| founders.addresses().len() > 1) else {
+            return Ok(());
+        };
+        let net = self.net.clone();
+        let watch = Watch {
+            founders,
+            own: self.own_swarm.clone(),
+            raft: self.raft.clone(),
+            socket: self.context.sockets.path.clone(),
+            progress: self.context.progress.clone(),
+            stop: self.stop.clone(),
+            publish: Box::new(move |report| net.send(Completion::Founders(Box::new(report))).is_ok()),
+        };
+        watch.spawn().map_err(internal)
     }
 
     /// Refuses to start if the swarm uses features that this version lacks.

@@ -39,6 +39,10 @@ impl NodeHandler {
                 self.announce(now, out);
             }
             Completion::Resumption(notice) => self.resumption_notice = notice,
+            Completion::Founders(report) => {
+                self.founders = *report;
+                self.announce(now, out);
+            }
             Completion::OwnAddress { advertise, warning } => {
                 self.address_warning = warning;
                 if std::mem::replace(&mut self.identity.advertise, advertise) != self.identity.advertise {

@@ -59,6 +59,7 @@ impl NodeHandler {
         for member in old {
             if !self.peers.iter().any(|peer| peer.node_id == member.node_id) {
                 self.links.remove(&member.node_id);
+                self.refusals.remove(&Some(member.node_id));
                 self.addresses.found(member.node_id);
                 self.removed_members.push((now + REMOVAL_GRACE, member));
             }

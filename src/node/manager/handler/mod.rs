@@ -22,6 +22,7 @@ use super::users::Users;
 use super::workloads::Workloads;
 use crate::common::startup_server::{Joiner, Progress, StartupHandler as _};
 use crate::common::stop::{StopCell, Stopped};
+use crate::founders::report::Report;
 use skep_base::codec::raft_message;
 use skep_base::codec::request::Ping;
 use skep_base::pki;
@@ -171,6 +172,8 @@ pub struct NodeHandler {
     /// The machine has lost this manager's address.
     address_warning: Option<String>,
     resumption_notice: Option<String>,
+    /// Who answers at the founders' addresses.
+    founders: Report,
     /// Snapshot streams that this node serves.
     serving: BTreeMap<StreamId, NodeId>,
     /// The bytes handed to the socket loop so far, for each stream in `serving`.
@@ -272,6 +275,7 @@ impl NodeHandler {
             moved_ms: None,
             address_warning: None,
             resumption_notice: None,
+            founders: Report::default(),
             serving: BTreeMap::new(),
             answered: BTreeMap::new(),
             leaving: BTreeSet::new(),
@@ -349,8 +353,15 @@ impl NodeHandler {
         let of_certificate = control::certificate_warnings(&certificate, raft.leader.is_some(), self.own.now_ms());
         let of_root = control::root_warning(self.own.roots_end_ms(), wall_ms());
         let now = monotonic();
-        let lately = self.refusals.values().filter(|(at, _)| now.since(*at) < REFUSAL_TTL);
-        let refused = lately.map(|(_, told)| told.clone());
+        // The handshake with another box at a member's address fails, which is no word of that member.
+        let is_displaced = |peer: Option<NodeId>| {
+            self.peers
+                .iter()
+                .any(|member| Some(member.node_id) == peer && self.founders.strangers.contains(&member.addr))
+        };
+        let lately =
+            self.refusals.iter().filter(|(peer, (at, _))| now.since(*at) < REFUSAL_TTL && !is_displaced(**peer));
+        let refused = lately.map(|(_, (_, told))| told.clone());
         let leader_notices = self.member.as_ref().map(|member| member.leader_notices.get()).unwrap_or_default();
         Context {
             node_id: self.identity.node_id,
@@ -367,6 +378,7 @@ impl NodeHandler {
                 .notice(monotonic())
                 .into_iter()
                 .chain(self.former_managers.borrow().notice(now))
+                .chain(self.founders.notices())
                 .chain(self.address_warning.clone())
                 .chain(self.resumption_notice.clone())
                 .chain(self.move_notice())
