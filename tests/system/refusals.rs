@@ -10,6 +10,8 @@ const FLAGS: &str = "--containers builtin --boot-alone";
 const FLOATING_IP: &str = "10.90.0.100";
 /// The command line of both tasks of each node.
 const SLEEPER: &str = "sleep 4321";
+/// Finds a file in a volume that lasts only as long as its task's record.
+const ONLY_COPY: &str = "find $SKEP_DATA_DIR -name only-copy | grep .";
 
 #[test]
 #[ignore = "slow: waits for a leader after three boots"]
@@ -55,6 +57,10 @@ fn dropped_managers_resume_nothing_and_give_up_the_floating_address() {
 fn a_dropped_manager_that_never_booted_stops_its_tasks_when_its_wait_ends() {
     let Some(lan) = Lan::start() else { return };
     let [mut a, b, mut c] = managers(&lan);
+    let flags = "--constraint node.hostname==b --stop-signal KILL --mount type=volume,dst=/anonymous";
+    a.skep(&format!("service create -q --name ledger {flags} {IMAGE} sh -c 'touch /anonymous/only-copy; sleep 999'"))
+        .ok();
+    b.until(ONLY_COPY);
     cut_power(&lan, [&mut a, &mut c]);
     recover(&a);
     b.until("test ! -e $SKEP_DATA_DIR/boot-memo");
@@ -63,6 +69,7 @@ fn a_dropped_manager_that_never_booted_stops_its_tasks_when_its_wait_ends() {
     b.sh_within(Duration::from_secs(720), "while [ -e /proc/$(cat node.pid)/exe ]; do sleep 1; done").ok();
     assert_eq!(b.processes(SLEEPER), 0);
     b.sh("ls $SKEP_DATA_DIR/raft | grep .; ls $SKEP_DATA_DIR/volumes | grep sales").ok();
+    b.sh(ONLY_COPY).ok();
 }
 
 #[test]

@@ -146,16 +146,17 @@ impl RoleLoop {
         let reason = self.follow();
         let mut detach = Detach::KeepTasks;
         let mut is_interrupted = false;
-        if self.must_remove_tasks(&reason) {
+        if self.must_stop_tasks(&reason) {
             // Remove the tasks only after they have ended, because the executors give them only seconds in a removal.
             // That would kill a database in its shutdown.
             self.context.tasks.unfollow();
-            if self.context.tasks.stop_tasks(&|| self.shared.is_asked()) {
-                detach = Detach::RemoveTasks;
-            } else {
+            if !self.context.tasks.stop_tasks(&|| self.shared.is_asked()) {
                 is_interrupted = true;
                 let dir = self.shared.data_dir.display();
                 warn!("some tasks are still stopping; `skep shim --stop --data-dir {dir}` waits and removes them");
+            } else if reason == Stopped::Removed {
+                // This deletes their logs and anonymous volumes. Any other refusal may come from a mistaken recovery.
+                detach = Detach::RemoveTasks;
             }
         }
         self.context.tasks.stop(detach);
@@ -178,7 +179,7 @@ impl RoleLoop {
     }
 
     /// Whether the swarm runs this node's tasks elsewhere, so that they must not outlast the daemon.
-    fn must_remove_tasks(&self, reason: &Stopped) -> bool {
+    fn must_stop_tasks(&self, reason: &Stopped) -> bool {
         match reason {
             Stopped::Removed | Stopped::Outlived(_) => true,
             // Tasks that a manager has assigned may be those of the original, on this very machine.
