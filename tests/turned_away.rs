@@ -5,6 +5,7 @@
 // Only such a build can wind the clock.
 #![cfg(debug_assertions)]
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,8 +13,12 @@ use std::time::{Duration, Instant};
 
 use skep::node::recover::{Basis, Recovery};
 use skep::sys::time::wind;
+use skep::types::Role;
+use skep::types::api::Write;
 use skep::types::object::{ServiceMode, ServiceSpec};
 use skep_embed::testing::Swarm;
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "slow: waits for a leader after a boot"]
@@ -41,6 +46,42 @@ fn certificates_that_have_expired_beyond_their_grace_stop_no_function() {
     }
 }
 
+#[test]
+#[ignore = "slow: waits for a leader after two boots"]
+fn a_removed_node_whose_certificate_has_expired_ends_its_resumed_function() {
+    for role in [Role::Manager, Role::Worker] {
+        let mut boxes = Boxes::start();
+        let node = boxes.swarm[2].node_id().to_string();
+        if role == Role::Worker {
+            let set = BTreeMap::new();
+            let remove = Vec::new();
+            let node = node.clone();
+            boxes.write(Write::UpdateNode {
+                node,
+                role: Some(role),
+                availability: None,
+                set,
+                remove,
+                if_version: None,
+            });
+            eventually("it is a worker", || skep::node::is_worker(&boxes.dir(2)));
+            boxes.swarm[2].wait_until_ready(PATIENCE).unwrap();
+        }
+        boxes.swarm.stop(2);
+        boxes.write(Write::RemoveNode { node, force: true });
+        for index in [1, 0] {
+            boxes.swarm.stop(index);
+        }
+        wind(Duration::from_secs(200 * 86_400));
+        boxes.resume(2);
+        for index in [0, 1] {
+            boxes.swarm.restart(index).unwrap();
+        }
+        eventually("the function has ended", || boxes.running(2) == 0);
+        assert!(!boxes.dir(2).join("boot-memo").exists(), "{role:?}");
+    }
+}
+
 struct Boxes {
     swarm: Swarm,
     /// How many functions run on each node.
@@ -51,10 +92,18 @@ struct Boxes {
 impl Boxes {
     /// Returns three managers that have each run a function, and have lost their power together.
     fn start_and_stop() -> Self {
+        let mut boxes = Self::start();
+        for index in [2, 1, 0] {
+            boxes.swarm.stop(index);
+        }
+        boxes
+    }
+
+    fn start() -> Self {
         static CLOCK: Mutex<()> = Mutex::new(());
         let clock = CLOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let mut running = Vec::new();
-        let mut swarm = Swarm::start(3, |builder| {
+        let swarm = Swarm::start(3, |builder| {
             let count = Arc::new(AtomicUsize::new(0));
             running.push(count.clone());
             builder.boot_alone().function("fan", move |task| {
@@ -70,10 +119,11 @@ impl Boxes {
         for index in 0..3 {
             eventually("each node has its memo", || swarm[index].data_dir().join("boot-memo").exists());
         }
-        for index in [2, 1, 0] {
-            swarm.stop(index);
-        }
         Self { swarm, running, _clock: clock }
+    }
+
+    fn write(&self, write: Write) {
+        self.swarm[0].client().unwrap().write(write, PATIENCE).unwrap();
     }
 
     fn dir(&self, index: usize) -> PathBuf {
@@ -93,7 +143,7 @@ impl Boxes {
 
 #[track_caller]
 fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + PATIENCE;
     while !holds() {
         assert!(Instant::now() < deadline, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(20));

@@ -30,7 +30,7 @@ use skep_manager::dispatcher::presence::{SessionTable, heartbeat};
 use skep_transport::client::{Client, ClientError};
 use skep_transport::net::NetHandle;
 use skep_worker::agent::SharedIdentity;
-use skep_worker::agent::outside::{Remember, is_final, roots_in};
+use skep_worker::agent::outside::{Remember, is_final, is_removal_in_renewal, roots_in};
 use skep_worker::agent::remotes::Remotes;
 use skep_worker::agent::run::{Swarm, SwarmEvent};
 
@@ -249,11 +249,15 @@ impl Swarm for LocalSwarm {
     }
 
     fn issue(&mut self, request: &IssueRequest) -> Result<Answer, Status> {
-        match self.ask(Call::Issue, &envelope::encode(request).into()) {
+        let answer = match self.ask(Call::Issue, &envelope::encode(request).into()) {
             // Peers may no longer accept this manager's certificate for a link.
             Err(status) if status.code.is_transient() => self.ask_others(Call::Issue, request, status),
             answered => answered,
+        };
+        if answer.as_ref().is_err_and(is_removal_in_renewal) && self.raft.report().leader.is_none() {
+            self.tasks.set_turned_away(true);
         }
+        answer
     }
 
     fn report(&mut self, request: &ReportRequest) -> Result<Answer, Status> {

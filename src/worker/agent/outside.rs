@@ -502,8 +502,7 @@ impl RemoteSwarm {
                     if status.code == Code::AlreadyExists {
                         self.withdraw(&status);
                     }
-                    // A node whose certificate has expired begins no session, and hears of its removal only here.
-                    if status.is_removal() && self.session.is_none() {
+                    if call == Call::Issue && is_removal_in_renewal(&status) && self.session.is_none() {
                         self.link.set_turned_away(true);
                     }
                     return Err(status);
@@ -574,6 +573,13 @@ impl Swarm for RemoteSwarm {
 /// specific to one manager.
 pub const fn is_final(status: &Status) -> bool {
     !status.code.is_transient() && !matches!(status.code, Code::Unauthenticated | Code::DeadlineExceeded)
+}
+
+/// Whether the refusal of a renewal says that the swarm no longer lists the node. A node whose certificate has expired gets
+/// no session and no link, so it hears of its removal only in this way.
+#[doc(hidden)]
+pub fn is_removal_in_renewal(status: &Status) -> bool {
+    status.code == Code::NotFound || status.is_removal()
 }
 
 /// The roots in the answer to [`Call::GetRoot`].
