@@ -294,13 +294,12 @@ impl Installation {
         for path in units::scope_drop_ins() {
             self.changes.write(&path, units::SCOPE_TEXT.as_bytes(), 0o644)?;
         }
-        let mounts = mounts::drop_in_text(Path::new(SYSTEM_DATA_DIR));
-        for path in mounts::drop_ins() {
-            match &mounts {
-                Some(text) => self.changes.write(&path, text.as_bytes(), 0o644)?,
-                None if self.before.phase.is_some() => self.changes.remove(&path)?,
+        for (path, text) in mounts::drop_ins().iter().zip(mounts::drop_in_texts(Path::new(SYSTEM_DATA_DIR))) {
+            match text {
                 // An empty directory may be just the mount point of a disk that is missing.
-                None => {}
+                _ if self.before.phase.is_none() && path.exists() => {}
+                Some(text) => self.changes.write(path, text.as_bytes(), 0o644)?,
+                None => self.changes.remove(path)?,
             }
         }
         let Some(group) = self.flags.get("socket-group") else { return self.changes.remove(&units::group_drop_in()) };
