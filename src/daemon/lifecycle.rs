@@ -91,8 +91,8 @@ impl Daemon for Node {
             skep_node::Stopped::Twice(why) if self.has_given_way() => Stopped {
                 reason: why,
                 hint: format!(
-                    "clear this box with `skep shim --stop --data-dir {0}; mv {0} {0}.old`, and start skep again; it then \
-                     joins the others",
+                    "run `skep shim --stop --data-dir {0}`, move {0} away (or its contents, if it is a mount point), and \
+                     start skep again; it then joins the others",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,

@@ -80,7 +80,7 @@ pub use watch::Watch;
 pub use write::{Decision, decide_write, nodes_attempt_id, object_id};
 
 /// The commands that clear a machine. They keep its volumes in the directory that they move.
-pub const CLEAR_NODE: &str = "systemctl stop skep; skep shim --stop; mv /var/lib/skep /var/lib/skep.old";
+pub const CLEAR_NODE: &str = "systemctl stop skep; skep shim --stop; mv -T /var/lib/skep /var/lib/skep.old";
 
 /// A stream of answers.
 #[derive(Debug)]

@@ -113,8 +113,17 @@ impl Machine {
             if groups.is_empty() {
                 return Decision::Join { own, manager };
             }
-            let Some(group) = groups.iter().find(|group| group.is_majority || groups.len() == 1) else {
-                return Decision::Wait(Awaited::OneSwarm);
+            let group = match groups.iter().find(|group| group.is_majority) {
+                Some(group) => group,
+                None if groups.len() > 1 => return Decision::Wait(Awaited::OneSwarm),
+                None => {
+                    // A manager that is still opening its log may have the swarm with the data.
+                    let undecided = places(&|answer| matches!(answer, Answer::Swarm { swarm: None, .. }));
+                    if !undecided.is_empty() {
+                        return Decision::Wait(Awaited::Answers(undecided));
+                    }
+                    &groups[0]
+                }
             };
             let leader =
                 group.places.iter().find(|place| matches!(answers[**place], Answer::Swarm { leads: true, .. }));
@@ -211,6 +220,8 @@ mod tests {
         let manager = |node| Answer::Swarm { leads: node == 4, swarm: Some(Membership::sample(2, node, false)) };
         assert_eq!(check(&[spare(), manager(4), own()]), Decision::Wait(Awaited::OneSwarm));
         assert_eq!(check(&[spare(), manager(2), manager(3), manager(4), own()]), Decision::Join { own: 4, manager: 3 });
+        let opening = Answer::Swarm { leads: false, swarm: None };
+        assert_eq!(check(&[spare(), opening, own()]), Decision::Wait(Awaited::Answers(vec![1])));
         let silent = Answer::Silent(String::new());
         assert_eq!(check(&[spare(), manager(2), manager(4), silent, own()]), Decision::Wait(Awaited::OneSwarm));
     }

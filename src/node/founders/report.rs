@@ -71,7 +71,7 @@ pub fn not_listed(addresses: &[String]) -> String {
 /// Says how to end a state with two swarms.
 pub fn clearing_advice() -> String {
     format!(
-        "on each box whose data you do not need, run `{CLEAR_NODE}; systemctl start skep`, and it joins the other swarm"
+        "on each box whose data you do not need, run `{CLEAR_NODE} && systemctl start skep`, and it joins the other swarm"
     )
 }
 
@@ -161,8 +161,8 @@ mod tests {
             [
                 "the founders have more than one swarm, and this box is in one with no service; most founders share \
                  another one, so `skep recover` here would not help; on each box whose data you do not need, run \
-                 `systemctl stop skep; skep shim --stop; mv /var/lib/skep /var/lib/skep.old; systemctl start skep`, and it \
-                 joins the other swarm",
+                 `systemctl stop skep; skep shim --stop; mv -T /var/lib/skep /var/lib/skep.old && systemctl start skep`, and \
+                 it joins the other swarm",
                 "founders: a:1 is b2 of another swarm with no service; b:1 is b3 of another swarm with no service; c:1 is \
                  this box"
             ]

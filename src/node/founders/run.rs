@@ -177,6 +177,7 @@ fn in_words(awaited: &Awaited, addresses: &[String], answers: &[Answer]) -> Stri
         Awaited::Answers(places) => {
             let describe = |place: &usize| match &answers[*place] {
                 Answer::Silent(why) => format!("{} ({why})", addresses[*place]),
+                Answer::Swarm { .. } => format!("{} (it is starting or joining)", addresses[*place]),
                 _ => addresses[*place].clone(),
             };
             let missing: Vec<String> = places.iter().map(describe).collect();

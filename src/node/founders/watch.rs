@@ -96,7 +96,7 @@ impl Watch {
         let Some(own) = self.own.membership() else { return false };
 
         let groups = machine::groups(&answers);
-        if let Some(group) = second_swarm::gives_way_to(&own, &groups).filter(|_| is_current) {
+        if is_current && let Some(group) = second_swarm::gives_way_to(&own, &groups) {
             let others: Vec<&str> = group.places.iter().map(|place| addresses[*place].as_str()).collect();
             self.stop.give_way(format!(
                 "this box has a swarm of its own with no service, and the founders at {} have another one {}",
@@ -108,7 +108,9 @@ impl Watch {
 
         let report = Report::new(addresses, &answers, &own, &self.own.view(worker_hosts).unwrap_or_default());
         if report != *published && (self.publish)(report.clone()) {
-            if let Some(notice) = report.two_swarms.as_ref().filter(|_| published.two_swarms.is_none()) {
+            if published.two_swarms.is_none()
+                && let Some(notice) = &report.two_swarms
+            {
                 error!("{notice}");
             }
             published.clone_from(&report);

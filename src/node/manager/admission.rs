@@ -180,7 +180,7 @@ fn predecessor<'a>(members: &'a [MemberReport], address: &str, founders: usize) 
         !member.reachable && members.iter().any(|other| other.reachable && other.addr == member.addr)
     };
     let at_address = members.iter().filter(|member| member.addr == address).min_by_key(|member| member.reachable);
-    at_address.or_else(|| members.iter().find(is_displaced).filter(|_| members.len() >= founders))
+    if at_address.is_some() || members.len() < founders { at_address } else { members.iter().find(is_displaced) }
 }
 
 fn without_leader(members: &[MemberReport]) -> Refusal {
