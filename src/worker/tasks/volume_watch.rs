@@ -70,7 +70,10 @@ impl VolumeWatch {
             self.looks = 0;
             self.look_at = now;
         }
-        let Some(helpers) = helpers.filter(|_| !self.volumes.is_empty() && now >= self.look_at) else { return };
+        if self.volumes.is_empty() || now < self.look_at {
+            return;
+        }
+        let Some(helpers) = helpers else { return };
         let Some(claim) = self.threads.claim(1) else { return };
         self.looks = self.looks.saturating_add(1);
         self.look_at = now + if self.looks < FIRST_LOOKS { FIRST_INTERVAL } else { INTERVAL };

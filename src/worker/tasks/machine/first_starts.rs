@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::restarts::PATIENCE;
+use super::restarts::{PATIENCE, PAUSE_POLL};
 use super::{Effect, Entry, Machine};
 use crate::tasks::attempts::LONGEST_DELAY;
 use crate::tasks::shutdown::Shutdown;
@@ -55,7 +55,7 @@ impl Entry {
     /// Returns the terms of the task's first start, if the node may make it and the task has not started.
     pub(super) fn first_start(&self) -> Option<FirstStart> {
         let (_, directions) = self.granted()?;
-        directions.first_start.filter(|_| self.is_wanted() && !self.may_have_started())
+        if self.is_wanted() && !self.may_have_started() { directions.first_start } else { None }
     }
 }
 
@@ -63,7 +63,10 @@ impl Machine {
     /// Asks for a leader on behalf of a waiting task, or starts the task.
     pub(super) fn follow_first_start(&mut self, id: ObjectId, now: Instant, now_ms: u64) -> Option<Effect> {
         let known = self.outage.waiting.remove(&id);
-        let entry = self.tasks.get(&id).filter(|_| self.shutdown == Shutdown::NotBegun)?;
+        if self.shutdown != Shutdown::NotBegun {
+            return None;
+        }
+        let entry = self.tasks.get(&id)?;
         let first_start = entry.first_start()?;
         let executor = self.executor_of(entry).filter(|executor| self.executors[*executor].can_restart)?;
         let mut wait = known.unwrap_or_else(|| Wait::new(now, first_start));
@@ -82,6 +85,9 @@ impl Machine {
                     Some(start_at)
                 } else if !self.executors[executor].is_ready() {
                     None
+                } else if self.outage.paused.contains(&id) {
+                    // A backup is reading the task's volumes.
+                    Some(now + PAUSE_POLL)
                 } else if first_start.follows_boot && self.awaits_dependency(id, *wait.ready_at.get_or_insert(now), now)
                 {
                     Some(now + super::order::POLL)

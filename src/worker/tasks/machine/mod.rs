@@ -31,8 +31,8 @@ use skep_base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 
 mod assignments;
 mod boot;
-mod held;
 mod first_starts;
+mod held;
 mod listing;
 mod memo;
 mod order;

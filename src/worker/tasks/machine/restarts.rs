@@ -35,7 +35,7 @@ pub(super) struct Outage {
     /// The tasks whose ends are withheld, each with the time of its next look if it waits for one.
     withheld: BTreeMap<ObjectId, Option<Instant>>,
     /// The tasks that a backup on this node has paused.
-    paused: BTreeSet<ObjectId>,
+    pub paused: BTreeSet<ObjectId>,
     /// The tasks that the node may start for the first time, if no leader does.
     pub waiting: BTreeMap<ObjectId, Wait>,
 }
@@ -116,8 +116,10 @@ impl Entry {
     /// Returns the state of the task's present run, which after a restart is behind the reported one.
     pub(super) fn state_of_run(&self) -> Option<TaskState> {
         let reported = self.status.as_ref()?.state;
-        let run = self.restarts.as_ref().and_then(|restarts| restarts.run.as_ref());
-        Some(run.filter(|_| !reported.is_terminal()).map_or(reported, |run| run.own_state))
+        match self.restarts.as_ref().and_then(|restarts| restarts.run.as_ref()) {
+            Some(run) if !reported.is_terminal() => Some(run.own_state),
+            _ => Some(reported),
+        }
     }
 
     /// Returns the grant with the restarts so far, if the task has started and its end has not been released.
@@ -406,4 +408,4 @@ impl Machine {
 
 /// A node restarts nothing until it has had no leader for this long. An election takes far less.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
-const PAUSE_POLL: Duration = Duration::from_secs(1);
+pub(super) const PAUSE_POLL: Duration = Duration::from_secs(1);
