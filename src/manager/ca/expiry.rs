@@ -9,17 +9,14 @@
 use super::node_of;
 use skep_base::pki;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{Cluster, Node};
+use skep_base::types::object::{CaSettings, Cluster, Node};
 use skep_base::types::{Code, NodeId, Standing, Status};
 use skep_consensus::store::State;
-
-/// The feature level from which every manager admits members whose certificates have expired.
-pub const LEVEL: u32 = 9;
 
 /// Whether the store lists the node, and its grace period has not ended or a person has approved it.
 pub fn is_within_grace(state: &State, node_id: NodeId, now_ms: u64) -> bool {
     let (Some(cluster), Some(node)) = (state.cluster(), node_of(state, node_id)) else { return false };
-    !state.is_revoked(node_id) && (now_ms <= grace_end_ms(cluster, node) || is_approved(node, now_ms))
+    !state.is_revoked(node_id) && (now_ms <= cluster.grace_end_ms(node) || is_approved(node, now_ms))
 }
 
 /// Whether the node of this certificate (DER) is known to use a newer one, as when an old copy of its disk is started.
@@ -42,11 +39,6 @@ pub fn is_still_member(state: &State, certificate: &[u8], now_ms: u64) -> bool {
         && !is_superseded(state, certificate)
 }
 
-/// When the node stops being a member unless it renews its certificate, in milliseconds since 1970.
-pub const fn grace_end_ms(cluster: &Cluster, node: &Node) -> u64 {
-    node.certificate.expires_at.0.saturating_add(cluster.spec.ca.expired_grace_ms)
-}
-
 /// Checks whether a caller that counts as `expired` may renew the certificate of `node`.
 pub fn check_renewal(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status> {
     let id = node.id;
@@ -54,7 +46,7 @@ pub fn check_renewal(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), 
     if is_approved(node, now_ms) {
         return Ok(());
     }
-    if now_ms > grace_end_ms(cluster, node) {
+    if now_ms > cluster.grace_end_ms(node) {
         let message = format!(
             "the certificate of node {id} expired at {expires_at}, longer ago than the grace period of {}",
             short_duration(cluster.spec.ca.expired_grace_ms)
@@ -64,7 +56,7 @@ pub fn check_renewal(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), 
         return Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
     }
     // An older manager also passes on the holder of the newest certificate as `expired`, once that has expired.
-    let has_another_key = cluster.feature_level >= LEVEL || now_ms <= expires_at.0;
+    let has_another_key = cluster.feature_level >= CaSettings::GRACE_LEVEL || now_ms <= expires_at.0;
     if node.certificate.in_use && has_another_key {
         let message = format!("node {id} uses a newer certificate than this one, which has expired");
         let hint = format!(

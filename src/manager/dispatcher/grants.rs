@@ -6,12 +6,12 @@ use crate::constraint::host;
 use crate::orchestrator::record::Record;
 use crate::orchestrator::{boot_order, isolation};
 use crate::traffic::is_awaited;
-use crate::{scheduler, settings, volumes};
+use crate::{settings, volumes};
 use skep_base::codec::envelope;
 use skep_base::sys::flaws::{self, Flaw};
 use skep_base::types::labels::{DEPENDS_ON, DISCONNECT_WAIT};
 use skep_base::types::object::{PublishMode, RestartCondition, Service, ServiceSpec, Task, TaskState};
-use skep_base::types::workload::restart::{Directions, FirstStart, Terms};
+use skep_base::types::workload::restart::{Directions, FirstStart, Terms, is_on_restart_node};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_consensus::store::State;
 
@@ -63,8 +63,10 @@ pub fn differ(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 /// Returns the services whose dependencies may differ after this change of a service.
 pub fn reordered<'a>(state: &'a State, old: Option<&Service>, new: Option<&Service>) -> Vec<&'a Service> {
     let label = |service: &Service, key: &str| service.spec.annotations.labels.get(key).cloned();
-    let is_same = old.map(|it| label(it, DEPENDS_ON.key)) == new.map(|it| label(it, DEPENDS_ON.key));
-    let Some(changed) = new.or(old).filter(|_| !is_same) else { return Vec::new() };
+    let Some(changed) = new.or(old) else { return Vec::new() };
+    if old.map(|it| label(it, DEPENDS_ON.key)) == new.map(|it| label(it, DEPENDS_ON.key)) {
+        return Vec::new();
+    }
     let is_dependent = |other: &Service| {
         other.spec.annotations.labels.contains_key(DEPENDS_ON.key)
             && label(other, STACK_LABEL) == label(changed, STACK_LABEL)
@@ -85,10 +87,12 @@ pub fn labelled(state: &State, mut task: Task) -> Task {
 }
 
 fn directions(state: &State, task: &Task) -> Directions {
-    let service = task.service_id.and_then(|id| state.service(id));
-    let Some(service) = service.filter(|_| task.job_iteration.is_none()) else { return Directions::default() };
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return Directions::default() };
+    if task.job_iteration.is_some() {
+        return Directions::default();
+    }
     let mut directions = Directions { dependencies: boot_order::all_needed(state, service), ..Directions::default() };
-    if scheduler::is_on_restart_node(task) {
+    if is_on_restart_node(task) {
         let Record { delay_ms, boot_wait, .. } = Record::of(task);
         directions.first_start = Some(FirstStart { delay_ms, follows_boot: boot_wait.is_some() });
     }

@@ -6,10 +6,10 @@
 
 use super::record::Record;
 use super::view::{Entry, Slot, View};
-use crate::{scheduler, settings};
+use crate::settings;
 use skep_base::types::NodeId;
 use skep_base::types::object::{RestartCondition, TaskState};
-use skep_base::types::workload::restart::FIRST_START_LEVEL;
+use skep_base::types::workload::restart::{FIRST_START_LEVEL, is_on_restart_node};
 
 /// Returns the node that may start the successor of `last` by itself. The successor must have the same template.
 ///
@@ -37,6 +37,5 @@ pub(super) fn remaining_delay_ms(view: &View<'_>, last: &Entry<'_>) -> u64 {
 
 /// Whether the task's node has started it before the leader has told it to.
 pub(super) fn has_started_alone(entry: &Entry<'_>) -> bool {
-    matches!(entry.task.status.state, TaskState::Starting | TaskState::Running)
-        && scheduler::is_on_restart_node(entry.task)
+    matches!(entry.task.status.state, TaskState::Starting | TaskState::Running) && is_on_restart_node(entry.task)
 }

@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 
 use super::isolation;
 use crate::https::mounted::{self, TaskCertificate};
-use crate::scheduler::{PREFERRED_NODE_LABEL, RESTART_NODE_LABEL, preferred_node, restart_node};
+use crate::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
 use crate::traffic::AWAITED_LABEL;
 use crate::volumes::{DATA_NODE_LABEL, data_node, hostnames};
 use skep_base::types::object::Task;
+use skep_base::types::workload::restart::{RESTART_NODE_LABEL, restart_node};
 use skep_base::types::workload::{GLOBAL_JOB_LABEL, pull};
 use skep_base::types::{NodeId, Revision};
 

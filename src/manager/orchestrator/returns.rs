@@ -13,14 +13,14 @@ use super::global;
 use super::plan::Plan;
 use super::record::{Record, Succession};
 use super::view::{Entry, Slot, View};
-use crate::scheduler;
 use crate::traffic::{self, is_awaited};
 use crate::volumes::{self, Ties};
 use skep_base::types::object::Task;
+use skep_base::types::workload::restart::may_be_running;
 
 /// Whether a task that is about to be retired gets the mark.
 pub(super) fn may_await(view: &View<'_>, task: &Task) -> bool {
-    scheduler::may_be_running(task)
+    may_be_running(task)
         && task.job_iteration.is_none()
         && view.is_unreachable(task)
         && view.state.feature_level() >= LEVEL

@@ -27,6 +27,7 @@ use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::change::TaskEdit;
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::legacy::sentences::NEEDS_STOP_FIRST;
+use skep_base::types::workload::restart::restart_node;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
@@ -49,8 +50,6 @@ use spread::{Placer, place_on, place_quickly};
 
 /// The label of a task that names the node which the scheduler takes if it can.
 pub const PREFERRED_NODE_LABEL: &str = "skep.preferred-node";
-/// The label of a task that names the node on which the task before it has ended.
-pub const RESTART_NODE_LABEL: &str = "skep.restart-node";
 
 /// The controller.
 #[derive(Debug, Default)]
@@ -239,20 +238,6 @@ fn turn(task: &Task) -> Option<Turn> {
     }
     let is_waiting = task.status.state == TaskState::Pending && task.desired_state == TaskState::Ready;
     (is_waiting && restart_node(task).is_some()).then_some(Turn::Early)
-}
-
-pub fn restart_node(task: &Task) -> Option<NodeId> {
-    task.annotations.labels.get(RESTART_NODE_LABEL)?.parse().ok()
-}
-
-/// Whether the task has the node on which the task before it has ended. That node may start it without a leader.
-pub fn is_on_restart_node(task: &Task) -> bool {
-    task.was_assigned() && restart_node(task).is_some_and(|node| task.node_id == Some(node))
-}
-
-/// Whether the task has not ended, and has started or may have done so without the leader.
-pub fn may_be_running(task: &Task) -> bool {
-    !task.status.state.is_terminal() && (task.status.state >= TaskState::Starting || is_on_restart_node(task))
 }
 
 pub fn preferred_node(task: &Task) -> Option<NodeId> {

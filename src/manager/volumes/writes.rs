@@ -8,6 +8,7 @@ use crate::records::{self, Writer};
 use skep_base::template::NodeFields;
 use skep_base::types::object::{NodeState, Service, Task, TaskState};
 use skep_base::types::record;
+use skep_base::types::workload::restart::may_be_running;
 use skep_base::types::workload::volumes::{self, Claim, LABEL};
 use skep_base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
 use skep_consensus::store::State;
@@ -128,7 +129,7 @@ pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Op
     let changes_node = node.is_some_and(|node| node != claim.node);
     // A task that has not started blocks the release only if the claim goes to another node. If a volume has vanished,
     // its tasks are rejected and replaced again and again. Such tasks must not block the release for ever.
-    let blocks_release = |task: &&Task| crate::scheduler::may_be_running(task) || changes_node;
+    let blocks_release = |task: &&Task| may_be_running(task) || changes_node;
     if is_up && let Some(task) = holders(state, &claim).find(blocks_release) {
         let why = format!("task {} uses it on {}", task.full_name(), claim.hostname);
         let hint = if task.is_wanted() {

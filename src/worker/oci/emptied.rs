@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::power_cuts;
-use super::volumes::DATA;
+use super::volumes::{DATA, has_files};
 use skep_base::types::workload::legacy::sentences::vanished;
 
 /// Notes whether the directory `contents` has files, after a task that mounted it has ended, or skep has filled it.
@@ -73,32 +73,7 @@ fn marker_of(contents: &Path) -> Option<PathBuf> {
     contents.ends_with(DATA).then(|| contents.with_file_name(MARKER))
 }
 
-/// Whether a tree has anything but directories. Some databases keep their files in a subdirectory of the volume. A tree
-/// that is too large for a quick look, or that cannot be read, counts as having files.
-pub(super) fn has_files(top: &Path) -> bool {
-    let mut pending = vec![top.to_owned()];
-    let mut seen = 0;
-    while let Some(directory) = pending.pop() {
-        let entries = match fs::read_dir(directory) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(_) => return true,
-        };
-        for entry in entries {
-            let Ok(entry) = entry else { return true };
-            seen += 1;
-            if seen > MAX_DIRECTORIES || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                return true;
-            }
-            pending.push(entry.path());
-        }
-    }
-    false
-}
-
 const MARKER: &str = "skep-had-files";
-/// The shim looks on its loop, so the number of directories that it reads must be small.
-const MAX_DIRECTORIES: usize = 64;
 
 #[cfg(test)]
 mod tests {

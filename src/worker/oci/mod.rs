@@ -27,6 +27,7 @@
 //! | `copy_up` | gives an empty volume the files of the image, or of another volume |
 //! | `targets` | follows the links in the targets of mounts, and keeps them out of the kernel's file systems |
 //! | `volumes` | named volumes, and the options of the `local` driver |
+//! | `power_cuts` | notices that a volume had files when its machine lost power, and has none after the boot |
 //! | `emptied` | notices that a volume has lost its files while no task was using it |
 //! | `fstab` | waits for a disk that is not mounted yet |
 //! | `mounts` | the root file system, and what is mounted into it |

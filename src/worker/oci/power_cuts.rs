@@ -12,8 +12,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::emptied::has_files;
-use super::volumes::DATA;
+use super::volumes::{DATA, has_files};
 use crate::linux::procfs::boot_id;
 use skep_base::sys::files::{self, RealDisk};
 use skep_base::sys::time::wall_ms;

@@ -253,6 +253,32 @@ const FLAGS: [(&str, MountFlags); 12] = [
     ("strictatime", MountFlags::STRICTATIME),
 ];
 
+/// Whether a tree has anything but directories. Some databases keep their files in a subdirectory of the volume. A tree
+/// that is too large for a quick look, or that cannot be read, counts as having files.
+pub(super) fn has_files(top: &Path) -> bool {
+    let mut pending = vec![top.to_owned()];
+    let mut seen = 0;
+    while let Some(directory) = pending.pop() {
+        let entries = match fs::read_dir(directory) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(_) => return true,
+        };
+        for entry in entries {
+            let Ok(entry) = entry else { return true };
+            seen += 1;
+            if seen > MAX_DIRECTORIES || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                return true;
+            }
+            pending.push(entry.path());
+        }
+    }
+    false
+}
+
+/// The shim looks on its loop, so the number of directories that it reads must be small.
+const MAX_DIRECTORIES: usize = 64;
+
 #[cfg(test)]
 mod tests {
     use super::*;

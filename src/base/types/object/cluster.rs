@@ -38,6 +38,12 @@ pub struct Cluster {
 pub const MANAGER_SUBSYSTEM: &str = "swarm-manager";
 
 impl Cluster {
+    /// When the node stops being a member unless it renews its certificate, in milliseconds since 1970.
+    #[doc(hidden)]
+    pub const fn grace_end_ms(&self, node: &super::Node) -> u64 {
+        node.certificate.expires_at.0.saturating_add(self.spec.ca.expired_grace_ms)
+    }
+
     /// The settings of a new swarm (the reference's defaults, where it has one).
     pub fn new(id: ClusterId, root_ca: RootCa, profile: Profile) -> Self {
         let policy = |role| AcceptancePolicy { role, autoaccept: true };
@@ -175,6 +181,9 @@ impl CaSettings {
     /// The grace of a swarm that sets no limit: a hundred years, which is the most that every release accepts.
     #[doc(hidden)]
     pub const UNLIMITED_GRACE: Duration = Duration::from_secs(36_500 * 86_400);
+    /// The feature level from which every manager admits members whose certificates have expired.
+    #[doc(hidden)]
+    pub const GRACE_LEVEL: u32 = 9;
 }
 
 /// A certificate authority outside the swarm.

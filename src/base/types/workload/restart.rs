@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::sys::backoff::Backoff;
-use crate::types::object::{PortConfig, RestartPolicy, Task};
+use crate::types::NodeId;
+use crate::types::object::{PortConfig, RestartPolicy, Task, TaskState};
 
 /// Allows a node to restart one task. The node keeps the task's secrets and configs for as long as it has the grant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -69,6 +70,21 @@ impl Directions {
     }
 }
 
+/// Returns the node on which the task before this one has ended, if this one may wait for its restart there.
+pub fn restart_node(task: &Task) -> Option<NodeId> {
+    task.annotations.labels.get(RESTART_NODE_LABEL)?.parse().ok()
+}
+
+/// Whether the task has the node on which the task before it has ended. That node may start it without a leader.
+pub fn is_on_restart_node(task: &Task) -> bool {
+    task.was_assigned() && restart_node(task).is_some_and(|node| task.node_id == Some(node))
+}
+
+/// Whether the task has not ended, and has started or may have done so without the leader.
+pub fn may_be_running(task: &Task) -> bool {
+    !task.status.state.is_terminal() && (task.status.state >= TaskState::Starting || is_on_restart_node(task))
+}
+
 /// Whether the policy's delay grows in a crash loop. Whoever has chosen another delay, or a limit, gets exactly that.
 pub const fn has_growing_delay(policy: &RestartPolicy) -> bool {
     policy.delay_ms == DEFAULT_DELAY_MS && policy.max_attempts == 0
@@ -95,4 +111,6 @@ const LONGEST_GROWN_DELAY_MS: u64 = 60_000;
 pub const LEVEL: u32 = 6;
 /// The feature level from which a task gets its node, and its grant, while it waits for its restart.
 pub const FIRST_START_LEVEL: u32 = 9;
+/// The label of a task that names the node on which the task before it has ended.
+pub const RESTART_NODE_LABEL: &str = "skep.restart-node";
 const DIRECTIONS_LABEL: &str = "skep.directions";

@@ -3,23 +3,24 @@
 //! After that end the node is refused even if it runs. So the finding that it is down must not call it dead.
 
 use super::round::{LastingFailure, Round, Verdict};
-use crate::ca::expiry;
 use crate::control::workload::lost;
 use skep_base::types::Timestamp;
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey};
-use skep_base::types::object::{Node, NodeState};
+use skep_base::types::object::{CaSettings, Node, NodeState};
 
 /// Adds a verdict on the grace period of each node that is down. It must follow `nodes::judge`, whose verdicts it amends.
 pub(super) fn judge(round: &mut Round<'_>) {
     let state = round.state;
     // An older leader would end these alerts, and tell the receivers so.
-    let Some(cluster) = state.cluster().filter(|cluster| cluster.feature_level >= expiry::LEVEL) else { return };
+    let Some(cluster) = state.cluster().filter(|cluster| cluster.feature_level >= CaSettings::GRACE_LEVEL) else {
+        return;
+    };
     let wall_ms = round.clock.wall_ms();
     for node in state.nodes() {
         let key = FindingKey::Grace(node.id);
         let is_absent = node.status.state == NodeState::Down && node.certificate.expires_at.0 > 0;
-        let end_ms = expiry::grace_end_ms(cluster, node);
+        let end_ms = cluster.grace_end_ms(node);
         if is_absent {
             round.wake_for_aging();
         }

@@ -235,7 +235,7 @@ fn only_a_worker_with_a_choice_of_managers_is_told_a_shorter_period() {
     let mut slow = Bench::new(3);
     let promoted = Node { role: Role::Manager, ..slow.state.node(NodeId(2)).unwrap().clone() };
     slow.apply(vec![Operation::Update(promoted.into()), Operation::Create(Object::Cluster(cluster))]);
-    assert_eq!(periods(&slow), [600_000, 300_000]);
+    assert_eq!(periods(&slow), [5000, 300_000], "a long period is only for workers");
     assert_eq!(targets(&slow.state, NodeId(1)), Targets::new());
     bench.switch(false);
     assert_eq!(periods(&bench), [5000, 5000]);
