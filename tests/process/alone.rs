@@ -1,6 +1,6 @@
 //! A node answers for its own tasks: `logs`, `exec` and `volume export` on its control socket need no leader.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use rustix::process::geteuid;
 
@@ -59,7 +59,7 @@ fn a_manager_without_a_majority_and_a_worker_answer_for_their_own_tasks() {
     assert!(run_on(manager, "exec everywhere true").stderr.contains("using task everywhere on node m2"));
     run_on(manager, "exec till true").refused(125, &["node m1 is not connected"]);
     run_on(manager, "volume export till-data").refused(3, &["it is on node m1"]);
-    assert!(manager.log_since(manager_log).contains("exports the volume stock-data"));
+    assert!(manager.log_since(manager_log).contains(r#"exports the volume "stock-data""#));
 
     // A daemon that has started without a manager may know a task only by its id.
     let task = eventually("the worker has its tasks again", || {
@@ -72,7 +72,7 @@ fn a_manager_without_a_majority_and_a_worker_answer_for_their_own_tasks() {
     run_on(worker, "exec stock true").refused(125, &["this node is a worker, and has no task of"]);
     run_on(worker, "volume import printer-data").refused(3, &["this node is a worker"]);
     let log = worker.log_since(worker_log);
-    for line in [&format!("reads the log of task {task}"), "exec of", "exports the volume printer-data"] {
+    for line in [&format!("reads the log of task \"{task}\""), "exec of", r#"exports the volume "printer-data""#] {
         assert!(log.contains(line), "{line}: {log}");
     }
 }
@@ -93,6 +93,7 @@ fn on_a_worker_the_group_of_the_socket_reaches_no_task() {
         let mut command = Command::new("setpriv");
         command.args([&format!("--reuid={user}"), "--regid=65534", "--clear-groups"]).arg(&program);
         command.args(["--socket", &socket]).args(line.split(' '));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         run_to_end(command, b"")
     };
     run_as(65_534, "status").ok();

@@ -70,7 +70,7 @@ fn grace_days(node: &Manager) -> u64 {
 #[test]
 fn only_a_new_swarm_of_founders_or_on_sd_cards_has_no_limit_on_the_grace() {
     let mut swarm = Swarm::empty();
-    let secret = swarm.token_file("a secret of the founders that is long enough");
+    let secret = swarm.token_file("q7Vh2mXc9LrT4wZp1sKd8NyB5eGj3uFa6oHi0CxRbWM=");
     let addr = free_addr();
     let founders = ["--founders", &addr, "--founder-secret-file", &secret];
     for (arguments, days) in [(&founders[..], 36_500), (&["--profile", "sdcard"], 36_500), (&[], 365)] {

@@ -79,7 +79,7 @@ fn the_node_leads_its_own_ports_routes_and_overlays_to_the_task_once_it_is_healt
     let settings = HttpsSettings { entry_constraints: vec!["node.hostname==n1".into()], ..HttpsSettings::default() };
     world.commit(records::put(&world.state(), &settings).unwrap());
     let network = world.create_network("front", "");
-    let spec = Spec::replicated("a", 1).in_container().runs(Program::Healthy { after_ms: 10_000 }).network(network);
+    let spec = Spec::replicated("a", 1).runs(Program::Healthy { after_ms: 10_000 }).in_container().network(network);
     let task = await_restart(&mut world, &spec.publish(PublishMode::Ingress, 8080).label("skep.route", "shop.test:80"));
     let targets = |world: &mut World| {
         let node = world.node(1);

@@ -38,8 +38,9 @@ fn shop() -> World {
         world.change_node(number, |node| node.description.state_feature_level());
     }
     world.let_boot_alone(1);
-    let db = Spec::replicated("db", 1).in_container().volume("data").label(LABEL, PIN);
-    world.create(&db.runs(Program::Healthy { after_ms: 4000 }));
+    let db = Spec::replicated("db", 1).runs(Program::Healthy { after_ms: 4000 });
+    world.create(&db.in_container().volume("data").label(LABEL, PIN));
+    world.run(1000);
     world.create(&Spec::replicated("till", 1).label("skep.depends-on", "db:ready").constraint("node.hostname==n1"));
     world.run(15_000);
     assert_eq!([world.spread("db"), world.spread("till")], [[1, 0]; 2]);
@@ -71,7 +72,7 @@ fn cut_at(world: &mut World, point: Point, trouble: Trouble, at_last: impl FnOnc
     }
 }
 
-/// Returns whether the node had to run the database after the last boot.
+/// Returns whether the run has put the promise to the test: the volume was held, or else the database had to resume.
 fn flicker(trouble: Trouble, first: Point, second: Point) -> bool {
     let case = format!("{trouble:?}, cut after {first:?} and {second:?}");
     let mut world = shop();
@@ -105,7 +106,7 @@ fn flicker(trouble: Trouble, first: Point, second: Point) -> bool {
         world.settle();
         assert_eq!([world.serving("db").len(), world.serving("till").len()], [1, 1], "{case}");
     }
-    owed.iter().any(|(service, _)| service == "db")
+    if trouble == Trouble::CrashAndHold { is_held } else { owed.iter().any(|(service, _)| service == "db") }
 }
 
 /// Returns the tasks that the store has had on n1 for long enough to have reached it, and whose end the node has not sent.
@@ -125,13 +126,13 @@ fn may_resume(world: &mut World) -> Vec<(String, ObjectId)> {
 }
 
 fn flicker_everywhere(trouble: Trouble) {
-    let mut resumptions = 0;
+    let mut telling_runs = 0;
     for first in points() {
         for second in points() {
-            resumptions += usize::from(flicker(trouble, first, second));
+            telling_runs += usize::from(flicker(trouble, first, second));
         }
     }
-    assert!(resumptions >= 50, "the database had to resume in only {resumptions} cases");
+    assert!(telling_runs >= 50, "only {telling_runs} runs have tested the promise");
 }
 
 #[test]
