@@ -64,6 +64,10 @@ impl Cli {
         let heed = |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
         let command = || Self::command().mut_args(heed).mut_subcommands(|below| below.mut_args(heed));
         let matches = command().try_get_matches_from(arguments).or_else(|error| match error.kind() {
+            ErrorKind::DisplayHelp if has_help_for_a_value(arguments) => Err(clap::Error::raw(
+                ErrorKind::InvalidValue,
+                "the flag for help stands in place of the value\nhint: to store any text, use `skep map put MAP KEY -- VALUE`",
+            )),
             // Only now, so that no other command pays for the layout.
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 let mut grammar = help::with_help(command());
@@ -92,6 +96,9 @@ impl Cli {
             // An explicit directory overrides a socket from the environment.
             cli.common.socket.clear();
         }
+        if let Command::Map(MapCommand::Put { is_literal, .. }) = &mut cli.command {
+            *is_literal = matches!(arguments, [.., separator, _] if separator == "--");
+        }
         cli.common.is_dir_given = given("data_dir", ValueSource::CommandLine);
         cli.common.is_about_this_machine = match &cli.command {
             Command::Cluster(command) => command.is_about_this_machine(&cli.common),
@@ -108,6 +115,14 @@ impl Cli {
         }
         Ok(cli)
     }
+}
+
+/// Whether the line is `map put MAP KEY -h`. A script with that value must not take the help for a stored key.
+fn has_help_for_a_value(arguments: &[OsString]) -> bool {
+    let with_value =
+        arguments.iter().map(|word| if word == "-h" || word == "--help" { "h".into() } else { word.clone() });
+    let parsed = Cli::try_parse_from(with_value).map(|cli| cli.command);
+    matches!(parsed, Ok(Command::Map(MapCommand::Put { value, .. })) if value == "h")
 }
 
 #[derive(Clone, Debug, Subcommand)]

@@ -46,6 +46,7 @@ mod links;
 mod logs;
 mod lost_log;
 mod machine;
+mod maps;
 mod metrics;
 mod mounted;
 mod moved;

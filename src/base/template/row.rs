@@ -28,6 +28,21 @@ impl RowTemplate {
         self.expand(fields, Dialect::Row, &|key| labels.get(key).cloned().unwrap_or_default())
     }
 
+    /// Like [`Self::row`] for a row without labels, in which the field `name` holds `bytes`. The result has them unchanged.
+    pub fn row_with_bytes(
+        &self,
+        fields: &serde_json::Value,
+        name: &str,
+        bytes: &[u8],
+    ) -> Result<Vec<u8>, TemplateError> {
+        let mut fields = from_json(fields);
+        if let Value::Map(fields) = &mut fields {
+            fields.insert(name.to_owned(), Value::Text(bytes.to_vec()));
+        }
+        let nodes = parse::parse_as(self.0.as_bytes(), Dialect::Row)?;
+        eval::run_as(&nodes, &fields, &mut |_: &str, _: &str| Ok(Vec::new()), MAX_ROW_BYTES, Dialect::Row)
+    }
+
     /// The first line of a table. Functions leave a heading as it is, and a label's is the last part of its key.
     pub fn header(&self, headings: &serde_json::Value) -> Result<String, TemplateError> {
         self.expand(headings, Dialect::Header, &|key| key.rsplit('.').next().unwrap_or(key).replace(['-', '_'], " "))

@@ -31,7 +31,10 @@ const DEFAULTS: &[(&str, &[&str])] = &[
         ],
     ),
     ("15m after the copy; 10s for each request", &["volume import", "volume move", "volume restore", "backup resume"]),
-    ("none; 10s for each request", &["shutdown", "ca rotate", "backup now", "backup check", "backup test"]),
+    (
+        "none; 10s for each request",
+        &["map watch", "shutdown", "ca rotate", "backup now", "backup check", "backup test"],
+    ),
     ("10s; 15m to wait for a drain", &["node update"]),
     ("10s; 90s for a change of encryption", &["cluster update"]),
     ("10s; 35s for the nodes with --all", &["doctor"]),

@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io::{IsTerminal as _, stdout};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use clap::Subcommand;
 use serde_json::{Value, json};
 
+use skep_base::sys::time::{Instant, monotonic};
+use skep_base::template::RowTemplate;
 use skep_base::types::api::{Action, QueryKind, WatchItem};
 use skep_base::types::map::{self, MapWrite, StoredEntry};
 use skep_base::types::object::Sensitive;
@@ -15,9 +19,9 @@ use skep_base::types::{Code, Object, Revision, base64};
 use skep_deploy::command::context::{CommandContext, read_data_with_hint};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::format::{Format, FormatArg};
 use skep_deploy::command::output::{Output, Written, is_read};
-use skep_transport::client::Watch;
+use skep_transport::client::{Client, Watch};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum MapCommand {
@@ -26,6 +30,9 @@ pub enum MapCommand {
     Ls {
         /// The map
         map: Option<String>,
+        /// Only the keys that begin with this text
+        #[arg(long, requires = "map")]
+        prefix: Option<String>,
         #[command(flatten)]
         format: FormatArg,
     },
@@ -42,9 +49,12 @@ pub enum MapCommand {
         map: String,
         /// The key
         key: String,
-        /// The value, or `-` for standard input
+        /// The value, or `-` for standard input; directly after `--`, any text is the value itself
         #[arg(allow_negative_numbers = true)]
         value: OsString,
+        /// Whether the value stands directly after `--`.
+        #[arg(skip)]
+        is_literal: bool,
         /// Only if the key has this version; 0 means that it is absent
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
@@ -55,15 +65,22 @@ pub enum MapCommand {
         /// The map
         map: String,
         /// The key
-        key: String,
+        #[arg(required_unless_present = "prefix")]
+        key: Option<String>,
+        /// Remove all keys that begin with this text
+        #[arg(long, conflicts_with_all = ["key", "if_version"])]
+        prefix: Option<String>,
         /// Only if the key has this version
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
     },
-    /// Print all keys of a map, and then each change
+    /// Print all keys of a map, the line `VERSION listed`, and then each change
     Watch {
         /// The map
         map: String,
+        /// Only the keys that begin with this text
+        #[arg(long)]
+        prefix: Option<String>,
     },
 }
 
@@ -71,7 +88,7 @@ impl MapCommand {
     /// The value that the command sends, if it sends one. Standard input is read before a manager is dialled.
     pub fn input(&self) -> Result<Option<Sensitive>, Failure> {
         match self {
-            Self::Put { value, .. } if value == "-" => {
+            Self::Put { value, is_literal: false, .. } if value == "-" => {
                 let data =
                     read_data_with_hint(Path::new("-"), map::MAX_VALUE_BYTES + 1, "keep larger data in a volume")?;
                 Ok(Some(Sensitive(data)))
@@ -85,13 +102,37 @@ impl MapCommand {
 /// `skep map`. `input` is what [`MapCommand::input`] has returned.
 pub fn run(context: &mut CommandContext, command: &MapCommand, input: Option<Sensitive>) -> Ended {
     match command {
-        MapCommand::Ls { map: None, format } => list_maps(context, format),
-        MapCommand::Ls { map: Some(map), format } => list_keys(context, map, format),
+        MapCommand::Ls { map: None, format, .. } => list_maps(context, format),
+        MapCommand::Ls { map: Some(map), prefix, format } => list_keys(context, Keys::new(map, prefix), format),
         MapCommand::Get { map, key } => get(context, map, key),
-        MapCommand::Put { map, key, if_version, .. } | MapCommand::Rm { map, key, if_version } => {
+        MapCommand::Put { map, key, if_version, .. } | MapCommand::Rm { map, key: Some(key), if_version, .. } => {
             write(context, map, key, input, *if_version)
         }
-        MapCommand::Watch { map } => watch(context, map),
+        MapCommand::Rm { map, key: None, prefix, .. } => remove_all(context, Keys::new(map, prefix)),
+        MapCommand::Watch { map, prefix } => watch(context, Keys::new(map, prefix)),
+    }
+}
+
+/// The keys of one map that begin with a prefix.
+#[derive(Clone, Copy)]
+struct Keys<'a> {
+    map: &'a str,
+    prefix: &'a str,
+}
+
+impl<'a> Keys<'a> {
+    fn new(map: &'a str, prefix: &'a Option<String>) -> Self {
+        Self { map, prefix: prefix.as_deref().unwrap_or_default() }
+    }
+
+    /// Returns the entry that `object` holds, if it is one of these keys.
+    fn entry_of(self, object: &Object) -> Option<StoredEntry<'_>> {
+        StoredEntry::of(object).filter(|entry| entry.map == self.map && entry.key.starts_with(self.prefix))
+    }
+
+    fn in_order(self, objects: &[Object]) -> Vec<StoredEntry<'_>> {
+        let entries = objects.iter().filter_map(|object| self.entry_of(object));
+        entries.map(|entry| (entry.key, entry)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 }
 
@@ -103,7 +144,7 @@ fn get(context: &mut CommandContext, map: &str, key: &str) -> Ended {
     let out = &mut context.out;
     if out.json {
         out.document(&document(StoredEntry { map, key, value: &found.value.0, version: found.version }))?;
-    } else if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
+    } else if stdout().is_terminal() {
         for line in String::from_utf8_lossy(&found.value.0).lines() {
             out.line(&clean(line))?;
         }
@@ -129,20 +170,40 @@ fn write(
         edits: [(key.to_owned(), value)].into(),
         ..MapWrite::default()
     };
-    let version = context.client.write_map(write, context.timeout).map_err(|error| match error {
-        skep_transport::client::ClientError::OutcomeUnknown { status, .. } => {
-            let why = status.message.trim_start_matches("the outcome is not known: ");
-            Failure::refused(Code::Unknown, format!("the outcome is not known: {why}"))
-                .with_hint("`skep map get` shows whether the key was written")
-        }
-        error => error.into(),
-    })?;
+    let version = commit(context, write)?;
     if context.out.json {
         context.out.document(&json!({ "version": version }))?;
     } else if is_put {
         context.out.line(&version.to_string())?;
     }
     DONE
+}
+
+/// Removes the keys that exist now, in as many transactions as that takes.
+fn remove_all(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
+    // A stale list could miss keys.
+    context.stale = false;
+    let objects = snapshot(&mut begin_watch(context, Some(keys.map))?)?;
+    let entries = keys.in_order(&objects);
+    for part in entries.chunks(map::MAX_TRANSACTION_KEYS) {
+        let edits = part.iter().map(|entry| (entry.key.to_owned(), None)).collect();
+        commit(context, MapWrite { map: keys.map.to_owned(), edits, ..MapWrite::default() })?;
+    }
+    if context.out.json {
+        context.out.document(&json!({ "removed": entries.len() }))?;
+    }
+    DONE
+}
+
+fn commit(context: &mut CommandContext, write: MapWrite) -> Result<Revision, Failure> {
+    context.client.write_map(write, context.timeout).map_err(|error| match error {
+        skep_transport::client::ClientError::OutcomeUnknown { status, .. } => {
+            let why = status.message.trim_start_matches("the outcome is not known: ");
+            Failure::refused(Code::Unknown, format!("the outcome is not known: {why}"))
+                .with_hint("`skep map get` shows whether the key was written")
+        }
+        error => error.into(),
+    })
 }
 
 fn list_maps(context: &mut CommandContext, format: &FormatArg) -> Ended {
@@ -163,38 +224,105 @@ fn list_maps(context: &mut CommandContext, format: &FormatArg) -> Ended {
     DONE
 }
 
-fn list_keys(context: &mut CommandContext, map: &str, format: &FormatArg) -> Ended {
-    let objects = snapshot(&mut begin_watch(context, Some(map))?)?;
+fn list_keys(context: &mut CommandContext, keys: Keys<'_>, format: &FormatArg) -> Ended {
+    let objects = snapshot(&mut begin_watch(context, Some(keys.map))?)?;
+    let entries = keys.in_order(&objects);
     let columns = [("KEY", "key"), ("VERSION", "version"), ("VALUE", "value")];
-    if let Some(format) = format.unless_plain_table() {
-        let rows: Vec<Value> = in_order(&objects, map).map(document).collect();
-        return format.print_own(&mut context.out, &columns, &rows);
+    match format.unless_plain_table() {
+        Some(Format::Lines(template)) if !context.out.json && !stdout().is_terminal() => {
+            print_exactly(&mut context.out, template, &entries)
+        }
+        Some(format) => {
+            let rows: Vec<Value> = entries.into_iter().map(document).collect();
+            format.print_own(&mut context.out, &columns, &rows)
+        }
+        None => {
+            let row = |entry: StoredEntry<'_>| match context.out.json {
+                true => document(entry),
+                false => json!({ "key": entry.key, "version": entry.version, "value": shortened(entry.value) }),
+            };
+            let rows: Vec<Value> = entries.into_iter().map(row).collect();
+            context.out.rows(&columns, &rows)?;
+            DONE
+        }
     }
-    let row = |entry: StoredEntry<'_>| match context.out.json {
-        true => document(entry),
-        false => json!({ "key": entry.key, "version": entry.version, "value": shortened(entry.value) }),
-    };
-    let rows: Vec<Value> = in_order(&objects, map).map(row).collect();
-    context.out.rows(&columns, &rows)?;
+}
+
+/// Fills in a template for each entry, with the value's own bytes.
+fn print_exactly(out: &mut Output, template: &RowTemplate, entries: &[StoredEntry<'_>]) -> Ended {
+    for entry in entries {
+        let fields = json!({ "Key": entry.key, "Version": entry.version, "ValueBase64": base64::encode(entry.value) });
+        let row = template.row_with_bytes(&fields, "Value", entry.value).map_err(|error| {
+            Failure::usage(format!("--format: {}", error.message))
+                .with_hint("the fields are .Key, .Value, .ValueBase64, .Version")
+        })?;
+        out.bytes(&row)?;
+        out.bytes(b"\n")?;
+    }
     DONE
 }
 
-fn watch(context: &mut CommandContext, map: &str) -> Ended {
-    // The command ends at a gap, because a script could not tell a second list of all keys from their changes.
-    let mut watch = begin_watch(context, Some(map))?;
-    let out = &mut context.out;
-    for entry in in_order(&snapshot(&mut watch)?, map) {
-        show_change(out, Action::Create, entry)?;
+/// Reports what the library's watch reports: all entries, each change, and the loss of the leader. It ends at a gap, because a
+/// script could not tell a second list of all keys from their changes.
+fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
+    let deadline = context.is_limited.then(|| monotonic() + context.timeout);
+    let mut watch = begin_watch(context, Some(keys.map))?;
+    for entry in keys.in_order(&snapshot(&mut watch)?) {
+        show_change(&mut context.out, Action::Create, entry)?;
     }
-    while let (Written::Yes, true) = (out.flush()?, is_read(&std::io::stdout())) {
-        let Some(WatchItem::Change { revision, events }) = watch.next_until(None)? else { continue };
-        for event in &events {
-            if let Some(entry) = StoredEntry::of(&event.object).filter(|entry| entry.map == map) {
-                show_change(out, event.action, StoredEntry { version: revision, ..entry })?;
+    show_mark(&mut context.out, &watch, "listed")?;
+    let mut contact = Contact { confirmed_at: monotonic(), is_cut_off: false };
+    while let (Written::Yes, true) = (context.out.flush()?, is_read(&stdout())) {
+        if deadline.is_some_and(|deadline| deadline <= monotonic()) {
+            return Err(Failure::refused(Code::DeadlineExceeded, "the watch has reached its time limit")
+                .with_hint("without --timeout, it goes on until its reader ends"));
+        }
+        if let Some(WatchItem::Change { revision, events }) = watch.next_until(Some(monotonic() + READER_PERIOD))? {
+            for event in &events {
+                if let Some(entry) = keys.entry_of(&event.object) {
+                    show_change(&mut context.out, event.action, StoredEntry { version: revision, ..entry })?;
+                }
             }
+            // The manager is catching up or up to date, and a probe must not hold back its changes.
+            contact.confirmed_at = monotonic();
+        } else if let Some(mark) = contact.probe(&mut context.client) {
+            show_mark(&mut context.out, &watch, mark)?;
         }
     }
     DONE
+}
+
+/// Whether a watch's manager reaches the majority. One that does not is as quiet as a map without changes.
+struct Contact {
+    confirmed_at: Instant,
+    is_cut_off: bool,
+}
+
+impl Contact {
+    /// Makes a read that needs the majority, if one is due. Returns the mark to print if the state has changed.
+    fn probe(&mut self, client: &mut Client) -> Option<&'static str> {
+        if monotonic().since(self.confirmed_at) < PROBE_PERIOD {
+            return None;
+        }
+        if client.query(QueryKind::RootCa, false, PROBE_PERIOD).is_ok() {
+            self.confirmed_at = monotonic();
+            return std::mem::take(&mut self.is_cut_off).then_some("connected");
+        }
+        if self.is_cut_off || monotonic().since(self.confirmed_at) < PROBE_PERIOD + ELECTION_PATIENCE {
+            return None;
+        }
+        self.is_cut_off = true;
+        Some("cut-off")
+    }
+}
+
+/// Prints a line about the watch itself, with the version up to which it has reported.
+fn show_mark(out: &mut Output, watch: &Watch, mark: &str) -> Result<Written, Failure> {
+    let version = watch.position().map_or(Revision(0), |(_, revision)| revision);
+    match out.json {
+        true => out.record(&json!({ "action": mark, "version": version })),
+        false => out.line(&format!("{version} {mark}")),
+    }
 }
 
 fn show_change(out: &mut Output, action: Action, entry: StoredEntry<'_>) -> Result<Written, Failure> {
@@ -208,9 +336,14 @@ fn show_change(out: &mut Output, action: Action, entry: StoredEntry<'_>) -> Resu
             out.record(&record)
         }
         (false, Action::Remove) => out.line(&format!("{} remove {}", entry.version, clean(entry.key))),
-        (false, _) => {
+        (false, _) if stdout().is_terminal() => {
             let value = clean(&String::from_utf8_lossy(entry.value));
             out.line(&format!("{} set {} {value}", entry.version, clean(entry.key)))
+        }
+        (false, _) => {
+            out.text(&format!("{} set {} ", entry.version, clean(entry.key)))?;
+            out.bytes(entry.value.strip_suffix(b"\n").unwrap_or(entry.value))?;
+            out.bytes(b"\n")
         }
     }
 }
@@ -231,11 +364,6 @@ fn snapshot(watch: &mut Watch) -> Result<Vec<Object>, Failure> {
     Ok(all)
 }
 
-fn in_order<'a>(objects: &'a [Object], map: &str) -> impl Iterator<Item = StoredEntry<'a>> + use<'a> {
-    let entries = objects.iter().filter_map(StoredEntry::of).filter(|entry| entry.map == map);
-    entries.map(|entry| (entry.key, entry)).collect::<BTreeMap<_, _>>().into_values()
-}
-
 /// `value` is null if the bytes are not UTF-8.
 fn document(entry: StoredEntry<'_>) -> Value {
     json!({
@@ -254,3 +382,8 @@ fn shortened(value: &[u8]) -> String {
 }
 
 const LONGEST_SHOWN_VALUE: usize = 60;
+/// How often a quiet watch looks whether its reader has ended.
+const READER_PERIOD: Duration = Duration::from_millis(250);
+const PROBE_PERIOD: Duration = Duration::from_secs(1);
+/// An election after the loss of a leader is over by then. The library's watch waits as long.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
