@@ -10,6 +10,7 @@ use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 
 use super::bench_args::BenchCommand;
+use super::local::LocalCommand;
 use super::recovery_args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
 use super::swarm::alerts::AlertCommand;
 use super::swarm::ca::CaCommand;
@@ -133,6 +134,9 @@ pub enum Command {
     Uninstall(UninstallArgs),
     /// Run a node: create a swarm, join one with --join, or restart from the data directory
     Run(RunArgs),
+    /// Run a swarm on this machine, to try a project and see which faults it survives
+    #[command(subcommand)]
+    Local(LocalCommand),
     /// Run the parent process of this node's tasks; `skep run` starts it when needed
     Shim(ShimArgs),
     /// Show the sites, what is wrong, and this node's state; exits 4 unless the node is ready
@@ -283,6 +287,7 @@ impl Command {
             || matches!(
                 self,
                 Self::Shim(_)
+                    | Self::Local(_)
                     | Self::Leave(_)
                     | Self::Shutdown(_)
                     | Self::Unlock(_)

@@ -36,6 +36,7 @@
 //! | `bench_args` | the flags of `bench` |
 //! | `recovery` | `backup restore`, `recover`, `wal`, `snapshot`, `debug` |
 //! | `bench` | `bench` |
+//! | `local` | `local`, and its shell script |
 //! | `help` | the screens of `--help`, with their examples |
 //! | `label_help` | `skep help labels` |
 //! | `grammar` | the list of commands |
@@ -74,6 +75,7 @@ mod habits;
 mod help;
 mod keys;
 mod label_help;
+mod local;
 mod no_node;
 #[cfg(node)]
 mod recovery;
@@ -232,6 +234,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         }
         Command::Extension(command) => connected(&|context| swarm::resources::extension(context, command)),
 
+        Command::Local(command) => Err(local::run(command, common.json)),
         Command::Context(command) => offline(&|out| swarm::contexts::run(common, command, out)),
         Command::Completions { shell } => offline(&|out| completions(*shell, out)),
         Command::Version => offline(&version),

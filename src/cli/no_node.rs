@@ -15,6 +15,7 @@ pub fn refusal(command: &Command) -> Option<Failure> {
         Command::Backup(BackupCommand::Restore(_)) => {
             ("backup restore", "log in with ssh to the machine that is to be the new manager, and run it there")
         }
+        Command::Local(_) => ("local", "run it on Linux, for example in a virtual machine"),
         Command::Uninstall(_) => ("uninstall", LOG_IN),
         Command::Shim(_) => ("shim", LOG_IN),
         Command::DialStdio => ("dial-stdio", LOG_IN),
@@ -53,6 +54,7 @@ mod tests {
             ("install", "install", "skep cluster init USER@HOST"),
             ("run --join h:1", "run", "skep node add USER@HOST"),
             ("backup restore f", "backup restore", "new manager"),
+            ("local up", "local", "Linux"),
             ("uninstall", "uninstall", "ssh"),
             ("shim --stop", "shim", "ssh"),
             ("dial-stdio", "dial-stdio", "ssh"),

@@ -43,6 +43,7 @@ mod leave;
 #[allow(dead_code)]
 mod linear;
 mod links;
+mod local;
 mod logs;
 mod lost_log;
 mod machine;

@@ -168,8 +168,8 @@ fn the_readmes_first_ten_minutes() {
     }
     let _down = Down(&cluster);
     let said = cluster(&["up", "3"]);
-    assert!(said.contains("m1") && said.contains("m3") && said.contains("export SKEP_SOCKET="), "{said}");
-    assert!(said.contains("export DOCKER_HOST=unix://"), "{said}");
+    assert!(said.contains("m1") && said.contains("m3") && said.contains("scripts/cluster env"), "{said}");
+    assert_eq!(cluster(&["address", "m2"]), "127.0.10.2\n");
     let on = |name: &str, arguments: &[&str]| {
         let socket = dir.join(name).join("data/skep.sock");
         super::swarm::skep_with_input(b"hello\n", |command| {
@@ -180,15 +180,14 @@ fn the_readmes_first_ten_minutes() {
     eventually("the example prints", || {
         on("m1", &["service", "logs", "hello"]).ok().contains("| hello from m3").then_some(())
     });
-    // The guide's first block builds skep and starts the swarm, which has happened above.
-    let (_, section) = include_str!("../../docs/guides/local-cluster.md").split_once("## Run a service\n").unwrap();
-    let block = section.split("```").nth(1).unwrap().strip_prefix("sh\n").unwrap();
-    let binaries = Path::new(env!("CARGO_BIN_EXE_skep")).parent().unwrap().display();
+    // The line of `env` puts the binary into the PATH, and overrides a socket of another swarm.
+    let commands = "skep service create --name clock --replicas 3 host sh -c 'while date; do sleep 1; done'
+        skep service ps clock; skep exec clock.2 hostname; skep service rm clock";
     let mut shell = Command::new("sh");
-    shell.args(["-e", "-c", block]).env("SKEP_SOCKET", dir.join("m1/data/skep.sock"));
-    let output = shell.env("PATH", format!("{binaries}:{}", std::env::var("PATH").unwrap())).output().unwrap();
+    shell.args(["-e", "-c", &(cluster(&["env"]) + commands)]).env("SKEP_SOCKET", "/nonexistent");
+    let output = shell.output().unwrap();
     assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("clock.3"), "{output:?}");
-    eventually("the guide's service is gone", || (!on("m1", &["task", "ls"]).ok().contains("clock")).then_some(()));
+    eventually("the service is gone", || (!on("m1", &["task", "ls"]).ok().contains("clock")).then_some(()));
     let pids = |node: &str| -> Vec<u64> {
         let tasks = on("m1", &["node", "ps", node, "--json"]).json();
         tasks.as_array().unwrap().iter().filter_map(|task| task["pid"].as_u64()).collect()

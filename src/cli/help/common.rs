@@ -8,6 +8,9 @@ use super::timeouts;
 /// Any other command takes all of them, and `--stale` if it only reads.
 const LOCAL: &[(&[&str], &[&str])] = &[
     (&["completions"], &[]),
+    (&["local up", "local down", "local env", "local leader", "local address", "local logs", "local start"], &[]),
+    (&["local stop", "local kill", "local crash", "local rm", "local cut", "local heal"], &[]),
+    (&["local status", "local faults"], &["json"]),
     (&["shim"], &["data_dir"]),
     (&["backup inspect", "wal inspect", "wal repair", "version"], &["json"]),
     (&["context use", "context ls", "context rm"], &["json"]),

@@ -34,7 +34,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Serve sites", &["https", "route", "cert"]),
-    ("Set up this machine", &["install", "uninstall", "run", "status", "unlock", "shutdown", "leave", "shim"]),
+    ("Set up this machine", &["install", "uninstall", "run", "local", "status", "unlock", "shutdown", "leave", "shim"]),
     ("Operate the swarm", &["node", "members", "token", "user", "cluster", "alert", "backup", "ca", "unlock-key"]),
     ("Diagnose and repair", &["events", "doctor", "debug", "recover", "raft", "wal", "snapshot"]),
     ("Build on skep", &["map", "watch", "extension", "resource", "bench"]),

@@ -1,6 +1,7 @@
 //! Whether a node can take a task, and if not, why.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use super::load::{NodeLoad, host_ports, reservations};
 use crate::allocator::port_name;
@@ -75,6 +76,8 @@ pub enum Obstacle<'a> {
     Paused,
     Drained,
     NoExecutor(&'a str),
+    /// The node runs no containers, and has a loopback address, as in a local cluster without root.
+    NoLocalRuntime,
     ExecutorUnavailable(&'a str),
     /// The node's version of skep does not know this label or feature.
     Outdated(&'static str),
@@ -203,7 +206,7 @@ impl<'a> Needs<'a> {
             (NodeState::Ready, Availability::Active) => match node.description.executor(executor) {
                 ExecutorState::Ready => None,
                 ExecutorState::Unavailable(reason) => Some(Obstacle::ExecutorUnavailable(reason)),
-                ExecutorState::Missing => Some(Obstacle::NoExecutor(executor)),
+                ExecutorState::Missing => Some(Obstacle::missing_executor(node, executor)),
             },
         }
     }
@@ -251,7 +254,13 @@ impl<'a> Needs<'a> {
     }
 }
 
-impl Obstacle<'_> {
+impl<'a> Obstacle<'a> {
+    /// The obstacle of a node that lacks this executor.
+    pub fn missing_executor(node: &Node, executor: &'a str) -> Self {
+        let is_local = crate::constraint::host(node).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        if is_local && executor == DOCKER_EXECUTOR { Self::NoLocalRuntime } else { Self::NoExecutor(executor) }
+    }
+
     /// The obstacle without anything that changes while it lasts, for a task's stored status.
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -266,7 +275,7 @@ impl Obstacle<'_> {
             Self::NoInit => "missing init program",
             Self::NoTunnel(_) => "cannot encrypt traffic",
             Self::Down { .. } | Self::NotReady | Self::Paused | Self::Drained => "node not available for new tasks",
-            Self::NoExecutor(_) | Self::ExecutorUnavailable(_) => "missing executor",
+            Self::NoExecutor(_) | Self::NoLocalRuntime | Self::ExecutorUnavailable(_) => "missing executor",
             Self::Outdated(_) => "outdated version of skep",
             Self::Memory { .. } => "insufficient memory",
             Self::Cpu { .. } => "insufficient CPU",
@@ -329,6 +338,9 @@ impl Obstacle<'_> {
                 "{lacks} a runtime for containers (there, `skep install --install-packages` adds crun, and `skep doctor` \
                  says more)"
             ),
+            Self::NoLocalRuntime => {
+                format!("{lacks} a runtime for containers (`sudo skep local up` starts a local cluster that runs them)")
+            }
             Self::NoExecutor(name) => format!("{lacks} the {name} executor"),
             Self::ExecutorUnavailable(reason) => format!("cannot start tasks ({reason})"),
             Self::Outdated(label) => format!("{has} a skep too old for {label}"),

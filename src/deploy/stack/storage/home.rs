@@ -122,7 +122,7 @@ impl StoragePlanner<'_> {
         }
         // The next two reasons are worded as the scheduler words them for a single node.
         if node.description.executor(task.executor()) == ExecutorState::Missing {
-            return Some(Obstacle::NoExecutor(task.executor()).predicate(1, 0));
+            return Some(Obstacle::missing_executor(node, task.executor()).predicate(1, 0));
         }
         if !has_platform(task, node) {
             return Some(Obstacle::Platform(task).predicate(1, 0));

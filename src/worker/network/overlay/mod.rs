@@ -263,7 +263,11 @@ fn connect(plan: &OverlayPlan, node: NodeId) -> Result<(), String> {
         return Ok(());
     }
     let create = || net::ip(&plan.vxlan_link());
-    if plan.is_encrypted { in_namespace(&tunnel, create) } else { create() }?;
+    let created = if plan.is_encrypted { in_namespace(&tunnel, create) } else { create() };
+    created.map_err(|error| match plan.is_on_loopback() {
+        true => format!("nodes on the loopback cannot share a network, but those of `sudo skep local up` can: {error}"),
+        false => error,
+    })?;
     let label = if plan.is_encrypted { format!("link set dev {vxlan} alias {alias}\n") } else { String::new() };
     in_namespace(&path, || {
         nft(&plan.bridge_filter())?;

@@ -144,6 +144,11 @@ impl OverlayPlan {
         )
     }
 
+    /// Whether the overlay's nodes have loopback addresses. They then share one network, which takes each VXLAN id once.
+    pub fn is_on_loopback(&self) -> bool {
+        self.source.is_loopback() || self.peers.iter().any(IpAddr::is_loopback)
+    }
+
     /// For `ip` on the host, or if encrypted in the tunnel's namespace. The device's UDP socket stays where it is created.
     pub fn vxlan_link(&self) -> String {
         let Self { names, mtu, vxlan_id, source, .. } = self;

@@ -1,0 +1,195 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2034,SC2119,SC2120 # The other parts read these variables, and pass those arguments.
+# A swarm on this machine. The script is this file, network.sh, nodes.sh, faults.sh and commands.sh, and then `main "$@"`.
+# This part has the settings, the messages, and the cluster's directory:
+#
+#   NAME/data, log, host, port   a node's data directory, its log and its address
+#   NAME/machine, cut            the lock of its machine's first process, and a mark while it is cut off
+#   subnet                       the first three numbers of the machines' addresses; only a cluster of machines has it
+#   flags, context               the flags of `skep run` for all nodes, and the key of the user `local`
+#
+# Nothing here records what runs. The kernel says that: a process is known by the lock that it holds, and links and rules by
+# names that follow from the directory's path. So a reboot, an interrupt or a deleted directory leaves no wrong record.
+set -euo pipefail
+
+# scripts/cluster changes these five, and `prepare_binary`.
+self='skep local'
+speaker=skep
+bin=${SKEP_BIN:-skep}
+base=${SKEP_CLUSTER_DIR:-}
+# Whether a new cluster has the addresses 127.0.*.* unless `--machines` is given.
+prefers_loopback=no
+
+json=no
+
+# Makes sure that $bin can be run.
+prepare_binary() { :; }
+
+# Completes the settings. The default directory is the same with and without sudo, so it cannot follow XDG_STATE_HOME.
+set_up() {
+    local home=${HOME:-}
+    [ "$EUID" = 0 ] || unset SUDO_UID
+    [ -z "${SUDO_UID:-}" ] || home=$(getent passwd "$SUDO_UID" | cut -d : -f 6) || true
+    [ -n "$base$home" ] || die "there is no home directory for the cluster" "name a directory in SKEP_CLUSTER_DIR"
+    base=$(realpath -m -- "${base:-$home/.local/state/skep-local}")
+    as_root="sudo ${SKEP_CLUSTER_DIR:+SKEP_CLUSTER_DIR=$(printf %q "$base") }$self"
+    cluster_id=$(printf %s "$base" | sha256sum | cut -c 1-6)
+    callers_path=$PATH
+    PATH=$PATH:/usr/sbin:/sbin
+    unset SKEP_SOCKET SKEP_DATA_DIR SKEP_CONTEXT
+    export SKEP_ENGINE_SOCKET=${SKEP_ENGINE_SOCKET:-none}
+    if [[ $SKEP_ENGINE_SOCKET = none && $EUID = 0 && -n $(type -P runc crun) ]]; then
+        export SKEP_CONTAINERS=${SKEP_CONTAINERS:-builtin}
+    fi
+    # The user who has typed sudo must be able to read the addresses.
+    [ -z "${SUDO_UID:-}" ] || umask 022
+}
+
+## Messages
+
+# Progress and notes are for people, and go to standard error.
+note() { [ "$json" = yes ] || printf '%s\n' "$*" >&2; }
+
+# die MESSAGE [HINT [EXIT-CODE]]
+die() {
+    local code=${3:-1} codes=([1]=Internal [2]=Usage [4]=Unavailable [7]=Failed)
+    note "$speaker: $1"
+    [ -z "${2:-}" ] || note "hint: $2"
+    if [ "$json" = yes ]; then
+        printf '{"code":"%s","message":%s,"hint":%s}\n' "${codes[code]}" "$(json_text "$1")" "$(json_text "${2:-}")" >&2
+    fi
+    exit "$code"
+}
+
+json_text() {
+    local text=${1//\\/\\\\}
+    text=${text//\"/\\\"}
+    text=${text//$'\n'/\\n}
+    printf '"%s"' "${text//[[:cntrl:]]/ }"
+}
+
+# Prints the JSON objects on standard input, one to a line, as an array.
+json_array() { awk 'BEGIN { printf "[" } { printf "%s\n  %s", (NR > 1 ? "," : ""), $0 } END { print (NR ? "\n]" : "]") }'; }
+
+# need PROGRAM:PACKAGE...: exits if a program is missing.
+need() {
+    local entry
+    for entry; do
+        type -P "${entry%:*}" >/dev/null || die "${entry%:*} is not installed" "install the package ${entry#*:}"
+    done
+}
+
+## The cluster's directory
+
+# names [m|w]: lists the existing nodes in numerical order, optionally only those with that prefix.
+names() {
+    local dir
+    for dir in "$base"/[mw]*; do
+        if [[ ${dir##*/} == "${1:-}"* && -s $dir/port ]]; then echo "${dir##*/}"; fi
+    done | sort -V
+}
+
+need_cluster() { [ -n "$(names)" ] || die "there is no cluster in $base" "start one with \`$as_root up\`"; }
+
+need_node() {
+    [ -n "$1" ] || die "name a node" "\`$self status\` lists them" 2
+    need_cluster
+    [[ $1 != */* && -s $base/$1/port ]] || die "there is no node $1" "the nodes are $(names | xargs)"
+}
+
+data() { echo "$base/$1/data"; }
+socket() { echo "$base/$1/data/skep.sock"; }
+# A node without a `host` file listens on 127.0.0.1.
+host() { cat "$base/$1/host" 2>/dev/null || echo 127.0.0.1; }
+endpoint() { echo "$(host "$1"):$(cat "$base/$1/port")"; }
+has_machines() { [ -s "$base/subnet" ]; }
+
+# Whether the caller's own user has made the nodes.
+is_owner() {
+    local name
+    name=$(names | sed -n 1p)
+    [[ -z $name || -O $base/$name ]]
+}
+
+may_control() { [ "$EUID" = 0 ] || is_owner; }
+
+# skep NODE ARGUMENT...: runs a command on a node. Whoever may not use the node's socket asks the swarm instead.
+skep() {
+    if may_control; then
+        "$bin" "${@:2}" --socket "$(socket "$1")"
+    else
+        SKEP_CONTEXT=$(cat "$base/context") "$bin" "${@:2}"
+    fi
+}
+
+# Runs a command as the user who has typed sudo.
+as_caller() {
+    if [ -n "${SUDO_UID:-}" ]; then
+        setpriv --reuid "$SUDO_UID" --regid "${SUDO_GID:-$SUDO_UID}" --init-groups "$@"
+    else
+        "$@"
+    fi
+}
+
+# Waits until no other command starts or removes nodes. A process that outlives the command must close descriptor 8.
+lock_cluster() {
+    [ -d "$base" ] || return 0
+    exec 8<"$base"
+    flock -n 8 && return
+    note "waiting for another command on this cluster"
+    flock 8
+}
+
+## Processes
+
+# Lists the processes that hold a lock. The kernel's list can skip a line while it changes, so it is read twice.
+lock_holders() { awk '$2 == "FLOCK" && $4 == "WRITE" && $5 > 0 && !seen[$5]++ { print $5 }' /proc/locks /proc/locks; }
+
+# Prints "PID PATH" for each file that such a process has open, also if the file was deleted.
+held_files() {
+    local pid dirs=()
+    for pid in $(lock_holders); do dirs+=("/proc/$pid/fd"); done
+    ((${#dirs[@]} > 0)) || return 0
+    { find "${dirs[@]}" -maxdepth 1 -type l -printf '%h %l\n' 2>/dev/null || true; } |
+        sed 's|^/proc/\([0-9]*\)/fd|\1|; s| (deleted)$||'
+}
+
+# holder FILE: prints the process that holds a lock in the cluster's directory. Taking the lock to test it could make a
+# starting daemon fail.
+holder() {
+    held_files | WANTED=$(realpath -m -- "$base/$1" 2>/dev/null) awk '
+        !found && substr($0, length($1) + 2) == ENVIRON["WANTED"] { found = 1; print $1 }
+        END { exit !found }'
+}
+
+# Requires a zombie with no other threads. The last thread holds its locks until the kernel has freed the process's memory,
+# which can be slow.
+is_dead() {
+    [ -d "/proc/$1" ] || return 0
+    [ "$(grep -cE '^(State:[[:space:]]*Z|Threads:[[:space:]]*1$)' "/proc/$1/status" 2>/dev/null)" = 2 ]
+}
+
+# signal NAME PID
+signal() { kill "-$1" "$2" 2>/dev/null || is_dead "$2" || die "cannot stop process $2 of another user" "use \`$as_root\`"; }
+
+kill_and_wait() {
+    signal KILL "$1"
+    until is_dead "$1"; do sleep 0.01; done
+}
+
+# detach LOG COMMAND...: starts a command in a new session, which Ctrl-C in this terminal does not reach. Its pid is in $!.
+detach() {
+    setsid nohup "${@:2}" >>"$1" 2>&1 </dev/null 8<&- &
+    # The shell would report the process when it is killed.
+    disown
+}
+
+# await COMMAND...: waits until the command succeeds. Fails if the process of the last `detach` ends before that.
+await() {
+    until "$@" >/dev/null; do
+        ! is_dead $! || return 1
+        sleep 0.01
+    done
+}
+
+is_listening() { (exec 3<>"/dev/tcp/$1/$2") 2>/dev/null; }

@@ -1,0 +1,446 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2154 # common.sh sets the variables.
+# `faults`: cuts off each node, crashes each, crashes all, and measures the outages.
+#
+# A target is a site, a published port, the user's command, or a service. Each has a log with one line for each look at it:
+# "BEGAN ENDED 1|0", in milliseconds. A service works while a task of it runs on a node that the fault has spared.
+#
+# A fault lasts only until its result is known: all targets work, or the swarm has given up the node and can do no more.
+
+# All targets must work for this long, since a proxy's first requests after a fault may be lucky.
+steady_ms=4000
+# The longest time that a fault lasts, and that a target then gets to come back.
+hold_ms=75000
+return_ms=90000
+
+# The targets, by their number. A kind is `site`, `http`, `tcp`, `command` or `service`.
+kinds=()
+labels=()
+owners=()
+# The nodes at which a target answered before the first fault.
+places=()
+# For each service, its running tasks and their nodes before the first fault, and at the last look.
+declare -A tasks_before=() nodes_before=() tasks_now=() nodes_now=()
+
+faults() {
+    local check=() name lost=() visitors=() work victim='' observer listing='' is_starting=no
+    [ "${1:-}" != -- ] || shift
+    check=("$@")
+    need curl:curl
+    lock_cluster
+    for name in $(names); do
+        if ! is_running "$name" || is_cut "$name"; then
+            die "$name is stopped or cut off" "make the cluster whole with \`$as_root heal\` and \`$as_root up\`" 4
+        fi
+    done
+    observer=$(manager_name) || die "no manager has a leader" "\`$self status\` shows the nodes" 4
+    [ "${#check[@]}" = 0 ] || renew_context "$observer"
+    recall_flags
+    work=$(mktemp -d)
+    touch "$work/rows"
+    trap 'end_faults; exit 130' INT
+    trap 'end_faults; exit 143' TERM HUP PIPE
+    # shellcheck disable=SC2064 # The function's variables are gone when the shell exits.
+    trap "work=$(printf %q "$work"); end_faults" EXIT
+    find_targets
+
+    local plan=() step=0 fault
+    for name in $(names); do plan+=("cut $name"); done
+    for name in $(names); do plan+=("crash $name"); done
+    plan+=("crash all")
+    for fault in "${plan[@]}"; do
+        note "[$((++step))/${#plan[@]}] $fault"
+        try_fault "${fault% *}" "${fault#* }"
+        # Later faults would show the same loss again.
+        ((${#lost[@]} == 0)) || break
+    done
+    if [ "$json" = yes ]; then json_array <"$work/rows"; else print_table; fi
+    ((${#lost[@]} == 0)) || die "after \`$fault\`, this did not come back within $((return_ms / 1000)) s: ${lost[*]}" \
+        "all nodes run again; \`skep service why SERVICE\` says more" 7
+}
+
+# Leaves a whole cluster, however the command ends.
+end_faults() {
+    local name stopped=()
+    trap '' INT PIPE
+    trap - EXIT
+    set +e
+    end_visits
+    heal
+    for name in $(names); do
+        is_running "$name" || stopped+=("$name")
+    done
+    for name in "${stopped[@]}"; do launch "$name"; done
+    rm -rf "$work"
+    for name in "${stopped[@]}"; do
+        note "starting $name again"
+        wait_ready "$name"
+    done
+}
+
+# Sets `now` from a clock that never jumps.
+read_clock() {
+    read -r now _ </proc/uptime
+    now=$((10#${now/./} * 10))
+}
+
+## Targets
+
+# add_target KIND LABEL SERVICE
+add_target() {
+    kinds+=("$1")
+    labels+=("$2")
+    owners+=("$3")
+}
+
+find_targets() {
+    local url service mode ports port target
+    if ((${#check[@]} > 0)); then
+        add_target command "${check[*]}" ''
+    else
+        while read -r url service; do
+            [[ -z $url || $url = *'*'* ]] || add_target site "$url" "$service"
+        done <<<"$(skep "$observer" route ls --format '{{if not .Redirect}}{{.URL}} {{.Service}}{{end}}')"
+        while read -r service ports; do
+            for port in $(grep -oE ':[0-9]+(-[0-9]+)?->[0-9-]+/tcp' <<<"$ports" | grep -oE '^:[0-9]+' | tr -d :); do
+                [[ " ${labels[*]} " = *" port $port "* ]] || add_target http "port $port" "$service"
+            done
+        done <<<"$(published_ports)"
+    fi
+    for target in "${!kinds[@]}"; do locate "$target"; done
+    look_at_services
+    while read -r service mode; do
+        [[ $mode =~ ^(replicated|global)$ && -n ${tasks_now[$service]:-} ]] || continue
+        add_target service "$service" "$service"
+        tasks_before[$service]=${tasks_now[$service]}
+        nodes_before[$service]=${nodes_now[$service]}
+    done <<<"$(skep "$observer" service ls --format '{{.Name}} {{.Mode}}')"
+    ((${#kinds[@]} > 0)) || die "no service is running" "deploy a project with \`skep up\`" 4
+    note "watching: $(printf '%s, ' "${labels[@]}" | sed 's/, $//')"
+}
+
+# A service lists its ingress ports, and a task its ports in the mode `host`.
+published_ports() {
+    skep "$observer" service ls --format '{{.Name}} {{.Ports}}'
+    skep "$observer" task ls --filter state=running --format '{{.Name}} {{.Ports}}' | sed 's/\.[^. ]* / /'
+}
+
+# Finds the nodes at which a target answers, and whether a port speaks HTTP.
+locate() {
+    local target=$1 name deadline=$((SECONDS + 15))
+    places[target]=''
+    while :; do
+        for name in $(names); do
+            if visit "$target" "$(host "$name")"; then places[target]+=" $name"; fi
+        done
+        [ -z "${places[target]}" ] || return 0
+        if [ "${kinds[target]}" = http ]; then
+            kinds[target]=tcp
+        elif ((SECONDS >= deadline)); then
+            die "${labels[target]} fails before any fault" "\`skep status\` says what is wrong; \`faults -- COMMAND\` runs a check of your own" 4
+        else
+            sleep 1
+        fi
+    done
+}
+
+# visit TARGET IP: a page works if its status is below 500.
+visit() {
+    local label=${labels[$1]} url code=0
+    case ${kinds[$1]} in
+        site) url=$label ;;
+        http) url=http://$2:${label#port }/ ;;
+        tcp)
+            # The node's proxy accepts every connection, and closes it if no task answers. A server speaks first, or waits.
+            timeout 2 bash -c 'exec 3<>"/dev/tcp/$0/$1" && { read -r -N 1 -t 1.5 -u 3 || (($? > 128)); }' "$2" "${label#port }" 2>/dev/null
+            return
+            ;;
+        command)
+            SKEP_ADDRESS=$2 SKEP_CONTEXT=$(cat "$base/context") as_caller timeout -k 1 10 "${check[@]}" >/dev/null 2>&1 </dev/null 8<&-
+            return
+            ;;
+    esac
+    code=$(curl -qsk --noproxy '*' --max-time 2 --connect-to "::$2:" -o /dev/null -w '%{http_code}' "$url") || return 1
+    ((code < 500))
+}
+
+# Visits a target until it is told to end. It uses the first spared node at which the target has answered. If there is none, the
+# task may move, so any spared node will do.
+keep_visiting() {
+    local target=$1 name addresses=() address began now works
+    trap - INT TERM HUP PIPE EXIT
+    for name in ${places[target]}; do
+        if [[ $name != "$victim" && ${#addresses[@]} = 0 ]]; then addresses=("$(host "$name")"); fi
+    done
+    if ((${#addresses[@]} == 0)); then
+        for name in $(names); do
+            [ "$name" = "$victim" ] || addresses+=("$(host "$name")")
+        done
+        addresses+=(returned)
+    fi
+    while [ -f "$work/visiting" ] && kill -0 $$; do
+        read_clock
+        began=$now
+        works=0
+        for address in "${addresses[@]}"; do
+            if [ "$address" = returned ]; then
+                [ -f "$work/returned" ] || continue
+                address=$(host "$victim")
+            fi
+            if visit "$target" "$address"; then works=1 && break; fi
+        done
+        read_clock
+        echo "$began $now $works" >>"$work/$target"
+        sleep 0.1
+    done 2>/dev/null
+}
+
+begin_visits() {
+    local target
+    rm -f "$work/returned"
+    touch "$work/visiting"
+    for target in "${!kinds[@]}"; do
+        : >"$work/$target"
+        [ "${kinds[target]}" != service ] || continue
+        keep_visiting "$target" 8<&- &
+        visitors+=($!)
+    done
+}
+
+end_visits() {
+    rm -f "$work/visiting"
+    [ -z "${visitors[*]:-}" ] || wait "${visitors[@]}" || true
+    visitors=()
+}
+
+# Counts the tasks on the spared nodes. If no manager answers, the last listing holds.
+look_at_services() {
+    local fresh name node state target now
+    local -A seen=()
+    if fresh=$(skep "$observer" task ls --stale --timeout 1s --filter desired-state=running \
+        --format '{{.Name}} {{or .Node "-"}} {{.CurrentState}}' 2>/dev/null); then
+        listing=$fresh
+    fi
+    tasks_now=()
+    nodes_now=()
+    is_starting=no
+    while read -r name node state _; do
+        [[ -n $name && ($node != "$victim" || -f $work/returned) ]] || continue
+        name=${name%.*}
+        [[ ! $state =~ ^(Assigned|Accepted|Preparing|Ready|Starting)$ ]] || is_starting=yes
+        [ "$state" = Running ] || continue
+        tasks_now[$name]=$((${tasks_now[$name]:-0} + 1))
+        [ -n "${seen[$name $node]:-}" ] || nodes_now[$name]=$((${nodes_now[$name]:-0} + 1))
+        seen[$name $node]=yes
+    done <<<"$listing"
+    read_clock
+    for target in "${!kinds[@]}"; do
+        [ "${kinds[target]}" = service ] || continue
+        echo "$now $now $((${tasks_now[${owners[target]}]:-0} > 0))" >>"$work/$target"
+    done
+}
+
+# measure TARGET SINCE: prints the longest outage, and for how long the target has worked without a failure since that time.
+# An outage lasts from the start of a look that fails to the end of the next that succeeds.
+measure() {
+    awk -v good="$2" '
+        !$3 && !down { down = $1 }
+        down { if ($2 - down > longest) longest = $2 - down; if ($2 > good) good = $2 }
+        $3 { down = 0 }
+        { last = $2 }
+        END { printf "%.0f %.0f\n", longest, (last > good ? last - good : 0) }' "$work/$1"
+}
+
+# unsteady SINCE: lists the targets that have not worked for long enough.
+unsteady() {
+    local target steady
+    for target in "${!kinds[@]}"; do
+        read -r _ steady < <(measure "$target" "$1")
+        ((steady >= steady_ms)) || echo "$target"
+    done
+}
+
+is_failing() { [[ $(tail -n 1 "$work/$1") = *' 0' ]]; }
+
+## One fault
+
+# try_fault cut|crash NODE|all
+try_fault() {
+    local action=$1 name target began now
+    local -A lasted=() reasons=() gone=()
+    victim=$2
+    observer=$(manager_name "$victim") || observer=$victim
+    begin_visits
+    if [ "$victim" = all ]; then
+        for name in $(names); do crash "$name" & done
+        while [ -n "$(for name in $(names); do machine_pid "$name" || true; done)" ]; do sleep 0.05; done
+        listing=''
+        look_at_services
+    else
+        if [ "$action" = cut ]; then cut_off "$victim"; else crash "$victim"; fi
+        hold
+        for target in "${!kinds[@]}"; do
+            ! is_failing "$target" || lasted[$target]=yes
+        done
+        explain "${!lasted[@]}"
+    fi
+    heal
+    for name in $(names); do launch "$name"; done
+    touch "$work/returned"
+    await_return
+    end_visits
+    explain "${!gone[@]}"
+    record "$action"
+    ((${#lost[@]} > 0)) || spread_again
+}
+
+# Waits until the result of the fault is known.
+hold() {
+    local settled_at=0 told=0 target is_missing
+    read_clock
+    began=$now
+    while sleep 0.4; do
+        look_at_services
+        [ -n "$(unsteady "$began")" ] || return 0
+        read_clock
+        ((now - began < hold_ms)) || return 0
+        tell_waiting "$victim is away"
+        # A service without a task stays so once the node counts as down and no task is starting.
+        is_missing=no
+        for target in "${!tasks_before[@]}"; do
+            [ -n "${tasks_now[$target]:-}" ] || is_missing=yes
+        done
+        if [[ $is_missing = no || $is_starting = yes ]] || ! is_down "$victim"; then
+            settled_at=$now
+        elif ((now - settled_at >= 2000)); then
+            return 0
+        fi
+    done
+}
+
+is_down() { skep "$observer" node ls --stale --format '{{.Hostname}} {{.Status}}' 2>/dev/null | grep -x "$1 Down" >/dev/null; }
+
+# Waits until all nodes are ready, all tasks run and all targets work. Puts the other targets into the caller's `gone`.
+await_return() {
+    local told=0 target waiting
+    read_clock
+    began=$now
+    while sleep 0.4; do
+        look_at_services
+        waiting=$(unsteady "$began")
+        for target in "${!kinds[@]}"; do
+            [ "${kinds[target]}" = service ] || continue
+            ((${tasks_now[${owners[target]}]:-0} >= ${tasks_before[${owners[target]}]})) || waiting+=" $target"
+        done
+        if [ -z "$waiting" ] && are_nodes_ready; then return; fi
+        read_clock
+        ((now - began < return_ms)) || break
+        tell_waiting "all nodes are back"
+    done
+    for target in $waiting; do gone[$target]=yes; done
+    [ -n "$waiting" ] || die "a node is not ready again after $((return_ms / 1000)) s" "see \`$self status\`" 7
+}
+
+are_nodes_ready() {
+    local name states
+    states=$(skep "$observer" node ls --timeout 1s --format '{{.Hostname}} {{.Status}} {{.ManagerStatus}}' 2>/dev/null) || return 1
+    for name in $(names); do
+        grep -qE "^$name Ready (Leader|Reachable|)$" <<<"$states" || return 1
+    done
+}
+
+# Says every ten seconds what does not work.
+tell_waiting() {
+    local target failing=''
+    ((now - began >= told + 10000)) || return 0
+    told=$((told + 10000))
+    for target in "${!kinds[@]}"; do
+        ! is_failing "$target" || failing+="${failing:+, }${labels[target]}"
+    done
+    note "      $1 for $((told / 1000)) s; down: ${failing:-nothing}"
+}
+
+# explain TARGET...: puts the words of `skep service why` into the caller's `reasons`. A site, a port or a command gets those
+# of the services that failed with it, or else those of its own service.
+explain() {
+    local target all=''
+    for target; do
+        [ "${kinds[target]}" = service ] || continue
+        reasons[$target]=$(why "${owners[target]}")
+        all+=${all:+$'\n'}${reasons[$target]}
+    done
+    for target; do
+        [ "${kinds[target]}" = service ] || reasons[$target]=${all:-$(why "${owners[target]}")}
+    done
+}
+
+why() {
+    [ -n "$1" ] || return 0
+    { skep "$observer" service why "$1" --stale 2>/dev/null || true; } |
+        awk 'NR == 1 { text = $0; next } !/^ / { ended = 1 } !ended { sub(/^ +/, ""); text = text "; " $0 } END { print text }'
+}
+
+# Tasks do not return to a node by themselves. The next fault would then meet replicas that the last one has put together.
+spread_again() {
+    local service
+    for service in "${!nodes_before[@]}"; do
+        ((${nodes_now[$service]:-0} < ${nodes_before[$service]})) || continue
+        skep "$observer" service rebalance --quiet --timeout 60s "$service" >/dev/null 2>&1 || true
+    done
+}
+
+## The result
+
+# record ACTION: adds the fault's rows to the result. A service has a row only if it was without a task.
+record() {
+    local target longest kind label outage node
+    for target in "${!kinds[@]}"; do
+        read -r longest _ < <(measure "$target" 0)
+        kind=${kinds[target]}
+        [[ $kind != http && $kind != tcp ]] || kind=port
+        [[ $kind != service || $longest != 0 || -n ${gone[$target]:-} ]] || continue
+        [ -z "${gone[$target]:-}" ] || lost+=("${labels[target]}")
+        if [ "$json" = yes ]; then
+            if [ "$victim" = all ]; then node=null; else node=\"$victim\"; fi
+            printf '{"fault":"%s","node":%s,"kind":"%s","target":%s,"outage_ms":%s,"lasted":%s,"came_back":%s,"reason":%s}\n' \
+                "$1" "$node" "$kind" "$(json_text "${labels[target]}")" "$longest" \
+                "$([ -n "${lasted[$target]:-}" ] && echo true || echo false)" \
+                "$([ -z "${gone[$target]:-}" ] && echo true || echo false)" \
+                "$([ -n "${reasons[$target]:-}" ] && json_text "${reasons[$target]}" || echo null)"
+            continue
+        fi
+        outage="$((longest / 1000)).$((longest % 1000 / 100)) s"
+        ((longest > 0)) || outage=none
+        [ -z "${lasted[$target]:-}" ] || outage="until $victim returned ($outage)"
+        [ -z "${gone[$target]:-}" ] || outage="did not come back"
+        case $kind in
+            service) label="service ${labels[target]}" ;;
+            command) label='your command' ;;
+            *) label=${labels[target]} ;;
+        esac
+        printf '%s\t%s\t%s\n' "$1 $victim" "$label" "$outage"
+    done >>"$work/fault"
+    if [ "$json" = no ]; then
+        [ -s "$work/fault" ] || printf '%s\tall services\tnone\n' "$1 $victim" >"$work/fault"
+        printf '%s\n' "${reasons[@]}" | sort -u | sed -n 's/^./\t&/p' >>"$work/fault"
+    fi
+    cat "$work/fault" >>"$work/rows"
+    rm "$work/fault"
+}
+
+# A row has a fault, a target and an outage, or no fault and a reason.
+print_table() {
+    note ''
+    awk -F '\t' '
+        { rows[NR] = $0; if ($1 != "" && length($2) > width) width = length($2) }
+        END {
+            format = "%-10s %-" (width + 1) "s %s\n"
+            printf format, "FAULT", "TARGET", "LONGEST OUTAGE"
+            for (i = 1; i <= NR; i++) {
+                split(rows[i], cells, "\t")
+                if (cells[1] == "") { printf "%-12s %s\n", "", cells[2]; continue }
+                printf format, (cells[1] == last ? "" : cells[1]), cells[2], cells[3]
+                last = cells[1]
+            }
+        }' "$work/rows"
+}

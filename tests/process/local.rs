@@ -1,0 +1,110 @@
+//! `skep local` without machines: which nodes it finds, starts and stops. `tests/system/local.rs` has the machines.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::command::Ended;
+use super::swarm::{Swarm, skep};
+use super::workloads::is_alive;
+
+struct Cluster {
+    dir: PathBuf,
+    _files: Swarm,
+}
+
+impl Cluster {
+    fn up(line: &str) -> Self {
+        let files = Swarm::empty();
+        let cluster = Self { dir: files.path().join("cluster"), _files: files };
+        cluster.local(&format!("up --no-example {line}")).ok();
+        cluster
+    }
+
+    fn local(&self, line: &str) -> Ended {
+        local_in(&self.dir, line)
+    }
+
+    /// Returns a field of each running node.
+    fn running(&self, field: &str) -> Vec<Value> {
+        let rows = self.local("status --json").json();
+        let running = rows.as_array().unwrap().iter().filter(|row| row["state"] == "running");
+        running.map(|row| row[field].clone()).collect()
+    }
+
+    fn on_m1(&self, line: &str) -> Ended {
+        skep(|command| {
+            command.arg("--data-dir").arg(self.dir.join("m1/data")).args(line.split(' '));
+        })
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.local("down --wipe");
+    }
+}
+
+fn local_in(dir: &Path, line: &str) -> Ended {
+    skep(|command| {
+        command.arg("local").args(line.split_whitespace()).env("SKEP_CLUSTER_DIR", dir).env_remove("SUDO_UID");
+        // With an engine, even root gets no machines. This one does not exist.
+        command.env("SKEP_ENGINE_SOCKET", dir.join("no-engine")).env("SKEP_CONTAINERS", "none");
+    })
+}
+
+#[test]
+fn down_ends_the_daemons_through_a_link_and_after_their_directory_is_deleted() {
+    let cluster = Cluster::up("1");
+    let pid = cluster.running("pid")[0].as_u64().unwrap();
+    let link = cluster.dir.with_file_name("link");
+    std::os::unix::fs::symlink(&cluster.dir, &link).unwrap();
+    local_in(&link.join(""), "down").ok();
+    assert!(!is_alive(pid));
+
+    cluster.local("up --no-example").ok();
+    let pid = cluster.running("pid")[0].as_u64().unwrap();
+    fs::remove_dir_all(&cluster.dir).unwrap();
+    cluster.local("down").ok();
+    assert!(!is_alive(pid));
+}
+
+#[test]
+fn up_starts_the_nodes_that_exist() {
+    let cluster = Cluster::up("1 --workers 3");
+    cluster.local("rm w1").ok();
+    assert_eq!(cluster.on_m1("node ls --quiet").ok().lines().count(), 3);
+    cluster.local("down").ok();
+    cluster.local("up --no-example --workers 0").ok();
+    cluster.on_m1("node rm --force w2").ok();
+
+    let up = cluster.local("up --no-example");
+    assert!(up.stderr.contains("w2 was removed from the swarm") && up.code == Some(0), "{up:?}");
+    assert_eq!(cluster.running("name"), ["m1", "w3"]);
+    assert!(cluster.local("up --no-example --workers 1").stderr.contains("keeps its 2 workers"));
+    cluster.local("rm m1").refused(1, &["the only manager"]);
+}
+
+#[test]
+fn flags_reach_the_nodes_or_are_refused() {
+    let cluster = Cluster::up("1 -- --log debug");
+    cluster.local("start m1 --log warn").refused_with_hint(1, &["cannot take these flags"]);
+    cluster.local("up -- --log warn").refused_with_hint(1, &["other flags"]);
+    cluster.local("kill m1").ok();
+    cluster.local("start m1").ok();
+    let arguments = fs::read_to_string(format!("/proc/{}/cmdline", cluster.running("pid")[0])).unwrap();
+    assert!(arguments.ends_with("--log\0debug\0"), "{arguments}");
+}
+
+#[test]
+fn what_needs_machines_names_the_command_that_starts_them() {
+    let cluster = Cluster::up("1");
+    for line in ["cut m1", "faults"] {
+        cluster.local(line).refused_with_hint(1, &["sudo skep local up"]);
+    }
+    cluster.on_m1("service create --detach --no-resolve-image --name web nginx").ok();
+    super::swarm::eventually("the reason names the command", || {
+        cluster.on_m1("service why web").stdout.contains("sudo skep local up").then_some(())
+    });
+}
