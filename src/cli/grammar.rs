@@ -67,7 +67,7 @@ impl Cli {
         let matches = command().try_get_matches_from(arguments).or_else(|error| match error.kind() {
             ErrorKind::DisplayHelp if has_help_for_a_value(arguments) => Err(clap::Error::raw(
                 ErrorKind::InvalidValue,
-                "the flag for help stands in place of the value\nhint: to store any text, use `skep map put MAP KEY -- VALUE`",
+                "the flag for help stands in place of the value\nhint: to store any text, put `--` directly before the value",
             )),
             // Only now, so that no other command pays for the layout.
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {

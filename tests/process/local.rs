@@ -87,6 +87,21 @@ fn up_starts_the_nodes_that_exist() {
 }
 
 #[test]
+fn the_line_of_env_follows_each_change_of_the_managers() {
+    let cluster = Cluster::up("1");
+    for change in ["up 2 --no-example", "up 3 --no-example", "rm m1"] {
+        let before = cluster.local("env").ok();
+        cluster.local(change).ok();
+        assert_ne!(cluster.local("env").ok(), before, "{change}");
+    }
+    let line = cluster.local("env").ok();
+    let members = skep(|command| {
+        command.arg("members").env("SKEP_CONTEXT", line.split_once("SKEP_CONTEXT=").unwrap().1);
+    });
+    assert!(members.ok().contains("2 voters"));
+}
+
+#[test]
 fn flags_reach_the_nodes_or_are_refused() {
     let cluster = Cluster::up("1 -- --log debug");
     cluster.local("start m1 --log warn").refused_with_hint(1, &["cannot take these flags"]);

@@ -64,7 +64,7 @@ fn any_value_is_stored_and_piped_exactly() {
     let line = [version.trim().as_bytes(), b" set k a\tb\n\xff\n"].concat();
     assert!(piped(manager, &["map", "watch", "m", "--timeout", "2s"]).starts_with(&line));
 
-    manager.skep(&["map", "put", "m", "k", "-h"]).refused_with_hint(2, &["-- VALUE"]);
+    manager.skep(&["map", "put", "m", "k", "-h"]).refused_with_hint(2, &["before the value"]);
     for value in ["-h", "-", "--"] {
         put_literally(manager, value);
         assert_eq!(piped(manager, &["map", "get", "m", "k"]), value.as_bytes());

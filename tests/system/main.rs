@@ -52,6 +52,7 @@ mod jobs;
 mod journal;
 mod leaderless;
 mod life;
+mod local;
 mod losses;
 mod mounted_files;
 mod moves;

@@ -142,7 +142,9 @@ renew_context() {
         SKEP_CONTEXT=$(cat "$base/context") "$bin" members --timeout 3s >/dev/null 2>&1; then
         return
     fi
-    line=$(skep "$1" user add local --role admin "${flags[@]}" 2>/dev/null || skep "$1" user renew local "${flags[@]}" 2>/dev/null) ||
+    # Terminals that have the former key go on working for a week.
+    line=$(skep "$1" user add local --role admin "${flags[@]}" 2>/dev/null ||
+        skep "$1" user renew local --overlap 7d "${flags[@]}" 2>/dev/null) ||
         die "cannot make a key for the user local" "\`$self status\` shows whether the swarm has a leader"
     rm -f "$base/context"
     (umask 077 && echo "$line" >"$base/context")

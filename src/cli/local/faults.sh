@@ -38,7 +38,7 @@ faults() {
     recall_flags
     work=$(mktemp -d)
     touch "$work/rows"
-    trap 'end_faults; exit 130' INT
+    trap 'note "making the cluster whole again"; end_faults; exit 130' INT
     trap 'end_faults; exit 143' TERM HUP PIPE
     # shellcheck disable=SC2064 # The function's variables are gone when the shell exits.
     trap "work=$(printf %q "$work"); end_faults" EXIT
@@ -61,21 +61,17 @@ faults() {
 
 # Leaves a whole cluster, however the command ends.
 end_faults() {
-    local name stopped=()
+    local name
     trap '' INT PIPE
     trap - EXIT
     set +e
     end_visits
-    heal
-    for name in $(names); do
-        is_running "$name" || stopped+=("$name")
-    done
-    for name in "${stopped[@]}"; do launch "$name"; done
+    # A crash of all machines may be under way.
+    wait
     rm -rf "$work"
-    for name in "${stopped[@]}"; do
-        note "starting $name again"
-        wait_ready "$name"
-    done
+    heal
+    for name in $(names); do launch "$name"; done
+    for name in $(names); do wait_ready "$name"; done
 }
 
 # Sets `now` from a clock that never jumps.
@@ -96,7 +92,7 @@ add_target() {
 find_targets() {
     local url service mode ports port target
     if ((${#check[@]} > 0)); then
-        add_target command "${check[*]}" ''
+        add_target command 'your command' ''
     else
         while read -r url service; do
             [[ -z $url || $url = *'*'* ]] || add_target site "$url" "$service"
@@ -266,14 +262,17 @@ is_failing() { [[ $(tail -n 1 "$work/$1") = *' 0' ]]; }
 
 # try_fault cut|crash NODE|all
 try_fault() {
-    local action=$1 name target began now
+    local action=$1 name target began now crashes=()
     local -A lasted=() reasons=() gone=()
     victim=$2
     observer=$(manager_name "$victim") || observer=$victim
     begin_visits
     if [ "$victim" = all ]; then
-        for name in $(names); do crash "$name" & done
-        while [ -n "$(for name in $(names); do machine_pid "$name" || true; done)" ]; do sleep 0.05; done
+        for name in $(names); do
+            crash "$name" &
+            crashes+=($!)
+        done
+        wait "${crashes[@]}"
         listing=''
         look_at_services
     else
@@ -413,11 +412,8 @@ record() {
         ((longest > 0)) || outage=none
         [ -z "${lasted[$target]:-}" ] || outage="until $victim returned ($outage)"
         [ -z "${gone[$target]:-}" ] || outage="did not come back"
-        case $kind in
-            service) label="service ${labels[target]}" ;;
-            command) label='your command' ;;
-            *) label=${labels[target]} ;;
-        esac
+        label=${labels[target]}
+        [ "$kind" != service ] || label="service $label"
         printf '%s\t%s\t%s\n' "$1 $victim" "$label" "$outage"
     done >>"$work/fault"
     if [ "$json" = no ]; then

@@ -36,7 +36,7 @@ pub enum LocalCommand {
         #[arg(long)]
         wipe: bool,
     },
-    /// List the nodes with their processes and addresses
+    /// Show the nodes with their processes and addresses
     Status,
     /// Print the line of shell that points skep at the cluster
     Env,

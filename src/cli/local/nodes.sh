@@ -131,12 +131,13 @@ recall_flags() { [ ! -f "$base/flags" ] || mapfile -t -d '' run_flags <"$base/fl
 launch() {
     local name=$1 enter=() daemon
     shift
+    # This comes first, because an interrupted crash can leave a daemon in a machine without a link.
+    ! has_machines || power_on "$name"
     ! is_running "$name" || return 0
     if is_founder "$name"; then
         set -- --founders "$(cat "$base/founders")" --founder-secret-file "$base/founder-secret" "$@"
     fi
     if has_machines; then
-        power_on "$name"
         mapfile -t enter < <(entering "$name")
         # nsenter would stop for good together with a daemon that somebody freezes, and setsid does not.
         enter+=(setsid --fork --wait)

@@ -1,0 +1,107 @@
+//! `skep local` with machines: its guide, its faults, and what it leaves on the host.
+
+use std::time::Duration;
+
+use crate::frame::{Host, IMAGE, Image, Lan, run_alone};
+use crate::page::{Step, parse};
+
+const PAGE: &str = include_str!("../../docs/guides/local-cluster.md");
+const PROGRAMS: &[&str] = &["haproxy", "iptables", "setpriv"];
+
+/// A host with the firewall of Docker, and the resolv.conf of systemd-resolved.
+fn laptop(lan: &Lan) -> Host {
+    let mut host = lan.host("laptop");
+    host.patience = Duration::from_secs(330);
+    host.shutdown_script = Some("skep local down".to_owned());
+    host.sh("iptables -P FORWARD DROP; sysctl -qw net.ipv4.ip_forward=0
+             mkdir -p /run/systemd/resolve; mv /etc/resolv.conf /run/systemd/resolve
+             echo nameserver 127.0.0.53 >/run/systemd/resolve/stub-resolv.conf
+             ln -s ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf")
+        .ok();
+    host
+}
+
+/// Returns all that a cluster may change on the host.
+fn settings(host: &Host) -> String {
+    host.sh("ip -o link | cut -d: -f2; ip -4 route; nft -s list ruleset; cut -d' ' -f5 /proc/self/mountinfo; ls -A /run
+             grep -r . /proc/sys/net/ipv4/conf; pgrep -l 'skep|haproxy|unshare|sleep' || true")
+        .ok()
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_command_of_the_guide_prints_what_its_page_shows() {
+    run_alone();
+    let Some(lan) = Lan::start_with(PROGRAMS) else { return };
+    let (Some(nginx), Some(postgres)) = (Image::nginx(), Image::postgres()) else { return };
+    nginx.write(
+        "/etc/nginx/conf.d/default.conf",
+        "server { listen 80; return 200 '<title>Welcome to nginx!</title>'; }",
+    );
+    let page = PAGE
+        .replace("sudo ", "")
+        .replace("nginx:alpine", &nginx.push(&lan, "nginx:alpine"))
+        .replace("postgres:17-alpine", &postgres.push(&lan, "postgres:17-alpine"));
+    let host = laptop(&lan);
+    let before = settings(&host);
+    // Each block has a shell of its own.
+    let shell = |script: &str| host.sh(&format!("eval \"$(skep local env 2>/dev/null)\"; exec 2>&1\n{script}"));
+    for step in parse(&page) {
+        match step {
+            Step::Save { name, text } => host.write(&name, text),
+            Step::Run(block) if !block.is_skipped => block.run(Duration::from_secs(30), shell),
+            _ => {}
+        }
+    }
+    assert_eq!(settings(&host), before);
+}
+
+#[test]
+#[ignore = "slow"]
+fn faults_end_with_a_whole_cluster_and_with_7_if_a_service_is_lost() {
+    let Some(lan) = Lan::start_with(PROGRAMS) else { return };
+    let host = laptop(&lan);
+    host.sh("skep local up --no-example").ok();
+    let create = "service create -q --name once --restart-condition none --constraint node.hostname==m1";
+    host.sh(&format!("eval \"$(skep local env)\"; skep {create} --stop-signal KILL {IMAGE} sleep 1000")).ok();
+
+    let interrupted = host.sh("timeout --preserve-status -s INT 4 skep local faults");
+    assert!(interrupted.code == Some(130) && interrupted.stderr.contains("cut m1"), "{interrupted:?}");
+    assert_eq!(host.skep("local status").ok().matches(" running ").count(), 3);
+    assert!(!host.sh("nft list tables").ok().contains("bridge"));
+
+    let lost = host.skep("local faults --json");
+    assert!(lost.code == Some(7) && lost.stderr.contains("did not come back"), "{lost:?}");
+    let rows: serde_json::Value = serde_json::from_str(&lost.stdout).unwrap();
+    // The task outlives the cut, and nothing restarts it after the crash.
+    assert!(rows[0]["fault"] == "cut" && rows[0]["lasted"] == true && rows[0]["came_back"] == true, "{rows}");
+    assert!(rows[1]["fault"] == "crash" && rows[1]["target"] == "once" && rows[1]["came_back"] == false, "{rows}");
+    assert_eq!(host.skep("local status").ok().matches(" running ").count(), 3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn down_takes_back_what_its_own_up_has_changed() {
+    let Some(lan) = Lan::start_with(PROGRAMS) else { return };
+    lan.serve_dns(lan.outside.address);
+    let mut host = laptop(&lan);
+    let before = settings(&host);
+    for delay in ["0.1", "0.2", "0.3", "0.4", "0.6", "0.9", "1.4", "2"] {
+        host.sh(&format!("timeout -s INT {delay} skep local up || true; skep local down --wipe")).ok();
+        assert_eq!(settings(&host), before, "after {delay} s");
+        host.sh("[ ! -e .local/state/skep-local ]").ok();
+    }
+
+    host.sh("SKEP_CLUSTER_DIR=other skep local up 1; skep local up 1").ok();
+    assert_ne!(host.sh("SKEP_CLUSTER_DIR=other skep local address m1").ok(), host.skep("local address m1").ok());
+    host.sh("SKEP_CLUSTER_DIR=other skep local down --wipe").ok();
+    let reach_out = "eval \"$(skep local env)\"; skep exec hello.1 curl -fsS -m 5 outside.test:5000/v2/";
+    host.sh(reach_out).ok();
+
+    lan.reboot(&mut host);
+    let before = settings(&host);
+    host.skep("local up").ok();
+    host.until(reach_out);
+    host.sh("rm -r .local; skep local down").ok();
+    assert_eq!(settings(&host), before);
+}
