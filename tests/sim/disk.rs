@@ -7,25 +7,21 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use skep::sys::entropy::SeededEntropy;
 use skep::sys::files::{Disk, File};
+use skep_base::sys::testing::{NameChange, Names};
 
 const SECTOR: usize = 512;
 
 /// One manager's disk. Clones are the same disk.
 #[derive(Clone, Debug, Default)]
 pub struct SimDisk {
-    names: Arc<Mutex<Names>>,
+    names: Arc<Mutex<Tree>>,
     /// Shared with the files, which do not hold the disk: it holds them.
     fate: Arc<Mutex<Fate>>,
 }
 
 #[derive(Debug, Default)]
-struct Names {
-    /// What programs see.
-    live: BTreeMap<PathBuf, SimFile>,
-    /// What a power cut leaves, apart from `unsynced`.
-    durable: BTreeMap<PathBuf, SimFile>,
-    /// Changes of names since the last sync of a directory, in order.
-    unsynced: Vec<NameChange>,
+struct Tree {
+    files: Names<SimFile>,
     /// Directories that were made, with files in them or not. They count as durable at once.
     dirs: BTreeSet<PathBuf>,
 }
@@ -41,14 +37,6 @@ struct Fate {
     broken: bool,
     /// Bytes that can still be taken; `None` is no limit.
     free: Option<u64>,
-}
-
-#[derive(Clone, Debug)]
-enum NameChange {
-    Put(PathBuf, SimFile),
-    Rename(PathBuf, PathBuf, SimFile),
-    RenameDir(PathBuf, PathBuf),
-    Remove(PathBuf),
 }
 
 /// A file. Clones are the same file.
@@ -83,16 +71,11 @@ impl SimDisk {
         self.fate().syncs_left = Some(syncs);
     }
 
-    /// The power goes: any subset of what was not synced stays. Names are kept in order, as a journal keeps them.
+    /// The power goes: any subset of what was not synced stays.
     pub fn lose_power(&self, entropy: &mut SeededEntropy) {
         let mut names = self.names();
-        let kept = entropy.below(names.unsynced.len() as u64 + 1) as usize;
-        let changes: Vec<NameChange> = std::mem::take(&mut names.unsynced).drain(..kept).collect();
-        for change in changes {
-            apply(&mut names.durable, change);
-        }
-        names.live = names.durable.clone();
-        for file in names.live.values() {
+        names.files = Names::new(names.files.after_random_power_cut(entropy));
+        for file in names.files.live().values() {
             file.bytes().lose_power(entropy);
         }
         let mut fate = self.fate();
@@ -112,7 +95,7 @@ impl SimDisk {
         if !std::mem::take(&mut self.fate().broken) {
             return;
         }
-        for file in self.names().live.values() {
+        for file in self.names().files.live().values() {
             let mut bytes = file.bytes();
             for sector in std::mem::take(&mut bytes.poisoned) {
                 if entropy.below(2) == 0 {
@@ -124,7 +107,7 @@ impl SimDisk {
 
     /// Syncs work again, for a process that has not met one that failed.
     pub fn repair(&self) {
-        let poisoned = self.names().live.values().any(|file| !file.bytes().poisoned.is_empty());
+        let poisoned = self.names().files.live().values().any(|file| !file.bytes().poisoned.is_empty());
         self.fate().broken &= poisoned;
     }
 
@@ -140,7 +123,7 @@ impl SimDisk {
 
     /// A disk without files.
     pub fn wipe(&self) {
-        *self.names() = Names::default();
+        *self.names() = Tree::default();
         *self.fate() = Fate::default();
     }
 
@@ -148,13 +131,13 @@ impl SimDisk {
     pub fn image(&self) -> Self {
         let copy = Self::default();
         let mut live = BTreeMap::new();
-        for (path, file) in &self.names().live {
+        for (path, file) in self.names().files.live() {
             let content = file.bytes().live.clone();
             let bytes = Bytes { durable: content.clone(), live: content, ..Bytes::default() };
             live.insert(path.clone(), SimFile { fate: copy.fate.clone(), bytes: Arc::new(Mutex::new(bytes)) });
         }
         let dirs = self.names().dirs.clone();
-        *copy.names() = Names { durable: live.clone(), live, unsynced: Vec::new(), dirs };
+        *copy.names() = Tree { files: Names::new(live), dirs };
         copy
     }
 
@@ -167,7 +150,7 @@ impl SimDisk {
             let is_aside = path.to_string_lossy().contains("before-recover");
             !is_aside && (name.starts_with("wal-") || name.starts_with("snap-"))
         };
-        let files: Vec<(&PathBuf, &SimFile)> = names.live.iter().filter(|(path, _)| is_data(path)).collect();
+        let files: Vec<(&PathBuf, &SimFile)> = names.files.live().iter().filter(|(path, _)| is_data(path)).collect();
         if files.is_empty() {
             return None;
         }
@@ -184,7 +167,7 @@ impl SimDisk {
         Some(format!("{rot:?} of {} at {at}", path.display()))
     }
 
-    fn names(&self) -> MutexGuard<'_, Names> {
+    fn names(&self) -> MutexGuard<'_, Tree> {
         self.names.lock().expect("nothing panics while it holds this lock")
     }
 
@@ -192,13 +175,11 @@ impl SimDisk {
         self.fate.lock().expect("nothing panics while it holds this lock")
     }
 
-    fn change(&self, change: NameChange) {
+    fn change(&self, change: NameChange<SimFile>) {
         if self.fate().dead {
             return;
         }
-        let mut names = self.names();
-        let gone = apply(&mut names.live, change.clone());
-        names.unsynced.push(change);
+        let gone = self.names().files.change(change);
         if let (Some(free), Some(gone)) = (&mut self.fate().free, gone) {
             *free += gone.bytes().live.len() as u64;
         }
@@ -206,32 +187,11 @@ impl SimDisk {
 
     fn is_dir(&self, path: &Path) -> bool {
         let names = self.names();
-        names.dirs.contains(path) || names.live.keys().any(|file| file != path && file.starts_with(path))
+        names.dirs.contains(path) || names.files.live().keys().any(|file| file != path && file.starts_with(path))
     }
 
     fn find(&self, path: &Path) -> io::Result<SimFile> {
-        self.names().live.get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
-    }
-}
-
-/// Carries out a change of names; gives back a file that has none any more.
-fn apply(names: &mut BTreeMap<PathBuf, SimFile>, change: NameChange) -> Option<SimFile> {
-    match change {
-        NameChange::Put(path, file) => names.insert(path, file),
-        NameChange::Rename(from, to, file) => {
-            names.remove(&from);
-            names.insert(to, file)
-        }
-        NameChange::RenameDir(from, to) => {
-            let inside: Vec<PathBuf> = names.keys().filter(|path| path.starts_with(&from)).cloned().collect();
-            for path in inside {
-                let below = path.strip_prefix(&from).expect("it was just looked at").to_owned();
-                let file = names.remove(&path).expect("it was just found");
-                names.insert(to.join(below), file);
-            }
-            None
-        }
-        NameChange::Remove(path) => names.remove(&path),
+        self.names().files.live().get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
@@ -271,7 +231,7 @@ impl Disk for SimDisk {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let file = SimFile { fate: self.fate.clone(), bytes: Arc::default() };
-        self.change(NameChange::Put(path.to_owned(), file.clone()));
+        self.change(NameChange::Create(path.to_owned(), file.clone()));
         Ok(Arc::new(file))
     }
 
@@ -306,7 +266,7 @@ impl Disk for SimDisk {
             return Err(io::ErrorKind::NotFound.into());
         }
         let names = self.names();
-        let inside = names.live.keys().filter(|path| path.parent() == Some(dir));
+        let inside = names.files.live().keys().filter(|path| path.parent() == Some(dir));
         Ok(inside.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect())
     }
 
@@ -315,11 +275,9 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn sync_dir(&self, _dir: &Path) -> io::Result<()> {
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         if self.fate().sync()? {
-            let mut names = self.names();
-            names.unsynced.clear();
-            names.durable = names.live.clone();
+            self.names().files.sync(dir);
         }
         Ok(())
     }

@@ -2,7 +2,8 @@
 //!
 //! Paths are real for [`RealDisk`], and only names for a simulated disk. This module does no buffering. Data from
 //! [`File::write_at`] is durable only after [`File::sync_data`]. The effects of [`Disk::create`], [`Disk::rename`] and
-//! [`Disk::remove`] are durable only after [`Disk::sync_dir`].
+//! [`Disk::remove`] are durable only after [`Disk::sync_dir`] of their directory. Until then a power cut may keep any subset
+//! of them, whatever their order was.
 
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -32,6 +33,11 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     }
     /// Renames a file, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Lets two files swap their names atomically. Not every file system can.
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        let _ = (one, other);
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Names of the files in a directory, in order; subdirectories are left out.
@@ -114,6 +120,12 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         std::fs::rename(from, to)
+    }
+
+    #[cfg(node)]
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        use rustix::fs::{CWD, RenameFlags};
+        Ok(rustix::fs::renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Deliberate bugs in the machines above Raft, which show that their tests can fail.
+//! Deliberate bugs in the code, which show that their tests can fail.
 //!
 //! This works as [`faults`](super::faults) does. That list is released and exhaustive, so it cannot grow.
 
@@ -15,6 +15,12 @@ pub enum Flaw {
     WaitingGrantIgnoresHold,
     /// A node leaves a task that waits for its restart out of its boot memo.
     BootMemoOmitsWaitingTask,
+    /// A start refuses a log with a gap, although the snapshot covers it.
+    CoveredGapRefused,
+    /// A membership change is applied to the configuration of a later snapshot.
+    OldChangeAppliedAfterSnapshot,
+    /// A leader goes on leading after it has applied its own removal.
+    RemovedLeaderStays,
 }
 
 /// Returns whether `flaw` was planted in this thread. Without debug assertions it never is, and its code is compiled out.

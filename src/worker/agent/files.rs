@@ -119,6 +119,7 @@ mod tests {
             found[number as usize] += 1;
             assert!(!done || number == 2);
             // The power failed. Some unsynced name changes survive, with none or all of the unsynced bytes.
+            assert!(disk.unsynced_names() <= 2);
             for names in 0..4 {
                 for keep in [false, true] {
                     let number = check(&disk.crash(names, |_, _| keep));
@@ -148,7 +149,7 @@ mod tests {
                 let number = text(&key, "node.key").unwrap().replace("key ", "chain ");
                 let _ = recover(&again, Path::new(PKI), |chain| Ok::<_, io::Error>(chain == number));
                 again.set_budget(u64::MAX);
-                for names in 0..3 {
+                for names in 0..1 << again.unsynced_names() {
                     check(&again.crash(names, |_, _| true));
                 }
             }

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use super::names::{NameChange, Names};
 use crate::sys::entropy::SeededEntropy;
 use crate::sys::files::{Disk, File};
 
@@ -16,11 +17,7 @@ pub struct TestDisk(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
-    live: Names,
-    /// The names as of the last directory sync.
-    durable: Names,
-    /// Name changes since then, in order.
-    pending: Vec<Rename>,
+    names: Names<Inode>,
     /// Operations until the power fails; every one after that is an error.
     budget: u64,
     /// The next sync fails as on Linux: the error is reported once, and the unwritten data stays in the page cache.
@@ -33,14 +30,7 @@ struct State {
     operations: u64,
 }
 
-type Names = BTreeMap<PathBuf, Arc<Mutex<Contents>>>;
-
-#[derive(Clone, Debug)]
-enum Rename {
-    Put(PathBuf, Arc<Mutex<Contents>>),
-    Move(PathBuf, PathBuf),
-    Drop(PathBuf),
-}
+type Inode = Arc<Mutex<Contents>>;
 
 #[derive(Debug, Default)]
 struct Contents {
@@ -58,14 +48,12 @@ struct TestFile {
 
 impl TestDisk {
     pub fn new() -> Self {
-        Self::from_names(Names::new())
+        Self::from_names(BTreeMap::new())
     }
 
-    fn from_names(names: Names) -> Self {
+    fn from_names(names: BTreeMap<PathBuf, Inode>) -> Self {
         let state = State {
-            live: names.clone(),
-            durable: names,
-            pending: Vec::new(),
+            names: Names::new(names),
             budget: u64::MAX,
             fail_sync: false,
             is_full: false,
@@ -77,13 +65,16 @@ impl TestDisk {
     }
 
     /// Returns the disk after a power cut. `keep` decides, by path and sector number, which unsynced sectors survive.
-    /// The first `names` unsynced name changes survive.
-    pub fn crash(&self, names: usize, mut keep: impl FnMut(&Path, usize) -> bool) -> Self {
-        let state = self.lock();
-        let mut kept = state.durable.clone();
-        for change in state.pending.iter().take(names) {
-            change.apply(&mut kept);
-        }
+    /// The bits of `names` say which unsynced name changes survive, with the oldest as the lowest bit. Changes beyond the
+    /// highest bit share its fate.
+    pub fn crash(&self, names: usize, keep: impl FnMut(&Path, usize) -> bool) -> Self {
+        let highest_bit = usize::BITS as usize - 1;
+        let kept = self.lock().names.after_power_cut(|number| names >> number.min(highest_bit) & 1 == 1);
+        Self::with_sectors(kept, keep)
+    }
+
+    /// Returns a disk of these files, with their synced sectors and those that `keep` chooses.
+    fn with_sectors(kept: BTreeMap<PathBuf, Inode>, mut keep: impl FnMut(&Path, usize) -> bool) -> Self {
         let names = kept.into_iter().map(|(path, contents)| {
             let contents = contents.lock().unwrap();
             let mut bytes = contents.durable.clone();
@@ -101,10 +92,10 @@ impl TestDisk {
 
     /// The disk after a crash that kept a random part of what was not synced.
     pub fn crash_at_random(&self, random: &mut SeededEntropy) -> Self {
-        let names = random.below(self.lock().pending.len() as u64 + 1) as usize;
+        let kept = self.lock().names.after_random_power_cut(random);
         // Sometimes keep all sectors or none, which independent random choices would rarely do.
         let bias = random.below(4);
-        self.crash(names, |_, _| match bias {
+        Self::with_sectors(kept, |_, _| match bias {
             0 => false,
             1 => true,
             _ => random.below(2) == 0,
@@ -141,6 +132,11 @@ impl TestDisk {
         Ok(())
     }
 
+    /// Returns how many changes of names a power cut could lose.
+    pub fn unsynced_names(&self) -> usize {
+        self.lock().names.unsynced()
+    }
+
     pub fn syncs(&self) -> u64 {
         self.lock().syncs
     }
@@ -151,13 +147,13 @@ impl TestDisk {
 
     /// A copy of a file, as a process sees it.
     pub fn bytes(&self, path: &Path) -> Vec<u8> {
-        self.lock().live[path].lock().unwrap().live.clone()
+        self.lock().names.live()[path].lock().unwrap().live.clone()
     }
 
     /// Changes a file durably, bypassing the `File` interface.
     pub fn change(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let state = self.lock();
-        let mut contents = state.live[path].lock().unwrap();
+        let mut contents = state.names.live()[path].lock().unwrap();
         change(&mut contents.live);
         contents.durable = contents.live.clone();
         contents.dirty.clear();
@@ -165,13 +161,13 @@ impl TestDisk {
 
     /// The paths of all files.
     pub fn paths(&self) -> Vec<PathBuf> {
-        self.lock().live.keys().cloned().collect()
+        self.lock().names.live().keys().cloned().collect()
     }
 
     /// An independent copy of the disk in which all data is durable.
     pub fn duplicate(&self) -> Self {
         let state = self.lock();
-        let names = state.live.iter().map(|(path, contents)| {
+        let names = state.names.live().iter().map(|(path, contents)| {
             let bytes = contents.lock().unwrap().live.clone();
             let contents = Contents { live: bytes.clone(), durable: bytes, dirty: BTreeSet::new() };
             (path.clone(), Arc::new(Mutex::new(contents)))
@@ -190,39 +186,19 @@ impl TestDisk {
         Ok(state)
     }
 
-    fn rename_all(&self, change: Rename) -> io::Result<()> {
-        let mut state = self.spend()?;
-        change.apply(&mut state.live);
-        state.pending.push(change);
+    fn change_names(&self, change: NameChange<Inode>) -> io::Result<()> {
+        self.spend()?.names.change(change);
         Ok(())
     }
 
     fn find(&self, path: &Path) -> io::Result<Arc<Mutex<Contents>>> {
-        self.lock().live.get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.lock().names.live().get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
 impl State {
     fn used(&self) -> u64 {
-        self.live.values().map(|contents| contents.lock().unwrap().live.len() as u64).sum()
-    }
-}
-
-impl Rename {
-    fn apply(&self, names: &mut Names) {
-        match self {
-            Self::Put(path, contents) => {
-                names.insert(path.clone(), contents.clone());
-            }
-            Self::Move(from, to) => {
-                if let Some(contents) = names.remove(from) {
-                    names.insert(to.clone(), contents);
-                }
-            }
-            Self::Drop(path) => {
-                names.remove(path);
-            }
-        }
+        self.names.live().values().map(|contents| contents.lock().unwrap().live.len() as u64).sum()
     }
 }
 
@@ -232,7 +208,7 @@ impl Disk for TestDisk {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let contents = Arc::<Mutex<Contents>>::default();
-        self.rename_all(Rename::Put(path.to_owned(), contents.clone()))?;
+        self.change_names(NameChange::Create(path.to_owned(), contents.clone()))?;
         Ok(Arc::new(TestFile { disk: self.clone(), contents }))
     }
 
@@ -245,30 +221,33 @@ impl Disk for TestDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.find(from)?;
-        self.rename_all(Rename::Move(from.to_owned(), to.to_owned()))
+        let file = self.find(from)?;
+        self.change_names(NameChange::Rename(from.to_owned(), to.to_owned(), file))
+    }
+
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        let swapped = [(one.to_owned(), self.find(other)?), (other.to_owned(), self.find(one)?)];
+        self.change_names(NameChange::Exchange(swapped))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.find(path)?;
-        self.rename_all(Rename::Drop(path.to_owned()))
+        self.change_names(NameChange::Remove(path.to_owned()))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let inside = |path: &PathBuf| {
             (path.parent() == Some(dir)).then(|| path.file_name().unwrap().to_string_lossy().into_owned())
         };
-        Ok(self.lock().live.keys().filter_map(inside).collect())
+        Ok(self.lock().names.live().keys().filter_map(inside).collect())
     }
 
     fn create_dir(&self, _dir: &Path) -> io::Result<()> {
         Ok(())
     }
 
-    fn sync_dir(&self, _dir: &Path) -> io::Result<()> {
-        let mut state = self.spend()?;
-        state.durable = state.live.clone();
-        state.pending.clear();
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.spend()?.names.sync(dir);
         Ok(())
     }
 
