@@ -54,8 +54,10 @@
 //! - Nothing is sealed twice under one salt and number: every open starts a new segment with a new salt.
 //! - After a failed write or sync, the log accepts nothing more and the process ends. The next open rewrites the last
 //!   batch before it trusts it.
-//! - Segments are removed oldest first, and only when a snapshot recorded in the log covers them. A start that writes
-//!   anything adds a segment, which counts in full towards the next snapshot, so restarts cannot pile up segments.
+//! - Segments are removed oldest first, and only when a snapshot recorded in the log covers them. A power cut may undo
+//!   any of these removals, so a start accepts a gap that the snapshot covers.
+//! - A start that writes anything adds a segment, which counts in full towards the next snapshot, so restarts cannot
+//!   pile up segments.
 
 mod append;
 mod catalog;
@@ -283,6 +285,7 @@ impl Wal {
         } else {
             None
         };
+        recover::remove_leftovers(disk.as_ref(), dir, &keys, &options, &found)?;
         let mut recovered = Recovered {
             hard_state: state.hard_state,
             snapshot,

@@ -328,7 +328,7 @@ impl SegmentFiles {
             let path = self.dir.join(segment::name(old));
             // Another thread may be removing the same segments.
             if let Err(error) = self.remove_if_there(&path) {
-                // Keep the later segments too: the log must not have a gap.
+                // Keep the later segments too: `inspect` would report a gap as damage.
                 return self.defer_removal(sequence, "remove", &path, &error);
             }
             reserve::reclaim(self.disk.as_ref(), &self.dir, self.bytes);

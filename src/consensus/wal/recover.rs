@@ -6,6 +6,9 @@
 //!
 //! An unreadable sector is damage too, unless it is in the unused tail of a segment. The tail is known to be unused if
 //! the next segment continues from the last readable batch.
+//!
+//! Old segments are removed without a sync, so a power cut can bring back any subset of them. The log is therefore the
+//! unbroken run of segments up to the newest. The recorded snapshot must cover all that comes before this run.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,9 +21,11 @@ use super::format::{BATCH_HEADER, BatchHeader, FILLER, HardState, Record, Record
 use super::newest;
 use super::reserve::with_reserve;
 use super::segment::{self, Next, Segment};
+use super::snapshot;
 use skep_base::pki::Keyring;
 use skep_base::sys::faults::{Fault, planted};
 use skep_base::sys::files::{self, Disk};
+use skep_base::sys::flaws::{self, Flaw};
 use skep_base::types::{Index, Position, Term};
 
 /// An unfinished write at the end of the log that was cut off. Nothing of it had been acknowledged.
@@ -49,6 +54,8 @@ pub(super) struct State {
     /// The newest segment holds no batch and is to be replaced.
     pub(super) is_empty: bool,
     pub(super) cut: Option<Cut>,
+    /// The segments before a gap, which the log no longer needs.
+    pub(super) leftovers: Vec<u64>,
 }
 
 /// The directory for data that was cut off.
@@ -69,6 +76,10 @@ pub(super) fn recover(
     if let Some(error) = newest::missing(newest::read(disk, dir)?, sequences.last().copied().unwrap_or(0)) {
         return Err(error);
     }
+    let (leftovers, sequences) = split_at_last_gap(&sequences);
+    if !leftovers.is_empty() && flaws::has(Flaw::CoveredGapRefused) {
+        return Err(WalError::damaged(&segment::name(sequences[0] - 1), 0, "the segment is missing"));
+    }
     let mut state = State {
         next_number: 1,
         previous: 0,
@@ -78,11 +89,9 @@ pub(super) fn recover(
         sequence: 0,
         is_empty: false,
         cut: None,
+        leftovers: leftovers.to_vec(),
     };
     for (at, sequence) in sequences.iter().enumerate() {
-        if at > 0 && *sequence != state.sequence + 1 {
-            return Err(WalError::damaged(&segment::name(state.sequence + 1), 0, "the segment is missing"));
-        }
         let segment = Arc::new(Segment::open(disk, dir, *sequence, keys, options.lineage)?);
         if at == 0 {
             state.begin(&segment);
@@ -92,6 +101,35 @@ pub(super) fn recover(
     state.finish(sequences.first().copied().unwrap_or_default())?;
     disk.sync_dir(dir).doing("sync", dir)?;
     Ok(state)
+}
+
+/// Returns the sequence numbers before the last gap, and those after it.
+pub(super) fn split_at_last_gap(sequences: &[u64]) -> (&[u64], &[u64]) {
+    let gap = sequences.windows(2).rposition(|pair| pair[0] + 1 != pair[1]);
+    sequences.split_at(gap.map_or(0, |before| before + 1))
+}
+
+/// Removes the segments before a gap, once the whole snapshot that covers them has been read. If that is damaged, a
+/// repair may need them.
+pub(super) fn remove_leftovers(
+    disk: &dyn Disk,
+    dir: &Path,
+    keys: &Keyring,
+    options: &Options,
+    found: &State,
+) -> Result<(), WalError> {
+    if found.leftovers.is_empty() {
+        return Ok(());
+    }
+    snapshot::verify(disk, dir, keys, options.lineage, found.catalog.snapshot().index)?;
+    for sequence in &found.leftovers {
+        let name = segment::name(*sequence);
+        match disk.remove(&dir.join(&name)) {
+            Ok(()) => info!("removed {name}, which the snapshot covers: its earlier removal was incomplete"),
+            Err(error) => warn!("cannot remove the unused {name} from {}: {error}", dir.display()),
+        }
+    }
+    Ok(())
 }
 
 impl State {

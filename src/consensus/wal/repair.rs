@@ -27,7 +27,7 @@ use super::newest::{self, NEWEST, Newest};
 use super::read_only::look;
 use super::recover::{self, LOST};
 use super::segment::{self, Segment};
-use super::snapshot::{self, SnapshotReader};
+use super::snapshot;
 use skep_base::pki::Keyring;
 use skep_base::sys::files::{Disk, File};
 use skep_base::types::Index;
@@ -304,6 +304,10 @@ fn plan_prefix_cut(
         let path = dir.join(&file);
         let bytes = disk.open(&path).and_then(|file| file.len()).doing("read the length of", &path)?;
         plan.cuts.push(CutOff { file, from: 0, bytes });
+        // A start would accept a gap that is left, but the repair keeps the segments before it in `lost+found/`.
+        if recover::split_at_last_gap(sequences).0.last().is_some_and(|before_gap| sequence < *before_gap) {
+            continue;
+        }
         let left = match look(&Planned { disk, dir, plan: &plan }, dir, keys, &options) {
             Ok((_, left)) => left,
             Err(error @ WalError::Io { .. }) => return Err(error.into()),
@@ -355,15 +359,7 @@ fn check_snapshot(
     index: Index,
     plan: Option<&Plan>,
 ) -> Result<(), RepairError> {
-    if index == Index(0) {
-        return Ok(());
-    }
-    let read = || -> Result<(), WalError> {
-        let mut reader = SnapshotReader::open(disk, dir, keys, options.lineage, index)?;
-        while reader.next_chunk()?.is_some() {}
-        Ok(())
-    };
-    read().map_err(|error| {
+    snapshot::verify(disk, dir, keys, options.lineage, index).map_err(|error| {
         if matches!(&error, WalError::Io { source, .. } if source.kind() != io::ErrorKind::NotFound) {
             return RepairError::Wal(error);
         }

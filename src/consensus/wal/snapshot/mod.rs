@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use self::reader::{SnapshotFile, SnapshotReader};
-pub(super) use self::reader::{describe, meta};
+pub(super) use self::reader::{describe, meta, verify};
 pub use self::writer::SnapshotWriter;
 use super::error::{IoContext, WalError};
 use super::format::{self, Cursor};

@@ -135,6 +135,22 @@ pub(in crate::wal) fn describe(
     Ok((meta, header.lineage, header.key_id))
 }
 
+/// Reads the whole snapshot of `index`, to see that it is intact. The index zero stands for no snapshot.
+pub(in crate::wal) fn verify(
+    disk: &dyn Disk,
+    dir: &Path,
+    keys: &Keyring,
+    lineage: Lineage,
+    index: Index,
+) -> Result<(), WalError> {
+    if index == Index(0) {
+        return Ok(());
+    }
+    let mut reader = SnapshotReader::open(disk, dir, keys, lineage, index)?;
+    while reader.next_chunk()?.is_some() {}
+    Ok(())
+}
+
 /// Returns the metadata of the snapshot that the log depends on, after checking its header and end record.
 pub(in crate::wal) fn meta(
     disk: &dyn Disk,

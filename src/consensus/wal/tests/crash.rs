@@ -2,6 +2,7 @@ use super::*;
 use crate::wal::format::SECTOR_BYTES;
 use crate::wal::look;
 use skep_base::sys::files::Disk;
+use skep_base::sys::flaws::{self, Flaw};
 
 /// Writes `before` batches, then a batch of `sectors` sectors, and cuts the power before its sync. `mask` selects the
 /// sectors that reach the disk.
@@ -211,6 +212,35 @@ fn whenever_the_power_fails_what_was_acknowledged_is_there() {
             assert!(is_there, "{budget} {seed}: {recovered:?}\n{acknowledged:?}\n{possible:?}");
         }
     }
+}
+
+/// Compacts four segments at once, and opens the log after each subset of these removals. Returns the errors.
+fn open_after_each_subset_of_removals() -> Vec<String> {
+    let mut pair = Pair::new(4096);
+    for index in 1..15 {
+        pair.append(2, index..index + 1, 700);
+    }
+    let created = Some(SnapshotMark::Created(position(2, 14)));
+    pair.write(vec![Persist { snapshot: created, ..persist(vec![], Some(hard_state(2, 1, 14))) }]);
+    pair.compact(15);
+    pair.append(2, 15..16, 100);
+    let unsynced = pair.disk.unsynced_names();
+    assert!(unsynced >= 4, "{unsynced}");
+    let mut errors = Vec::new();
+    for names in 0..1 << unsynced {
+        match open(&pair.disk.crash(names, |_, _| false), 4096, 3) {
+            Ok((wal, recovered)) => assert!(matches(&wal, &recovered, &pair.model), "{names:b}"),
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    errors
+}
+
+#[test]
+fn a_log_opens_whichever_removed_segments_a_power_cut_brings_back() {
+    assert_eq!(open_after_each_subset_of_removals(), Vec::<String>::new());
+    let errors = flaws::with(Flaw::CoveredGapRefused, open_after_each_subset_of_removals);
+    assert!(errors.contains(&"wal-00000002 is damaged at byte 0: the segment is missing".to_owned()), "{errors:?}");
 }
 
 /// All valid states after a crash within `group`. The log may end at any entry of the group. If a Ready replaces no

@@ -34,13 +34,17 @@ fn check(change: impl FnOnce(&TestDisk)) -> Result<(Plan, u64), RepairError> {
 
 #[track_caller]
 fn check_log(disk: &TestDisk, change: impl FnOnce(&TestDisk)) -> Result<(Plan, u64), RepairError> {
+    let intact = disk;
     let disk = disk.duplicate();
     change(&disk);
     let before: Vec<_> = disk.paths().into_iter().map(|path| disk.bytes(&path)).collect();
     let planned = plan(&disk, dir(), key(), OPTIONS)?.expect("the log is damaged");
     let after: Vec<_> = disk.paths().into_iter().map(|path| disk.bytes(&path)).collect();
     assert!(before == after, "planning changes nothing");
-    assert!(open(&disk.duplicate(), 4096, 3).is_err());
+    // A start needs no repair if segments are only missing, and the snapshot covers them.
+    let is_only_missing = disk.paths().iter().all(|path| disk.bytes(path) == intact.bytes(path));
+    let opened = open(&disk.duplicate(), 4096, 3).ok().map(|(_, recovered)| recovered.last.index);
+    assert_eq!(opened, (is_only_missing && planned.covered).then_some(planned.last));
 
     let whole = disk.duplicate();
     carry_out(&whole, dir(), key(), OPTIONS, &planned).unwrap();
@@ -295,4 +299,21 @@ fn a_log_of_another_key_or_swarm_is_not_cut() {
     assert!(matches!(error, RepairError::Wal(WalError::WrongKey { .. })), "{error}");
     let error = attempt(key(), Options { lineage: Lineage(1), ..OPTIONS });
     assert!(matches!(error, RepairError::Wal(WalError::ForeignLineage { .. })), "{error}");
+}
+
+#[test]
+fn a_start_removes_the_segments_before_a_covered_gap_only_if_the_snapshot_is_whole() {
+    let disk = kept_for_others();
+    disk.remove(&path(3)).unwrap();
+    let rotten = disk.duplicate();
+    assert_eq!(open(&disk, 4096, 3).unwrap().1.last.index, Index(14));
+    assert!(disk.open(&path(1)).is_err() && disk.open(&path(2)).is_err());
+    assert_eq!(plan(&disk, dir(), key(), OPTIONS).unwrap(), None);
+
+    rotten.change(&dir().join(crate::wal::snapshot::name(Index(12))), |bytes| {
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+    });
+    assert!(open(&rotten, 4096, 3).is_err());
+    assert!(rotten.open(&path(1)).is_ok() && rotten.open(&path(2)).is_ok());
 }
