@@ -4,7 +4,9 @@ use tempfile::TempDir;
 
 use super::read::Reader;
 use super::*;
+use crate::sys::entropy::SeededEntropy;
 use crate::sys::metrics::Gauge;
+use crate::sys::testing::UnsyncedDir;
 use crate::types::event::{Kind, Query, Reading, Reply};
 
 /// A manager without threads.
@@ -467,4 +469,34 @@ fn an_older_manager_is_sent_nothing_and_leaves_a_gap_until_its_upgrade() {
     let ended = peers.observe(vec![manager(2, true)], second(20), Timestamp(20_000));
     assert_eq!(ended, [Gap { until: Some(Timestamp(20_000)), ..gap }]);
     assert_eq!(peers.begin_due(second(20)).len(), 1);
+}
+
+#[test]
+fn after_any_power_cut_the_history_keeps_its_order_names_what_it_lacks_and_goes_on() {
+    let mut host = Host::new(1);
+    let record = |host: &mut Host, number: usize| host.record(Event::new(Kind::Task, format!("{number:01000}")));
+    for number in 0..90 {
+        record(&mut host, number);
+    }
+    // The following events fill new segments, and evict old ones.
+    let unsynced = UnsyncedDir::new(host.dir.path());
+    for number in 90..150 {
+        record(&mut host, number);
+    }
+    let mut with_holes = 0;
+    for seed in 0..40 {
+        let dir = tempfile::tempdir().unwrap();
+        unsynced.cut_power(dir.path(), &mut SeededEntropy::new(seed));
+        let mut booted = Host::start(dir, host.owner.clone());
+        let seen = booted.read(Query::default());
+        let numbers: Vec<usize> = seen.texts.iter().map(|text| text.parse().unwrap()).collect();
+        assert!(numbers.is_sorted() && numbers.contains(&89), "seed {seed}: {numbers:?}");
+        if numbers.windows(2).any(|pair| pair[0] + 1 != pair[1]) {
+            with_holes += 1;
+            assert!(!seen.gaps.is_empty(), "seed {seed}: {numbers:?}");
+        }
+        booted.say("booted");
+        assert_eq!(booted.restart().read(Query::default()).texts.last().unwrap(), "booted");
+    }
+    assert!(with_holes > 0);
 }

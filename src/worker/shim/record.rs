@@ -332,7 +332,11 @@ const ENVIRONMENT_FILE: &str = "environment";
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::sys::testing::UnsyncedDir;
 
     #[test]
     fn the_last_whole_save_counts() {
@@ -348,6 +352,27 @@ mod tests {
         }
         Record { version: VERSION + 1, ..record }.save(dir.path()).unwrap();
         assert!(Record::load(dir.path()).is_none());
+    }
+
+    /// `Task::recover` takes a missing record for one of an earlier boot.
+    #[test]
+    fn after_a_power_cut_a_record_is_one_of_its_saves_or_is_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let unsynced = UnsyncedDir::new(dir.path());
+        let mut record = Record::new(Origin { boot_id: "before".to_owned(), device: 1, inode: 2 });
+        let mut saves = BTreeSet::from([None]);
+        for state in [TaskState::Starting, TaskState::Running, TaskState::Failed] {
+            record.set_state(state, &"x".repeat(300), String::new());
+            record.save(dir.path()).unwrap();
+            saves.insert(Some(serde_json::to_string(&record).unwrap()));
+        }
+        let mut found = BTreeSet::new();
+        for seed in 0..300 {
+            let booted = tempfile::tempdir().unwrap();
+            unsynced.cut_power(booted.path(), &mut SeededEntropy::new(seed));
+            found.insert(Record::load(booted.path()).map(|record| serde_json::to_string(&record).unwrap()));
+        }
+        assert_eq!(found, saves);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use zeroize::Zeroizing;
@@ -17,7 +18,7 @@ use skep_base::pki::Keyring;
 use skep_base::pki::seal::{SALT_BYTES, SegmentKey};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::error::describe;
-use skep_base::sys::files::{self, Disk as _, RealDisk};
+use skep_base::sys::files::{self, Disk, RealDisk};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::NodeId;
 
@@ -41,6 +42,7 @@ impl BootAlone {
 }
 
 pub struct BootFile {
+    disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     node: NodeId,
     keys: Keyring,
@@ -55,17 +57,24 @@ pub struct BootFile {
 impl BootFile {
     /// Reads the file. One that cannot be read is deleted, because this daemon could not take tasks out of it.
     pub fn open(data_dir: &Path, node: NodeId, keys: Keyring) -> Self {
+        Self::open_on(Arc::new(RealDisk), data_dir, node, keys)
+    }
+
+    fn open_on(disk: Arc<dyn Disk>, data_dir: &Path, node: NodeId, keys: Keyring) -> Self {
         let path = data_dir.join(BOOT_FILE);
-        let bytes = files::read(&RealDisk, &path).inspect(|bytes| boot_reserve::fill(data_dir, bytes.len()));
+        let bytes = files::read(disk.as_ref(), &path);
+        if let Ok(bytes) = &bytes {
+            boot_reserve::fill(disk.as_ref(), data_dir, bytes.len());
+        }
         let read = bytes.and_then(|bytes| unseal(&bytes, node, &keys));
         let (key_id, memo) = read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 warn!("cannot read {}, so no task resumes without a leader: {}", path.display(), describe(&error));
-                delete_memo(data_dir);
+                delete_memo(disk.as_ref(), data_dir);
             }
             (keys.newest().id(), BootMemo::default())
         });
-        Self { data_dir: data_dir.to_owned(), node, keys, memo, key_id, retry_at: None }
+        Self { disk, data_dir: data_dir.to_owned(), node, keys, memo, key_id, retry_at: None }
     }
 
     pub const fn memo(&self) -> &BootMemo {
@@ -81,38 +90,39 @@ impl BootFile {
         }
         self.key_id = self.keys.newest().id();
         let has_failed_before = self.retry_at.take().is_some();
+        let disk = self.disk.as_ref();
         if self.memo.is_empty() {
-            return delete_memo(&self.data_dir);
+            return delete_memo(disk, &self.data_dir);
         }
         let path = self.data_dir.join(BOOT_FILE);
         let bytes = seal(&self.memo, self.node, &self.keys);
-        if let Err(error) = files::replace(&RealDisk, &path, &bytes)
-            && boot_reserve::replace(&self.data_dir, &path, &bytes).is_err()
+        if let Err(error) = files::replace(disk, &path, &bytes)
+            && boot_reserve::replace(disk, &self.data_dir, &path, &bytes).is_err()
         {
             if !has_failed_before {
                 warn!("cannot write {}, so no task would resume after a boot: {}", path.display(), describe(&error));
             }
-            delete_memo(&self.data_dir);
+            delete_memo(disk, &self.data_dir);
             self.retry_at = Some(monotonic() + RETRY_PAUSE);
         }
-        boot_reserve::fill(&self.data_dir, bytes.len());
+        boot_reserve::fill(disk, &self.data_dir, bytes.len());
     }
 }
 
 /// Deletes the file durably, if there is one, and gives up its reserve.
 pub fn delete(data_dir: &Path) {
-    delete_memo(data_dir);
+    delete_memo(&RealDisk, data_dir);
     // Usually there is none, and one that stays is never read.
     let _ = RealDisk.remove(&data_dir.join(BOOT_RESERVE));
 }
 
-fn delete_memo(data_dir: &Path) {
+fn delete_memo(disk: &dyn Disk, data_dir: &Path) {
     let path = data_dir.join(BOOT_FILE);
     // On a read-only disk, even the removal of a missing file fails.
-    if !path.exists() {
+    if disk.open(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return;
     }
-    if let Err(error) = RealDisk.remove(&path).and_then(|()| RealDisk.sync_dir(data_dir)) {
+    if let Err(error) = disk.remove(&path).and_then(|()| disk.sync_dir(data_dir)) {
         let path = path.display();
         error!("cannot delete {path}: {}; delete it before the next boot, or ended tasks may resume", describe(&error));
     }
@@ -152,6 +162,8 @@ mod tests {
 
     use super::*;
     use skep_base::pki::seal::DataKey;
+    use skep_base::sys::entropy::SeededEntropy;
+    use skep_base::sys::testing::TestDisk;
 
     const NODE: NodeId = NodeId(1);
 
@@ -248,6 +260,41 @@ mod tests {
         file.retry_at = Some(monotonic());
         file.update(None);
         assert_eq!(*BootFile::open(dir.path(), NODE, keys(1)).memo(), BootMemo::sample(b"newer"));
+    }
+
+    /// An older memo than these two could resume a task that has a successor.
+    #[test]
+    fn a_power_cut_leaves_the_last_stored_memo_or_the_next_one_also_on_a_full_disk() {
+        let data_dir = Path::new("/data");
+        let open = |disk: &TestDisk| BootFile::open_on(Arc::new(disk.clone()), data_dir, NODE, keys(1));
+        let memos =
+            [BootMemo::sample(b"first"), BootMemo::sample(&[2; 2000]), BootMemo::sample(b"third"), BootMemo::default()];
+        for is_full in [false, true] {
+            let disk = TestDisk::new();
+            open(&disk).update(Some(&memos[0]));
+            let mut disk = disk.duplicate();
+            for pair in memos.windows(2) {
+                let update = |budget: u64| {
+                    let disk = disk.duplicate();
+                    let mut file = open(&disk);
+                    if is_full {
+                        disk.set_capacity(0);
+                    }
+                    disk.set_budget(budget);
+                    file.update(Some(&pair[1]));
+                    disk
+                };
+                let whole = update(u64::MAX);
+                for budget in 0..=whole.operations() {
+                    for seed in 0..16 {
+                        let cut = update(budget).crash_at_random(&mut SeededEntropy::new(seed));
+                        let allowed = if budget == whole.operations() { &pair[1..] } else { pair };
+                        assert!(allowed.contains(open(&cut).memo()), "{is_full} {budget} {seed}");
+                    }
+                }
+                disk = whole.duplicate();
+            }
+        }
     }
 
     #[test]
