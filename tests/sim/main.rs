@@ -44,7 +44,7 @@
 //! | `promises` | no message says what the disk does not hold yet, and no restart forgets what was said (`promises`) |
 //! | `majority` | what is applied anywhere is on the disks of a majority |
 //! | `history` | a recovery ends a history: its members take no part any more, are told so, and keep what they have |
-//! | `membership` | a leader counts the members that apply decided on |
+//! | `membership` | raft-rs counts the members that apply decided on |
 //! | `snapshot` | what is installed is what was fetched; one is written at a time |
 //! | `answers` | every request is answered, once |
 //! | `stopped` | nobody stops, or refuses to start, to whom nothing was done |
@@ -80,6 +80,7 @@ mod linear;
 mod node;
 mod planted;
 mod promises;
+mod reorder;
 mod roles;
 mod scenarios;
 mod serial;

@@ -58,6 +58,8 @@ pub struct Node {
     pub held: Vec<crate::world::Happening>,
     /// The disk answers nothing.
     pub stalled: bool,
+    /// What its apply thread waits for.
+    pub apply_hold: Option<ApplyHold>,
     /// How full its process finds the disk, which works all the same.
     pub room: DiskLevel,
     /// A sync takes between these, microseconds.
@@ -76,6 +78,16 @@ pub enum Cause {
     Disk(String),
     /// Its files are damaged, and it refuses to start from them.
     Damaged(String),
+}
+
+/// How long an apply thread makes no progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ApplyHold {
+    Always,
+    /// Its report comes right after the next fetched snapshot, in the same batch.
+    UntilSnapshot,
+    /// Its report comes right before that of the next sync, in the same batch.
+    UntilSync,
 }
 
 /// A manager's own idea of time.
@@ -224,6 +236,7 @@ impl Node {
             paused: false,
             held: Vec::new(),
             stalled: false,
+            apply_hold: None,
             room: DiskLevel::Ok,
             sync_us: (100, 1000),
             clock: Clock::new(),

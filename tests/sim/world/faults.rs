@@ -115,6 +115,12 @@ impl World {
         self.note(|_| format!("the disk of node {} stalls: {stalled}", id.0));
     }
 
+    /// The apply thread makes no progress for a while.
+    pub fn hold_apply(&mut self, id: NodeId, hold: crate::node::ApplyHold) {
+        self.nodes.get_mut(&id).expect("the node exists").apply_hold = Some(hold);
+        self.note(|_| format!("the apply thread of node {} is held: {hold:?}", id.0));
+    }
+
     /// Syncs take between these from now on, microseconds.
     pub fn slow_disk(&mut self, id: NodeId, sync_us: (u64, u64)) {
         self.nodes.get_mut(&id).expect("the node exists").sync_us = sync_us;

@@ -12,7 +12,7 @@ use skep::wal::WalError;
 
 use super::{Happening, World};
 use crate::failure::{ensure, fail};
-use crate::node::{ApplyJob, Cause, Start, WalJob};
+use crate::node::{ApplyHold, ApplyJob, Cause, Start, WalJob};
 use crate::{Duration, Instant, ms};
 
 /// Why a process can neither go on nor start.
@@ -158,14 +158,22 @@ impl World {
             }
             Happening::Pong(peer) => return self.pong(id, peer),
             Happening::Written => return self.written(id),
-            Happening::Persisted(number) => machine.step(now, Event::Persisted { number }),
+            Happening::Persisted(number) => {
+                self.release_apply(id, ApplyHold::UntilSync);
+                let run = self.nodes.get_mut(&id).and_then(|node| node.run.as_mut()).expect("it runs");
+                run.machine.step(now, Event::Persisted { number });
+            }
+            Happening::Applied if node.apply_hold.is_some() => return,
             Happening::Applied => return self.applied(id),
             Happening::SnapshotMade => self.snapshot_made(id),
             Happening::LogRead(fetch) => {
                 let entries = run.reader.read(fetch.low, fetch.high, fetch.max_bytes).unwrap_or_default();
                 run.machine.step(now, Event::Fetched { fetch: *fetch, entries });
             }
-            Happening::SnapshotCame(fetch) => return self.snapshot_came(id, &fetch),
+            Happening::SnapshotCame(fetch) => {
+                self.snapshot_came(id, &fetch);
+                self.release_apply(id, ApplyHold::UntilSnapshot);
+            }
             Happening::Request(event) => machine.step(now, *event),
             Happening::Stale(client, op) => return self.stale_read(id, client, op),
         }
@@ -249,6 +257,7 @@ impl World {
             let counted = report.progress.len() == report.members.len() || report.progress.is_empty();
             ensure!("membership", counted, "leader {} counts {:?} of {:?}", id.0, report.progress, report.members);
         }
+        self.check_configuration(id);
         let deadline = machine.deadline();
         self.wake_at(id, deadline);
         if let Some(stop) = effects.stop {
@@ -374,6 +383,26 @@ impl World {
             let took = self.between((10, 500));
             self.at_node(id, took, Happening::Applied);
         }
+    }
+
+    /// Lets the apply thread finish its turn at once, if it waits for this.
+    fn release_apply(&mut self, id: NodeId, hold: ApplyHold) {
+        let node = self.nodes.get_mut(&id).expect("the node exists");
+        if node.apply_hold.take_if(|held| *held == hold).is_some() {
+            self.applied(id);
+        }
+    }
+
+    /// Once all that was handed to the apply thread is applied, raft-rs must have the configuration of the store.
+    fn check_configuration(&self, id: NodeId) {
+        let node = &self.nodes[&id];
+        let run = node.run.as_ref().expect("it just finished a turn");
+        if run.applying || node.corrupted {
+            return;
+        }
+        let Some(counted) = run.machine.counted_configuration() else { return };
+        let stored = run.applier.store().view(State::configuration);
+        ensure!("membership", counted == stored, "node {} counts {counted:?}, and its store has {stored:?}", id.0);
     }
 
     fn applied(&mut self, id: NodeId) {

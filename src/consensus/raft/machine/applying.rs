@@ -1,6 +1,7 @@
 //! Sends committed entries to the apply thread, and handles that thread's results.
 
 use super::*;
+use skep_base::sys::flaws::{self, Flaw};
 
 impl Machine {
     pub(super) fn hand_to_apply(&mut self, now: Instant) {
@@ -85,6 +86,10 @@ impl Machine {
             }
             self.replicated = replicated;
         }
+        // A snapshot that was fetched in this batch has already replaced raft-rs's configuration with a later one.
+        if self.node.raft.raft_log.unstable_snapshot().is_some() && !flaws::has(Flaw::OldChangeAppliedAfterSnapshot) {
+            self.deciding = None;
+        }
         if let Some((at, change)) = self.deciding.take_if(|(at, _)| *at <= index) {
             let accepted = applied.members.iter().any(|(member, accepted)| *member == at && *accepted);
             if accepted && let Err(error) = self.node.apply_conf_change(&change) {
@@ -109,8 +114,27 @@ impl Machine {
             self.compare_hashes();
         }
         if was_member && !self.is_member() {
+            // A new leader can inherit its own removal. raft-rs 0.7 leaves it the lead, and panics at its next sync.
+            if self.is_leader() && !flaws::has(Flaw::RemovedLeaderStays) {
+                let term = self.node.raft.term;
+                self.node.raft.become_follower(term, raft::INVALID_ID);
+            }
             self.effects.stop = Some(Stop::Removed);
         }
+    }
+
+    /// Returns the members that raft-rs counts, for the simulator. Returns `None` while a snapshot is being installed.
+    #[doc(hidden)]
+    pub fn counted_configuration(&self) -> Option<Configuration> {
+        if self.is_installing() {
+            return None;
+        }
+        let sorted = |mut ids: Vec<u64>| {
+            ids.sort_unstable();
+            ids.into_iter().map(RaftId).collect()
+        };
+        let state = self.node.raft.prs().conf().to_conf_state();
+        Some(Configuration { voters: sorted(state.voters), learners: sorted(state.learners) })
     }
 
     pub(super) fn answer_addresses(&mut self, applied: Index) {
