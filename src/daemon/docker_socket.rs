@@ -13,6 +13,7 @@ pub struct DockerSocket {
     path: PathBuf,
     /// `--docker-socket` was given, so a failure to listen is fatal.
     is_named: bool,
+    data_dir: PathBuf,
     accepting: Option<Accepting>,
     links: SocketLinks,
 }
@@ -20,7 +21,13 @@ pub struct DockerSocket {
 impl DockerSocket {
     pub fn new(flag: Option<&Path>, data_dir: &Path) -> Self {
         let path = flag.map_or_else(|| data_dir.join(DOCKER_SOCKET_FILE), Path::to_owned);
-        Self { path: absolute(&path), is_named: flag.is_some(), accepting: None, links: SocketLinks::default() }
+        Self {
+            path: absolute(&path),
+            is_named: flag.is_some(),
+            data_dir: absolute(data_dir),
+            accepting: None,
+            links: SocketLinks::default(),
+        }
     }
 
     pub fn path(&self) -> &Path {
@@ -71,7 +78,7 @@ impl DockerSocket {
 
     fn listen(&mut self, group: Option<&str>, api: docker_api::Options) -> Result<(), StartError> {
         let name = SocketName { noun: "the Docker API's socket", flag: "--docker-socket" };
-        match skep_node::bind_private_socket(&self.path, group, name) {
+        match skep_node::bind_private_socket(&self.path, group, name, &self.data_dir) {
             Ok(listener) => {
                 let accepting = docker_api::serve(listener, api).map_err(|error| {
                     StartError::new(StartFailure::Internal, "cannot serve the Docker API", error, "")

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 
 use super::{Config, StartError, StartFailure};
+use skep_base::sys::files::RealDisk;
 use skep_base::sys::lookup;
+use skep_consensus::wal;
 
 /// The capacity of `sun_path`, without the terminating NUL.
 const MAX_SOCKET_PATH: usize = 107;
@@ -145,7 +147,7 @@ fn bind_unix(config: &Config) -> Result<(UnixListener, PathBuf), StartError> {
         let hint = "put the socket elsewhere, such as --socket /run/skep/skep.sock";
         return Err(StartError::refused(name.attempt(&path), why, hint));
     }
-    bind_private_socket(&path, config.socket_group.as_deref(), name).map(|listener| (listener, path))
+    bind_private_socket(&path, config.socket_group.as_deref(), name, &config.data_dir).map(|listener| (listener, path))
 }
 
 /// How error messages refer to a Unix socket.
@@ -163,10 +165,19 @@ impl SocketName {
 }
 
 /// Binds a socket that only its owner and `group` can open. Replaces a stale socket file.
-pub fn bind_private_socket(path: &Path, group: Option<&str>, name: SocketName) -> Result<UnixListener, StartError> {
+///
+/// XFS and Btrfs need free space even for a socket, so one inside `data_dir` may use the reserve of that node's log.
+pub fn bind_private_socket(
+    path: &Path,
+    group: Option<&str>,
+    name: SocketName,
+    data_dir: &Path,
+) -> Result<UnixListener, StartError> {
     let what = name.attempt(path);
     let flag = name.flag;
     let (reach, _dir) = reachable(path, name)?;
+    let reserve = path.starts_with(data_dir).then(|| data_dir.join("raft"));
+    let reserve = reserve.as_deref();
     match UnixStream::connect(&reach) {
         Ok(_) => {
             let hint = format!("connect to that process, or choose another path with {flag}");
@@ -174,14 +185,15 @@ pub fn bind_private_socket(path: &Path, group: Option<&str>, name: SocketName) -
         }
         // `connect` also fails with `ConnectionRefused` on a regular file. Only a socket may be deleted as stale.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_socket(path) => {
-            std::fs::remove_file(path).map_err(|error| internal(what.clone(), error))?;
+            with_room(reserve, || std::fs::remove_file(path)).map_err(|error| internal(what.clone(), error))?;
         }
         Err(_) => {}
     }
-    let listener = UnixListener::bind(&reach).map_err(|error| {
+    let listener = with_room(reserve, || UnixListener::bind(&reach)).map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::NotFound => "its directory does not exist: create it, or choose another path",
             io::ErrorKind::AddrInUse => "a file that is not a socket is in the way: move it, or choose another path",
+            io::ErrorKind::StorageFull => "free some space on its disk, or choose another path",
             _ => "choose another path",
         };
         StartError::new(StartFailure::Internal, &what, error, format!("{hint} with {flag}"))
@@ -199,9 +211,17 @@ pub fn bind_private_socket(path: &Path, group: Option<&str>, name: SocketName) -
     }
     // Grant group access only after the socket has the right group.
     let mode = if group.is_some() { 0o660 } else { 0o600 };
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
+    with_room(reserve, || std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)))
         .map_err(|error| internal(what.clone(), error))?;
     Ok(listener)
+}
+
+/// Runs `act`, on a full disk with the help of the reserve of the log in `reserve`.
+fn with_room<T>(reserve: Option<&Path>, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    match reserve {
+        Some(log_dir) => wal::with_reserve(&RealDisk, log_dir, act),
+        None => act(),
+    }
 }
 
 fn is_socket(path: &Path) -> bool {
