@@ -79,6 +79,34 @@ pub struct Delivery {
     /// It is `None` unless the receiver wants deploys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deploys: Option<DeployQueue>,
+    /// The recipients that the mail server refuses, although it takes e-mails for the others.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<RefusedRecipient>,
+}
+
+/// An address in `to=` that gets no e-mail.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RefusedRecipient {
+    pub address: String,
+    /// The codes of the server's reply, such as `550 5.1.1`.
+    pub answer: String,
+    pub since: Timestamp,
+}
+
+impl Delivery {
+    /// Names the refused recipients with their codes. Returns `None` if there are none.
+    pub fn refusals(&self) -> Option<DeliveryFailure> {
+        let since = self.refused.iter().map(|recipient| recipient.since).min()?;
+        let answers = self.refused.iter().map(|recipient| (recipient.address.as_str(), recipient.answer.as_str()));
+        Some(DeliveryFailure { since, reason: describe_refusals(answers) })
+    }
+}
+
+/// Words the refusals of a mail server. Each pair is an address and the codes of the reply to it.
+pub fn describe_refusals<'a>(answers: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let named: Vec<String> = answers.map(|(address, answer)| format!("{address} ({answer})")).collect();
+    format!("the mail server refuses {}", named.join(", "))
 }
 
 /// The deploys of which a receiver still has to be told.

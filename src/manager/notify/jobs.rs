@@ -2,7 +2,7 @@
 
 use super::message::Message;
 use skep_base::types::ObjectId;
-use skep_base::types::receiver::Receiver;
+use skep_base::types::receiver::{Receiver, describe_refusals};
 
 /// Runs delivery attempts in the background. None of its methods blocks.
 pub trait Runner: Send {
@@ -30,6 +30,8 @@ pub struct Job {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Sent,
+    /// The mail server has refused these recipients, and has taken the message for any others.
+    SentExcept(Vec<Refusal>),
     /// Nothing was sent, because another manager has already told the receiver.
     SentByPeer,
     /// The message was not delivered. `retry_after_ms` is the pause that the receiver has asked for.
@@ -37,6 +39,23 @@ pub enum Outcome {
         reason: String,
         retry_after_ms: Option<u64>,
     },
+}
+
+/// A mail server's refusal of one recipient.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    pub address: String,
+    /// The codes of the reply, such as `550 5.1.1`.
+    pub answer: String,
+    /// Whether the server has asked for another attempt later.
+    pub is_temporary: bool,
+}
+
+impl Refusal {
+    /// Names each refused address with its codes.
+    pub fn describe_all(refusals: &[Self]) -> String {
+        describe_refusals(refusals.iter().map(|refusal| (refusal.address.as_str(), refusal.answer.as_str())))
+    }
 }
 
 impl Job {

@@ -74,14 +74,14 @@ impl Account {
     /// Composes an e-mail (RFC 5322) in ASCII. `id` becomes its `Message-ID`.
     ///
     /// The text is encoded in Base64, so no line is too long for SMTP, and none begins with a dot.
-    pub fn compose(&self, headers: &[(&str, String)], text: &str, now: Timestamp, id: u128) -> String {
+    pub fn compose(&self, headers: &[(&str, String)], text: &str, now: Timestamp, id: u64) -> String {
         let recipients: Vec<String> = self.to.iter().map(Address::to_string).collect();
         let date = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(now.0);
         let mut lines = vec![
             format!("From: skep <{}>", self.from),
             format!("To: {}", recipients.join(",\r\n ")),
             format!("Date: {}", date.format(&Rfc2822).unwrap_or_default()),
-            format!("Message-ID: <{id:032x}@{}>", self.from.domain()),
+            format!("Message-ID: <skep.{id:016x}@{}>", self.from.domain()),
             // This header tells mail programs not to send out-of-office replies (RFC 3834).
             "Auto-Submitted: auto-generated".to_owned(),
             "MIME-Version: 1.0".to_owned(),

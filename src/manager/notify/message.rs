@@ -3,6 +3,7 @@
 //! A phone shows little more than the title, so the title names the gravest failure.
 
 use std::cmp::Reverse;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use super::deploys;
 use super::text::{inert, shortened, unmentioned};
@@ -11,13 +12,17 @@ use skep_base::types::Timestamp;
 use skep_base::types::alert::{Alert, AlertKind};
 use skep_base::types::duration::short_duration;
 use skep_base::types::finding::{Cause, Impact};
-use skep_base::types::receiver::{DeliveryEntry, DeployNote, Resend};
+use skep_base::types::receiver::{Delivery, DeliveryEntry, DeployNote, Resend};
 use skep_base::types::workload::legacy::reports::what_fails;
 use skep_base::types::workload::revision::DeployOutcome;
 
 /// The content of one message to one receiver.
 #[derive(Clone, Debug, Default)]
 pub struct Message {
+    /// A repeat of the message has the same id, so that a mail program can drop it. [`Self::identified`] sets it.
+    pub id: u64,
+    /// If it is set, only these recipients of an e-mail get the message, because the others already have it.
+    pub only_to: Option<Vec<String>>,
     /// The swarm's name, as the message shows it. It has only ASCII characters.
     pub swarm: String,
     pub swarm_id: String,
@@ -52,6 +57,21 @@ struct Paragraph {
 }
 
 impl Message {
+    /// Gives the message an id that depends only on what it reports, and on what the receiver has got before. So the next
+    /// leader also finds the same id for a repeat.
+    pub fn identified(self, delivery: &Delivery) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (&self.swarm_id, delivery.receiver_id, delivery.last_success, delivery.tested).hash(&mut hasher);
+        (self.is_test, self.is_automatic_test).hash(&mut hasher);
+        for DeliveryEntry { alert, .. } in &self.entries {
+            (alert.id, alert.since, alert.is_open(), alert.escalations).hash(&mut hasher);
+        }
+        if let Some(deploy) = &self.deploy {
+            (&deploy.stack, deploy.revision).hash(&mut hasher);
+        }
+        Self { id: hasher.finish(), ..self }
+    }
+
     /// Returns the gravest impact among the open alerts, or `None` if no alert in the message is open.
     /// A deploy that has not succeeded counts as a notice.
     pub fn open_impact(&self) -> Option<Impact> {

@@ -10,7 +10,8 @@
 //! - A message is sent twice only if its outcome is unknown. That happens if the receiver's answer is lost, or if the
 //!   leader changes before it has stored the outcome.
 //! - Each receiver has at most one request under way, on a thread of its own. A slow receiver delays nothing else.
-//! - No text that leaves this folder contains any part of a receiver's URL or answer.
+//! - No text that leaves this folder contains any part of a receiver's URL or answer, except for a refused e-mail address
+//!   and the numeric codes of a reply.
 //! - A swarm on standby sends nothing.
 //!
 //! Not here: deciding which failures get an alert (`manager::alerts`).
@@ -27,6 +28,7 @@
 //! | `message` | writes the title and the paragraphs of a message |
 //! | `body` | renders a message in the format of each receiver |
 //! | `jobs` | the interface between the machines and their runner |
+//! | `recipients` | follows up the recipients that a mail server has refused |
 //! | `outbox` | tracks what one receiver still has to be told, and when to send it |
 //! | `machine` | the leader's controller |
 //! | `outage` | the machine of a manager without a leader, or of a leader without disk space |
@@ -46,6 +48,7 @@ mod message;
 pub mod outage;
 mod outbox;
 pub mod own;
+mod recipients;
 pub mod rules;
 mod run;
 mod send;

@@ -160,7 +160,8 @@ impl Outage {
             // Only the leader's `Notifier` sends test messages.
             self.deliver(&context, state, Receiver { tests: 0, ..receiver }, may_send);
         }
-        self.outboxes.retain(|_, outbox| outbox.is_sending() || !outbox.delivery.entries.is_empty());
+        self.outboxes
+            .retain(|_, outbox| outbox.is_sending() || outbox.has_deferrals() || !outbox.delivery.entries.is_empty());
     }
 
     /// Returns the deliveries that must survive a restart.

@@ -4,8 +4,9 @@
 //! each alert. An entry is "owed" until the receiver has been told that the alert has opened, got worse or ended.
 //! Times whose names end in `_ms` are on the steady clock.
 
-use super::jobs::Outcome;
+use super::jobs::{Outcome, Refusal};
 use super::message::Message;
+use super::recipients::Deferrals;
 use super::text::{shortened, shortened_hint};
 use crate::records::Rules as _;
 use crate::{alerts, records};
@@ -27,6 +28,7 @@ pub struct Outbox {
     pub delivery: Delivery,
     /// The message that is being sent now.
     in_flight: Option<InFlight>,
+    deferrals: Deferrals,
     /// The time since which a message has been waiting to be sent.
     owed_since_ms: Option<u64>,
     /// The earliest time for the next attempt, after a failure or a heartbeat.
@@ -73,6 +75,7 @@ pub enum Next {
 /// The content of the message that is being sent. Once it is delivered, the outbox marks this content as told.
 #[derive(Default)]
 struct InFlight {
+    message: Message,
     /// The alerts that the message reports as open.
     open_alerts: Vec<ObjectId>,
     /// The alerts that the message reports as ended.
@@ -122,6 +125,7 @@ impl Outbox {
         Self {
             delivery,
             in_flight: None,
+            deferrals: Deferrals::new(),
             owed_since_ms: None,
             not_before_ms: 0,
             failures: 0,
@@ -170,6 +174,11 @@ impl Outbox {
 
     pub const fn is_sending(&self) -> bool {
         self.in_flight.is_some()
+    }
+
+    /// Returns whether some recipients of an e-mail still have to get it.
+    pub fn has_deferrals(&self) -> bool {
+        !self.deferrals.is_empty()
     }
 
     /// Brings the entries up to date with the `open` alerts.
@@ -225,6 +234,23 @@ impl Outbox {
         if self.is_sending() {
             return Next::Wait(None);
         }
+        let message = match self.next_new(context, receiver) {
+            Next::Send(message) => message.identified(&self.delivery),
+            Next::Wait(until_ms) => {
+                let Some((deferred, retry_at_ms)) = self.deferrals.next() else { return Next::Wait(until_ms) };
+                let due_ms = retry_at_ms.max(self.not_before_ms);
+                if context.now_ms < due_ms {
+                    return Next::Wait(Some(due_ms.min(until_ms.unwrap_or(u64::MAX))));
+                }
+                deferred.clone()
+            }
+        };
+        self.in_flight.get_or_insert_default().message = message.clone();
+        Next::Send(message)
+    }
+
+    /// Returns the next message that no recipient is known to have, or how long to wait for one.
+    fn next_new(&mut self, context: &DeliveryContext, receiver: &Receiver) -> Next {
         let message = context.empty_message(receiver);
         let is_heartbeat = receiver.format == Format::Heartbeat;
         let is_test_requested = receiver.tests > self.delivery.tested;
@@ -243,11 +269,13 @@ impl Outbox {
             self.delivery.tested = test;
             self.delivery.test_failure = match &outcome {
                 Outcome::Failed { reason, .. } => Some(reason.clone()),
+                Outcome::SentExcept(refusals) => Some(Refusal::describe_all(refusals)),
                 Outcome::Sent | Outcome::SentByPeer => None,
             };
         }
         match outcome {
-            Outcome::Sent => self.record_success(context, &sent, history),
+            Outcome::Sent => self.record_answers(context, &sent, &[], history),
+            Outcome::SentExcept(refusals) => self.record_answers(context, &sent, &refusals, history),
             Outcome::SentByPeer => {
                 // Another manager has announced the alert and will report its end, so forget the alert here.
                 self.delivery.entries.retain(|entry| entry.is_announced);
@@ -262,10 +290,12 @@ impl Outbox {
 
     /// Returns whether the receiver should get this alert.
     ///
-    /// An alert about a failing receiver goes to every receiver except the failing one, whatever its impact.
+    /// An alert about a failing receiver goes to every receiver except the failing one, whatever its impact. If only some
+    /// recipients of an e-mail are refused, the others get that alert too.
     fn wants(&self, alert: &Alert) -> bool {
+        let reaches_only_some = self.delivery.failure.is_none() && !self.delivery.refused.is_empty();
         match &alert.subject.receiver {
-            Some(failing) => *failing != self.delivery.receiver,
+            Some(failing) => *failing != self.delivery.receiver || reaches_only_some,
             None => alert.impact >= self.least_impact,
         }
     }
@@ -410,6 +440,14 @@ impl Outbox {
         let dropped = self.delivery.dropped;
         self.in_flight = Some(InFlight { dropped, ..InFlight::default() });
         Next::Send(Message { is_test: true, is_automatic_test: true, dropped, ..message })
+    }
+
+    /// Records that each recipient of `sent` has got it, except those of `refusals`.
+    fn record_answers(&mut self, context: &DeliveryContext, sent: &InFlight, refusals: &[Refusal], history: &Recorder) {
+        self.deferrals.record(&mut self.delivery, &sent.message, refusals, context.now_ms, context.wall_time);
+        if sent.message.only_to.is_none() {
+            self.record_success(context, sent, history);
+        }
     }
 
     /// Records a successful delivery: the receiver works, and it now knows the alerts in `sent`.

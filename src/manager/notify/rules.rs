@@ -67,6 +67,7 @@ impl Rules for Delivery {
             tested: _,
             test_failure: _,
             deploys,
+            refused: _,
         } = &mut self;
         // A reader may not be allowed to know of all stacks.
         *deploys = None;

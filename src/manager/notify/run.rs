@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::jobs::{Job, Outcome, Runner};
 use super::outage::{ManagerView, Outage};
-use super::send::send;
+use super::send::{Timeouts, send};
 use crate::controller::{JobThreads, Now};
 use skep_base::history::Recorder;
 use skep_base::outbound::proxy::Proxies;
@@ -85,8 +85,8 @@ impl Runner for DeliveryRunner {
             if job.must_ask_peers() && peers.ask(id) {
                 return Outcome::SentByPeer;
             }
-            let outcome = send(&job, &proxies(), TIMEOUT);
-            if matches!(outcome, Outcome::Failed { .. }) {
+            let outcome = send(&job, &proxies(), Timeouts::STANDARD);
+            if matches!(outcome, Outcome::Failed { .. } | Outcome::SentExcept(_)) {
                 failures.add(1);
             }
             outcome
@@ -167,6 +167,3 @@ impl OutageWatch {
         }
     }
 }
-
-/// The time limit for one delivery attempt.
-const TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,6 +1,6 @@
 //! Makes one attempt to deliver a message, by HTTP or SMTP. The outcome quotes neither the URL nor the answer.
 
-use std::io::{ErrorKind, Read as _};
+use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,23 +11,31 @@ use ureq::http::{Request, Response};
 use ureq::{Agent, AsSendBody, Body, Error, Proxy};
 
 use super::endpoint::Endpoint;
-use super::jobs::{Job, Outcome};
+use super::jobs::{Job, Outcome, Refusal};
 use super::mail::Account;
-use super::smtp::{self, SmtpError};
+use super::smtp::{self, SmtpError, Waits};
 use skep_base::outbound::proxy::Proxies;
 use skep_base::outbound::{self, tls};
-use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::types::receiver::{Format, Receiver};
 
-/// Delivers the job's message. It returns within `timeout`, even if the receiver's answer is slow or never ends.
-pub fn send(job: &Job, proxies: &Proxies, timeout: Duration) -> Outcome {
+/// The time limits of one attempt.
+#[derive(Clone, Copy)]
+pub struct Timeouts {
+    /// The limit for a whole HTTP request.
+    pub http: Duration,
+    pub mail: Waits,
+}
+
+impl Timeouts {
+    pub const STANDARD: Self = Self { http: Duration::from_secs(20), mail: Waits::RFC_5321 };
+}
+
+/// Delivers the job's message. It keeps the `timeouts`, even if the receiver's answer is slow or never ends.
+pub fn send(job: &Job, proxies: &Proxies, timeouts: Timeouts) -> Outcome {
     if job.receiver.format == Format::Email {
-        return match send_mail(job, timeout) {
-            Ok(()) => Outcome::Sent,
-            Err(reason) => Outcome::failed(reason),
-        };
+        return send_mail(job, timeouts.mail).unwrap_or_else(Outcome::failed);
     }
-    match send_http(job, proxies, timeout) {
+    match send_http(job, proxies, timeouts.http) {
         Ok(response) if response.status().is_success() => outcome_of_success(job.receiver.format, response),
         Ok(response) => outcome_of_refusal(job.receiver.format, &response),
         Err(reason) => Outcome::failed(reason),
@@ -35,19 +43,27 @@ pub fn send(job: &Job, proxies: &Proxies, timeout: Duration) -> Outcome {
 }
 
 /// Sends the message as an e-mail. An error is the reason to show to the operator.
-fn send_mail(Job { receiver, message, .. }: &Job, timeout: Duration) -> Result<(), String> {
+fn send_mail(Job { receiver, message, .. }: &Job, waits: Waits) -> Result<Outcome, String> {
     let endpoint = Endpoint::parse(&receiver.url).map_err(|status| status.message)?;
-    let account = Account::of(&endpoint).map_err(|status| status.message)?;
+    let mut account = Account::of(&endpoint).map_err(|status| status.message)?;
     let body = message.body(Format::Email).expect("only a heartbeat has no body");
-    let mail = account.compose(&body.headers, &body.text, message.now, OsEntropy.next_u128());
-    smtp::submit(&account, &mail, trust(receiver), timeout).map_err(|error| match error {
-        SmtpError::Io(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => {
-            "the mail server did not answer in time; its port may need smtps://, or your provider blocks it (try 2525)"
-                .to_owned()
-        }
+    let mail = account.compose(&body.headers, &body.text, message.now, message.id);
+    if let Some(only_to) = &message.only_to {
+        account.to.retain(|address| only_to.contains(&address.to_string()));
+    }
+    let refusals = smtp::submit(&account, &mail, trust(receiver), waits).map_err(|error| match error {
         SmtpError::Io(error) => outbound::cannot_reach("the mail server", None, &Error::Io(error), describe_tls_error),
         error => error.to_string(),
-    })
+    })?;
+    if refusals.is_empty() {
+        return Ok(Outcome::Sent);
+    }
+    let nobody_has_it = message.only_to.is_none() && refusals.len() == account.to.len();
+    if nobody_has_it {
+        let advice = if account.credentials.is_none() { "; it may need a login" } else { "" };
+        return Err(format!("{}{advice}", Refusal::describe_all(&refusals[..refusals.len().min(MAX_NAMED)])));
+    }
+    Ok(Outcome::SentExcept(refusals))
 }
 
 /// Returns a TLS configuration that trusts this host's root certificates, and those of the receiver's `--ca`.
@@ -170,3 +186,6 @@ fn retry_after_ms(response: &Response<Body>) -> Option<u64> {
     let seconds: f64 = value.to_str().ok()?.parse().ok()?;
     Some((seconds * 1000.0).ceil() as u64)
 }
+
+/// The reason of a failure names at most this many recipients.
+const MAX_NAMED: usize = 3;

@@ -214,8 +214,8 @@ impl Listing {
     }
 
     fn receiver_row(&self, receiver: &Receiver, delivery: &Delivery) -> Value {
-        let failure =
-            delivery.failure.as_ref().map(|failure| format!("for {}: {}", self.age(failure.since), failure.reason));
+        let failure = delivery.failure.clone().or_else(|| delivery.refusals());
+        let failure = failure.map(|failure| format!("for {}: {}", self.age(failure.since), failure.reason));
         let impact = receiver.least_impact.map_or("any", |impact| impact.name());
         json!({
             "name": receiver.name,
@@ -271,6 +271,7 @@ fn receiver_json(receiver: &Receiver, delivery: &Delivery) -> Value {
         "deploys": receiver.wants_deploys,
         "last_success": delivery.last_success,
         "failure": delivery.failure,
+        "refused": delivery.refused,
         "waiting": waiting_count(delivery),
     })
 }

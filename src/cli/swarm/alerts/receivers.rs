@@ -156,13 +156,22 @@ pub fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
 /// Runs `skep alert test` for the receiver `name`, or for all receivers.
 pub fn test(context: &mut CommandContext, name: Option<&str>) -> Ended {
     let receivers = request_tests(context, name)?;
-    let longest_wait = if context.is_limited { context.timeout } else { TEST_WAIT };
-    let deadline = monotonic() + longest_wait;
+    let began = monotonic();
 
     let mut rows = Vec::new();
     let mut failed = Vec::new();
     for receiver in &receivers {
-        let error = wait_for_test(context, receiver, deadline)?;
+        let longest_wait = if context.is_limited { context.timeout } else { TEST_WAIT };
+        let mut outcome = wait_for_test(context, receiver, began + longest_wait)?;
+        if outcome.is_none() && receiver.format == Format::Email && !context.is_limited {
+            let name = &receiver.name;
+            if !context.out.json {
+                tell(&format!("{name}: still waiting for the mail server; a port that begins with TLS needs smtps://"));
+            }
+            outcome = wait_for_test(context, receiver, began + MAIL_TEST_WAIT)?;
+        }
+        let error =
+            outcome.map_or_else(|| Some("the leader has no outcome yet".to_owned()), |ended| ended.test_failure);
         let format = receiver.format.name();
         if !context.out.json {
             let outcome = error.as_deref().unwrap_or("delivered");
@@ -180,7 +189,7 @@ pub fn test(context: &mut CommandContext, name: Option<&str>) -> Ended {
         return DONE;
     }
     Err(Failure::internal(format!("the test did not reach {}", failed.join(", ")))
-        .with_hint("the leader sends it, so check its network; to correct a URL, use `skep alert rm` and add it again"))
+        .with_hint("the leader sends it, from its own network; to correct a URL, use `skep alert rm` and add it again"))
 }
 
 /// Asks the leader to test the receiver `name`, or all receivers. Returns their records from before the request.
@@ -210,21 +219,21 @@ fn request_tests(context: &mut CommandContext, name: Option<&str>) -> Result<Vec
     Ok(receivers)
 }
 
-/// Polls until the leader has stored the outcome of the test. Returns why the test failed, or `None` if it succeeded.
+/// Polls until the leader has stored the outcome of the test. Returns the record with it, or `None` at the deadline.
 fn wait_for_test(
     context: &mut CommandContext,
     receiver: &Receiver,
     deadline: Instant,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<Delivery>, Failure> {
     loop {
         if let Some(delivery) = context.client.record::<Delivery>(&receiver.name, false, context.timeout)?
             && delivery.value.receiver_id == receiver.id
             && delivery.value.tested > receiver.tests
         {
-            return Ok(delivery.value.test_failure);
+            return Ok(Some(delivery.value));
         }
         if monotonic() >= deadline {
-            return Ok(Some("the leader has no outcome yet".to_owned()));
+            return Ok(None);
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -248,4 +257,6 @@ pub const STANDBY: &str = "the swarm was restored, and sends no alert and no hea
 /// How long to wait for the outcome of a test. An earlier message may have to time out first, and then the test may
 /// time out too, so this is longer than two timeouts.
 const TEST_WAIT: Duration = Duration::from_secs(45);
+/// A mail server may take five minutes for its greeting, and ten to confirm a message.
+const MAIL_TEST_WAIT: Duration = Duration::from_secs(16 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -162,16 +162,31 @@ fn present_failures(mut round: Round<'_>) -> Vec<LastingFailure<'_>> {
 
 /// Judges the receivers of alerts, so that the working receivers are told when one of them fails.
 fn judge_receivers(round: &mut Round<'_>) {
-    for Delivery { receiver, receiver_id, failure, .. } in records::list(round.state) {
+    for delivery in records::list::<Delivery>(round.state) {
+        let refusals = delivery.refusals();
+        let Delivery { receiver, receiver_id, failure, .. } = delivery;
         let key = FindingKey::Receiver(receiver_id);
-        let Some(failure) = failure else {
-            round.verdicts.insert(key, Verdict::Well(0));
-            continue;
+        let (since, summary, hint) = match (failure, refusals) {
+            (Some(failure), _) => (
+                failure.since,
+                format!("receiver {receiver} gets no messages; {}", failure.reason),
+                format!("the leader must reach its URL; `skep alert test {receiver}` tries now"),
+            ),
+            (None, Some(refusals)) => (
+                refusals.since,
+                format!("receiver {receiver} misses a recipient: {}", refusals.reason),
+                format!(
+                    "mend the mailbox and run `skep alert test {receiver}`, or `skep alert rm {receiver}` and add it \
+                     again without that address"
+                ),
+            ),
+            (None, None) => {
+                round.verdicts.insert(key, Verdict::Well(0));
+                continue;
+            }
         };
-        let summary = format!("receiver {receiver} gets no messages; {}", failure.reason);
-        let hint = format!("the leader must reach its URL; `skep alert test {receiver}` tries now");
         let subject = Subject { receiver: Some(receiver), ..Subject::default() };
-        round.conclude(key, failure.since.0, Some(Finding::new(Cause::ReceiverFails, subject, summary, hint)));
+        round.conclude(key, since.0, Some(Finding::new(Cause::ReceiverFails, subject, summary, hint)));
     }
 }
 

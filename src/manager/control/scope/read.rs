@@ -246,9 +246,10 @@ impl Scope {
                 self.has_stack(&stack) || self.user.stack_patterns.contains(&stack)
             })),
             kind if self.is_viewer() || SWARM_WIDE_RECORDS.contains(&kind) => Ok(page),
-            Delivery::KIND => {
-                Ok(rewrite(page, |delivery: &mut Delivery| delivery.entries.retain(|entry| is_own(&entry.alert))))
-            }
+            Delivery::KIND => Ok(rewrite(page, |delivery: &mut Delivery| {
+                delivery.entries.retain(|entry| is_own(&entry.alert));
+                delivery.refused.clear();
+            })),
             Silence::KIND => Ok(retain(page, |silence: Silence| match silence.scope {
                 SilenceScope::All | SilenceScope::Kind(_) => true,
                 SilenceScope::Stack(stack) => self.has_stack(&stack),

@@ -10,7 +10,8 @@ use super::super::endpoint::Endpoint;
 use super::super::jobs::{Job, Outcome};
 use super::super::message::Message;
 use super::super::rules::check_receiver;
-use super::super::send::send;
+use super::super::send::{Timeouts, send};
+use super::super::smtp::Waits;
 use crate::records::Rules as _;
 use skep_base::outbound::proxy::Proxies;
 use skep_base::types::Timestamp;
@@ -66,7 +67,7 @@ fn exchange(format: Format, login: &str, answer: impl FnOnce(&mut TcpStream) + S
         let server = scope.spawn(serve);
         let message = message(vec![entry("node n2 is down", "", None)]);
         let job = Job { receiver: receiver(format, &url), message, asks_peers: false };
-        (send(&job, &Proxies::default(), Duration::from_secs(2)), server.join().unwrap())
+        (send(&job, &Proxies::default(), TIMEOUTS), server.join().unwrap())
     })
 }
 
@@ -243,3 +244,7 @@ fn a_number_in_a_detail_stays_whole_and_a_host_does_not() {
     let text = message(vec![entry("full", "7.5GiB at a.example", None)]).body(Format::Ntfy).unwrap().text;
     assert!(text.contains("7.5GiB at a.\u{200b}example"), "{text}");
 }
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+pub const TIMEOUTS: Timeouts =
+    Timeouts { http: TIMEOUT, mail: Waits { connection: TIMEOUT, reply: TIMEOUT, confirmation: TIMEOUT } };

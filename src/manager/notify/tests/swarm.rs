@@ -8,6 +8,7 @@ use raft::eraftpb::Entry;
 
 use super::super::Notifier;
 use super::super::jobs::{Job, Outcome, Runner};
+use super::super::message::Message;
 use crate::controller::{Machine, Now};
 use crate::records::{self, Rules};
 use crate::term::Ended;
@@ -47,6 +48,8 @@ pub struct Outside {
     pub answers: BTreeMap<&'static str, (u64, Outcome)>,
     pub told_by_peers: BTreeSet<ObjectId>,
     pub attempts: usize,
+    /// The message of each attempt.
+    pub started: Vec<Message>,
     taken: Vec<Job>,
     running: Vec<(u64, ObjectId, Outcome)>,
 }
@@ -98,6 +101,7 @@ impl Runner for Network {
         };
         assert!(outside.running.iter().all(|it| it.1 != job.receiver.id));
         outside.attempts += 1;
+        outside.started.push(job.message.clone());
         outside.running.push((outside.now_ms + delay_ms, job.receiver.id, outcome.clone()));
         outside.taken.extend((outcome == Outcome::Sent).then_some(job));
     }
