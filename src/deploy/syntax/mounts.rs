@@ -45,13 +45,7 @@ fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Result<bool, String
         ("bind-propagation", MountKind::Bind(bind)) => bind.propagation = choice(text()?, &PROPAGATIONS)?,
         ("bind-nonrecursive", MountKind::Bind(bind)) => bind.non_recursive = flag()?,
         ("bind-create-src", MountKind::Bind(bind)) => bind.create_mountpoint = flag()?,
-        ("bind-recursive", MountKind::Bind(bind)) => match text()? {
-            "enabled" => {}
-            "disabled" => bind.non_recursive = true,
-            "writable" => bind.read_only_non_recursive = true,
-            "readonly" => bind.read_only_force_recursive = true,
-            _ => return Err("must be enabled, disabled, writable or readonly".to_owned()),
-        },
+        ("bind-recursive", MountKind::Bind(bind)) => set_recursion(bind, text()?)?,
         ("volume-nocopy", MountKind::Volume(volume)) => volume.no_copy = flag()?,
         ("volume-subpath", MountKind::Volume(volume)) => volume.subpath = text()?.to_owned(),
         ("volume-label", MountKind::Volume(volume)) => volume.labels.extend([label(text()?)?]),
@@ -66,6 +60,18 @@ fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Result<bool, String
         _ => return Ok(false),
     }
     Ok(true)
+}
+
+/// Sets how a bind mount treats the mounts below its source. `mode` is a value of Docker's `bind-recursive`.
+pub fn set_recursion(bind: &mut BindOptions, mode: &str) -> Result<(), String> {
+    match mode {
+        "enabled" => {}
+        "disabled" => bind.non_recursive = true,
+        "writable" => bind.read_only_non_recursive = true,
+        "readonly" => bind.read_only_force_recursive = true,
+        _ => return Err("must be enabled, disabled, writable or readonly".to_owned()),
+    }
+    Ok(())
 }
 
 pub const CONSISTENCIES: [(&str, MountConsistency); 4] = [

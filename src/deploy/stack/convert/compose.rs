@@ -466,6 +466,8 @@ pub(super) const IGNORED_KEYS: &[&str] = &[
     "cpu_percent",
     "cpu_period",
     "cpu_quota",
+    "cpu_rt_period",
+    "cpu_rt_runtime",
     "cpu_shares",
     "cpuset",
     "develop",
@@ -476,16 +478,22 @@ pub(super) const IGNORED_KEYS: &[&str] = &[
     "mac_address",
     "oom_kill_disable",
     "pid",
+    "pull_refresh_after",
     "storage_opt",
     "userns_mode",
     "uts",
 ];
 
 /// Keys that are refused, each with a hint.
-const REFUSED_KEYS: &[(&str, &str)] = &[
+pub(super) const REFUSED_KEYS: &[(&str, &str)] = &[
     ("gpus", "list the GPU under devices, such as /dev/dri"),
     ("post_start", "make it a service of its own, and order it with depends_on"),
     ("pre_start", "make it a service of its own, and wait for it with depends_on: service_completed_successfully"),
     ("pre_stop", "do it in the service's own command, at its stop signal"),
     ("label_file", "list the labels under labels"),
+    ("models", MODELS_HINT),
+    ("provider", "give the service an image, or run the provider's resource yourself"),
+    ("use_api_socket", "mount /var/run/docker.sock under volumes"),
 ];
+
+pub(super) const MODELS_HINT: &str = "run the model in a service of its own, and pass its URL in environment";

@@ -120,6 +120,7 @@ impl<'a> Converter<'a> {
     /// Reads the top-level networks, volumes, secrets and configs. Returns the key and the YAML node of each service.
     fn sections(&mut self, fields: &mut Fields<'a>) -> Result<Vec<(&'a String, &'a Node)>, Status> {
         fields.refuse(&[("include", "name each file with its own -c; it also works with --compose")])?;
+        fields.refuse(&[("models", compose::MODELS_HINT)])?;
         // These two keys are only checked to be strings. Their values are not needed here.
         fields.text("version")?;
         fields.text("name")?;

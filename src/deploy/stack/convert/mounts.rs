@@ -3,7 +3,7 @@
 use super::{Converter, undeclared};
 use crate::stack::fields::{self, Fields};
 use crate::stack::node::Node;
-use crate::syntax::mounts::{CONSISTENCIES, PROPAGATIONS};
+use crate::syntax::mounts::{CONSISTENCIES, PROPAGATIONS, set_recursion};
 use crate::syntax::values::{self, choice};
 use skep_base::codec::envelope;
 use skep_base::sys::order::Order as _;
@@ -51,6 +51,10 @@ impl Converter<'_> {
                     MountKind::Tmpfs(options.unwrap_or_default())
                 }
                 "npipe" => MountKind::Npipe,
+                "image" => {
+                    return Err(type_node.error(NOT_SUPPORTED).with_hint("copy the files into the service's image"));
+                }
+                "cluster" => return Err(type_node.error(NOT_SUPPORTED).with_hint("use type: volume")),
                 _ => return Err(type_node.error("expected volume, bind, tmpfs or npipe")),
             };
             Ok(Mount {
@@ -66,21 +70,21 @@ impl Converter<'_> {
     /// Returns the options of a volume mount.
     ///
     /// `source` comes in as the volume's key in the file, and is changed to the volume's name in the swarm. For an
-    /// anonymous volume, `source` stays empty and the default options are returned.
+    /// anonymous volume, `source` stays empty and only its labels count.
     fn volume_options(&mut self, at: &Node, source: &mut String, fields: &mut Fields) -> Result<VolumeOptions, Status> {
         let mount_options = fields.nested("volume", |volume_fields| {
             let no_copy = volume_fields.flag("nocopy")?;
             let subpath = volume_fields.text("subpath")?;
-            Ok((no_copy, subpath))
+            Ok((no_copy, subpath, volume_fields.pairs("labels")?))
         })?;
-        let (no_copy, subpath) = mount_options.unwrap_or_default();
+        let (no_copy, subpath, mut labels) = mount_options.unwrap_or_default();
 
         let is_anonymous = source.is_empty();
         if is_anonymous {
             if no_copy || !subpath.is_empty() {
                 self.warnings.remark(&at.location, "nocopy and subpath have no effect on a volume without a name");
             }
-            return Ok(VolumeOptions::default());
+            return Ok(VolumeOptions { labels, ..VolumeOptions::default() });
         }
 
         let Some(volume) = self.volumes.get_mut(source) else {
@@ -89,7 +93,9 @@ impl Converter<'_> {
         };
         volume.is_used = true;
         source.clone_from(&volume.name);
-        Ok(VolumeOptions { no_copy, subpath, ..volume.options.clone() })
+        // The labels of the top-level volume win, because they include that of the stack.
+        labels.extend(volume.options.labels.clone());
+        Ok(VolumeOptions { no_copy, subpath, labels, ..volume.options.clone() })
     }
 
     /// Returns the name and the target of each secret or config of a service, sorted by name.
@@ -142,14 +148,14 @@ impl Converter<'_> {
     }
 
     fn bind_options(&mut self, fields: &mut Fields) -> Result<BindOptions, Status> {
-        if self.is_compose {
-            fields.ignore(&["selinux"], self.warnings);
-        }
-        Ok(BindOptions {
+        fields.ignore(&["selinux"], self.warnings);
+        let mut options = BindOptions {
             propagation: fields.parse("propagation", |text| choice(text, &PROPAGATIONS))?.unwrap_or_default(),
             create_mountpoint: fields.flag("create_host_path")?,
             ..BindOptions::default()
-        })
+        };
+        fields.parse("recursive", |text| set_recursion(&mut options, text))?;
+        Ok(options)
     }
 }
 
@@ -172,3 +178,5 @@ fn file_mode(node: &Node, largest: u32) -> Result<u32, Status> {
         _ => Err(node.error(format!("expected an octal number from 0 to 0{largest:o}, with its leading 0"))),
     }
 }
+
+const NOT_SUPPORTED: &str = "this type of mount is not supported";

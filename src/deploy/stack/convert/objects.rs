@@ -32,6 +32,9 @@ impl Converter<'_> {
                 ipam: fields.nested("ipam", ipam)?,
                 ..NetworkSpec::default()
             };
+            if !fields.flag_or("enable_ipv4", true)? {
+                self.warnings.remark(&node.location, "enable_ipv4: false has no effect: an overlay always has IPv4");
+            }
             if spec.ipam == Some(Ipam::default()) {
                 spec.ipam = None;
             }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::compose;
 use super::{Converter, deploy, refused_at, routes, undeclared};
 use crate::stack::fields::{self, Fields};
 use crate::stack::node::{Node, Value, Warnings};
@@ -52,6 +53,7 @@ impl Converter<'_> {
     ) -> Result<(ServiceSpec, Vec<String>), Status> {
         if !self.is_compose {
             fields.refuse(REFUSED_KEYS)?;
+            fields.refuse(compose::REFUSED_KEYS)?;
             fields.ignore(IGNORED_KEYS, self.warnings);
             let reason = format!("has no effect in a stack; {WITH_COMPOSE}");
             fields.ignore_because(COMPOSE_KEYS, &reason, self.warnings);
@@ -353,8 +355,8 @@ fn attachment(
     if is_compose {
         // This marks the key as known. `compose_options` reads its value.
         fields.get("ipv4_address");
-        fields.ignore(&["gw_priority", "interface_name", "link_local_ips", "mac_address"], warnings);
     }
+    fields.ignore(&["gw_priority", "interface_name", "link_local_ips", "mac_address"], warnings);
     let aliases = fields.texts("aliases")?;
     let driver_options = fields.pairs("driver_opts")?;
     Ok(NetworkAttachmentConfig { aliases, driver_options, ..NetworkAttachmentConfig::default() })

@@ -5,6 +5,7 @@ mod gaps;
 mod losses;
 mod plans;
 mod rollbacks;
+mod spec_keys;
 mod up;
 
 use super::*;

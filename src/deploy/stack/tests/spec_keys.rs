@@ -1,0 +1,32 @@
+//! Each key of the Compose specification is applied, or gets a warning or a refusal. None is called unknown.
+
+use super::load;
+
+/// Returns what skep makes of `file` in one dialect: the stack and its warnings as text, or the error.
+fn outcome(file: &str, is_compose: bool) -> Result<String, String> {
+    let file = format!("{{x-skep: {{compose: {is_compose}}}, {}", &file[1..]);
+    load(&[&file]).map(|loaded| format!("{loaded:?}"))
+}
+
+#[test]
+fn each_key_of_the_specification_is_applied_or_gets_a_warning_or_a_refusal() {
+    let mut faults = Vec::new();
+    let mut template = "";
+    for line in include_str!("spec_keys.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let Some(key) = line.strip_prefix("  ") else {
+            template = line;
+            continue;
+        };
+        for is_compose in [false, true] {
+            match outcome(&template.replace('@', key), is_compose) {
+                Err(error) if ["not supported", "skep cannot", "--compose"].iter().any(|it| error.contains(it)) => {}
+                Err(error) => faults.push(format!("{key} (compose: {is_compose}): {error}")),
+                with_key if with_key == outcome(&template.replace('@', ""), is_compose) => {
+                    faults.push(format!("{key} (compose: {is_compose}) is silently ignored"));
+                }
+                Ok(_) => {}
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
