@@ -59,7 +59,8 @@ impl std::fmt::Debug for Founders {
     }
 }
 
-/// Estimates the entropy of a secret from its alphabet. That cannot prove randomness, but it catches what people type.
+/// Estimates the entropy of a secret from its alphabet. That catches a short or repetitive secret. It proves no randomness:
+/// a typed phrase of 22 letters in both cases passes.
 fn most_random_bits(secret: &[u8]) -> usize {
     let is_text = secret.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
     let mut symbols = secret.to_vec();

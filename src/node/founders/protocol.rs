@@ -113,7 +113,8 @@ pub fn serve(
     exchange.stream.set_silence(Some(STEP_TIMEOUT));
     let sent = match exchange.receive(Direction::Question) {
         Ok(question) => exchange.send(Direction::Reply, Some(reply_to(question))),
-        // A stranger gets no HMAC, with which it could test guesses of the secret.
+        // An HMAC lets its receiver test guesses of the secret, so a stranger that connects gets none. A question does give one
+        // to whoever answers at a listed address.
         Err(Failure::OtherSecret) => exchange.send_signed(&Signed::default()),
         Err(Failure::OtherList(_)) => exchange.send::<Reply>(Direction::Reply, None),
         Err(silence) => Err(silence),

@@ -531,7 +531,12 @@ mod tests {
             ended.unwrap_or_else(|error| panic!("after {budget} operations: {error}"));
             assert!(found > acknowledged, "{budget}: {found} of {acknowledged}");
             let last = stored(&disk, &unlock);
-            assert_eq!((last.data_keys.len(), last.rotate, &last.lock), (1, false, &setting(Some(5), 9)), "{budget}");
+            assert_eq!(
+                (last.data_keys.len(), last.rotate, &last.lock),
+                (1, false, &setting(Some(5), 9)),
+                "{budget}: {:?}",
+                disk.paths()
+            );
             assert!(last.renew && last.data_keys[0] != key(1), "{budget}");
             let named = wal::named_keys(&disk, &dir().join("raft")).unwrap();
             assert_eq!(named.ids, [last.data_keys[0].id()].into(), "{budget}");
