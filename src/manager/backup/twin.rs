@@ -9,7 +9,7 @@ use crate::volumes::mounts;
 use skep_base::types::labels::BACKUP_TEST;
 use skep_base::types::object::{Apparmor, ContainerSpec, Mount, MountKind, Seccomp, Service, Task};
 use skep_base::types::workload::backup::coverage::Covered;
-use skep_base::types::workload::backup::database::start_limit_ms;
+use skep_base::types::workload::backup::database::empty_start_limit_ms;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::trial::{TEST_OFF, TwinMount, TwinOrder};
 use skep_base::types::workload::backup::{Cause, Fault, Method};
@@ -58,7 +58,7 @@ pub(super) fn order(
     }
 
     let mut twin = TwinOrder { task: task.id, names: task.own_names(), test: test_of(service), ..TwinOrder::default() };
-    twin.start_limit_ms = Some(start_limit_ms(&service.spec.annotations.labels));
+    twin.start_limit_ms = Some(empty_start_limit_ms(&service.spec.annotations.labels));
     for (name, mount) in mounts::of(task) {
         let mut copies_image = false;
         if let MountKind::Volume(volume) = &mount.kind {

@@ -108,7 +108,7 @@ impl Feed {
     /// Whether a pull may return something after the changes in `news`.
     pub fn has_news(&mut self, news: &RecentChanges) -> bool {
         match self {
-            Self::Watch(watch) => watch.has_news(news),
+            Self::Watch(watch) => watch.take_in(news),
             Self::Backup(_) => true,
         }
     }

@@ -28,7 +28,7 @@ const PARTS_PER_PAGE: usize = 10;
 const CHANGES_PER_POLL: usize = 64;
 /// The maximum number of times that one pull polls the ring.
 const POLLS_PER_PULL: usize = 4;
-/// [`Watch::has_news`] evaluates only filters with at most this many values, because it runs for all watchers at once.
+/// [`Watch::take_in`] evaluates only filters with at most this many values, because it runs for all watchers at once.
 /// It leaves a larger filter to [`Watch::pull`]. Each turn of the event loop makes a limited number of pulls.
 const MAX_INLINE_VALUES: usize = 4;
 /// A watcher that has queued this many bytes of changes queues no more until it is pulled.
@@ -56,8 +56,10 @@ pub struct Watch {
     /// Whether `queued` is small and holds every match from the latest [`RecentChanges`]. The watch then waits for the
     /// next batch instead of polling the ring, where every watcher would scan all new changes separately.
     awaits_batch: bool,
-    /// The revision and time of the last progress mark. Initially the starting revision, without a time.
-    marked: (Revision, Option<Instant>),
+    /// The revision of the last progress mark, or at first the starting revision.
+    marked_revision: Revision,
+    /// When the last progress mark was sent. It is `None` before the first.
+    marked_at: Option<Instant>,
 }
 
 /// What remains of a snapshot.
@@ -89,23 +91,23 @@ impl Snapshot {
         Self { state: Heavy::new(state, takes_long), kinds, search: None, from: ObjectId(0) }
     }
 
-    /// Scans at most `looks` more objects of `kind`, and returns those that match.
-    fn scan(&mut self, kind: Kind, wanted: &Filter, scope: Option<&Scope>, looks: usize) -> Found {
+    /// Scans at most `budget` more objects of `kind`, and returns those that match.
+    fn scan(&mut self, kind: Kind, wanted: &Filter, scope: Option<&Scope>, budget: usize) -> Found {
         let Self { state, search, from, .. } = self;
         let mut found = Found { objects: Vec::new(), scanned: 0, next: None };
         if search.is_none() {
             let selectors = filter::selectors(wanted);
             *search = Some(state.search(kind, &selectors, *from));
-            if !matches!(selectors[..], [Selector::All | Selector::IdPrefix(_)]) && state.count(kind) > looks {
+            if !matches!(selectors[..], [Selector::All | Selector::IdPrefix(_)]) && state.count(kind) > budget {
                 // Planning the search costs more per candidate than scanning does. Count this part's whole budget as
                 // spent, and start the scan at the next pull.
-                return Found { scanned: looks, next: Some(*from), ..found };
+                return Found { scanned: budget, next: Some(*from), ..found };
             }
         }
         let search = search.as_ref().expect("it was made if there was none");
         let mut bytes = 0;
         for stored in state.candidates(kind, search, *from) {
-            if bytes >= SNAPSHOT_PART_BYTES || found.scanned >= looks {
+            if bytes >= SNAPSHOT_PART_BYTES || found.scanned >= budget {
                 found.next = Some(stored.object.id());
                 break;
             }
@@ -160,7 +162,8 @@ impl Watch {
             begin: Some(at),
             queued: VecDeque::new(),
             awaits_batch: false,
-            marked: (at, None),
+            marked_revision: at,
+            marked_at: None,
         })
     }
 
@@ -178,20 +181,25 @@ impl Watch {
         self.snapshot.is_some()
     }
 
-    /// Returns whether a pull may find something after the store's changes `news`. Changes that the watcher does not
-    /// want are skipped here, and the next progress mark covers them. The caller must pass every change, including
-    /// those that arrive while the stream is paused.
-    ///
-    /// This is no pure question: it moves the cursor and queues the wanted changes. The name is a released one.
+    /// Calls [`Self::take_in`] under its released name.
     pub fn has_news(&mut self, news: &RecentChanges) -> bool {
+        self.take_in(news)
+    }
+
+    /// Queues those of the store's changes `news` that the watcher wants, and moves its cursor past all of them. Returns
+    /// whether a pull may now find something.
+    ///
+    /// The next progress mark covers the skipped changes. The caller must pass every change, including those that arrive
+    /// while the stream is paused. Whatever would take long here is left to the pull, which then reads the ring itself.
+    pub(crate) fn take_in(&mut self, news: &RecentChanges) -> bool {
         let has_room = std::mem::take(&mut self.awaits_batch) || self.queued.is_empty();
         let filter = &self.request.filter;
-        let is_quick = filter::values(filter) <= MAX_INLINE_VALUES && filter.id_prefixes.is_empty();
+        let is_cheap_filter = filter::values(filter) <= MAX_INLINE_VALUES && filter.id_prefixes.is_empty();
         if self.has_snapshot() {
             // The snapshot is waiting for flow-control credit, so new changes cannot unblock it.
             return false;
         }
-        if self.begin.is_some() || !has_room || !is_quick {
+        if self.begin.is_some() || !has_room || !is_cheap_filter {
             return true;
         }
         // If the cursor is behind `news`, a pull must read the missing changes from the ring, or report their loss.
@@ -202,7 +210,8 @@ impl Watch {
         } else {
             self.queued.extend(unseen.named(&filter.names, &filter.name_prefixes).filter(is_wanted).cloned());
         }
-        self.awaits_batch = (1..MAX_QUEUED_BYTES).contains(&self.queued.iter().map(|batch| batch.bytes).sum());
+        let queued_bytes: u64 = self.queued.iter().map(|batch| batch.bytes).sum();
+        self.awaits_batch = queued_bytes > 0 && queued_bytes < MAX_QUEUED_BYTES;
         !self.queued.is_empty()
     }
 
@@ -247,9 +256,9 @@ impl Watch {
     fn snapshot_part(&mut self, room: usize) -> Option<Pull> {
         let snapshot = self.snapshot.as_mut()?;
         let wanted = &self.request.filter;
-        let mut looks = query::looks(wanted).div_ceil(PARTS_PER_PAGE);
+        let mut budget = query::looks(wanted).div_ceil(PARTS_PER_PAGE);
         while let Some(kind) = snapshot.kinds.last().copied() {
-            let Found { objects, scanned, next } = snapshot.scan(kind, wanted, self.scope.as_deref(), looks);
+            let Found { objects, scanned, next } = snapshot.scan(kind, wanted, self.scope.as_deref(), budget);
             if !objects.is_empty() {
                 let part = envelope::encode(&WatchItem::Snapshot { objects });
                 if part.len() > room {
@@ -259,8 +268,8 @@ impl Watch {
                 return Some(Pull::Part(part.into()));
             }
             snapshot.advance(next);
-            looks -= scanned;
-            if looks == 0 {
+            budget -= scanned;
+            if budget == 0 {
                 return Some(Pull::Searching);
             }
         }
@@ -302,19 +311,19 @@ impl Watch {
 
     /// Tells an idle watcher the revision that it has reached, at most once per [`MARK_EVERY`].
     fn mark(&mut self, now: Instant, room: usize) -> Pull {
-        let (told, at) = self.marked;
         let revision = self.cursor.seen();
-        if revision == told {
+        if revision == self.marked_revision {
             return Pull::Idle(None);
         }
-        if let Some(due) = at.map(|at| at + MARK_EVERY).filter(|due| *due > now) {
+        if let Some(due) = self.marked_at.map(|at| at + MARK_EVERY).filter(|due| *due > now) {
             return Pull::Idle(Some(due));
         }
         let mark = envelope::encode(&WatchItem::Mark { revision });
         if mark.len() > room {
             return Pull::Full;
         }
-        self.marked = (revision, Some(now));
+        self.marked_revision = revision;
+        self.marked_at = Some(now);
         Pull::Part(mark.into())
     }
 }

@@ -1,10 +1,11 @@
 //! Limits how many nodes a second are told of new tasks.
 //!
-//! A batch of starts costs four exchanges with its node, whatever its size. The scheduler spreads a large deployment over all
-//! nodes, so without a limit every batch would have one task. With it, a node's tasks collect while it waits for its turn.
+//! Telling a node costs four messages, whether it gets one task or a hundred. The scheduler spreads a large deployment over
+//! all nodes, so without a limit each node would hear of each task separately. With the limit, a node waits in a queue, and
+//! then gets all of its new tasks at once.
 //!
-//! The exchanges compete with the scheduler for the processor. So turns are rare while further tasks arrive, and quick once
-//! there is nothing more to collect.
+//! The messages compete with the scheduler for the processor. So the queue moves slowly while the scheduler is still
+//! assigning tasks to waiting nodes, and quickly afterwards.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,10 +19,10 @@ pub(super) struct Pacer<K> {
     queued: BTreeSet<K>,
     /// When the bucket is full again.
     full_at: Instant,
-    /// Whether a key that already waits was pushed again since the last [`Self::pop`].
-    has_collected: bool,
-    /// Until then a turn takes [`TOKENS_WHILE_COLLECTING`].
-    collects_until: Instant,
+    /// Whether a waiting key was pushed again since the last [`Self::pop`]. That shows that the scheduler is still busy.
+    was_pushed_again: bool,
+    /// Until this time the scheduler counts as busy, and each key costs [`TOKENS_WHILE_BUSY`].
+    busy_until: Instant,
 }
 
 impl<K> Default for Pacer<K> {
@@ -30,45 +31,52 @@ impl<K> Default for Pacer<K> {
             queue: VecDeque::new(),
             queued: BTreeSet::new(),
             full_at: Instant::default(),
-            has_collected: false,
-            collects_until: Instant::default(),
+            was_pushed_again: false,
+            busy_until: Instant::default(),
         }
     }
 }
 
 impl<K: Copy + Ord> Pacer<K> {
+    /// Queues a key, unless it already waits.
     pub fn push(&mut self, key: K) {
         if self.queued.insert(key) {
             self.queue.push_back(key);
         } else {
-            self.has_collected = true;
+            self.was_pushed_again = true;
         }
     }
 
+    /// Takes the oldest key, if the bucket has a token for it.
     pub fn pop(&mut self, now: Instant) -> Option<K> {
-        if std::mem::take(&mut self.has_collected) {
-            self.collects_until = now + QUIET;
+        if std::mem::take(&mut self.was_pushed_again) {
+            self.busy_until = now + BUSY_FOR;
         }
-        self.next_deadline().filter(|at| *at <= now)?;
-        let tokens = if now < self.collects_until { TOKENS_WHILE_COLLECTING } else { 1 };
+        let is_due = self.next_deadline().is_some_and(|deadline| deadline <= now);
+        if !is_due {
+            return None;
+        }
+        let key = self.queue.pop_front()?;
+        self.queued.remove(&key);
+        let tokens = if now < self.busy_until { TOKENS_WHILE_BUSY } else { 1 };
         self.full_at = self.full_at.max(now) + INTERVAL * tokens;
-        self.queue.pop_front().inspect(|key| _ = self.queued.remove(key))
+        Some(key)
     }
 
-    /// When [`Self::pop`] has something.
+    /// Returns when [`Self::pop`] will have a key, or `None` if the queue is empty.
     pub fn next_deadline(&self) -> Option<Instant> {
         let burst_ns = (INTERVAL * (BURST - 1)).as_nanos() as u64;
         (!self.queue.is_empty()).then(|| Instant::from_nanos(self.full_at.as_nanos().saturating_sub(burst_ns)))
     }
 }
 
-/// The time for one token. At this pace the exchanges take between a sixth and a third of a core.
+/// The time for one token. At this pace the messages take between a sixth and a third of a core.
 const INTERVAL: Duration = Duration::from_millis(1);
-/// One task for each node of the largest swarm does not wait.
+/// The size of the bucket. Each node of the largest swarm can get one task without a wait.
 const BURST: u32 = 10_000;
-const TOKENS_WHILE_COLLECTING: u32 = 5;
+const TOKENS_WHILE_BUSY: u32 = 5;
 /// This is longer than the pause between two batches of a busy scheduler.
-const QUIET: Duration = Duration::from_millis(500);
+const BUSY_FOR: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {

@@ -21,7 +21,7 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::labels::{DEPENDS_ON, SCHEDULE};
 use skep_base::types::object::{RestartCondition, Service, Task, TaskState};
 use skep_base::types::session::MISSED;
-use skep_base::types::workload::boot_order::{LONGEST_WAIT_MS, PATIENCE_MS, has_started, start_limit_ms};
+use skep_base::types::workload::boot_order::{LONGEST_WAIT_MS, PATIENCE_MS, dependency_wait_ms, has_started};
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::volumes::STACK_LABEL;
@@ -172,7 +172,7 @@ impl Dependency<'_> {
     fn limit_ms(&self) -> u64 {
         match self.progress {
             Progress::Away | Progress::Reached { .. } => PATIENCE_MS,
-            Progress::Starting { .. } => start_limit_ms(&self.service.spec.task),
+            Progress::Starting { .. } => dependency_wait_ms(&self.service.spec.task),
             Progress::Held => LONGEST_WAIT_MS,
         }
     }

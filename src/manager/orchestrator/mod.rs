@@ -29,6 +29,7 @@
 //! | `progress` | how far a service is, for readers |
 //! | `health` | the same for single slots, with times, for alerts |
 //! | `readiness` | what else a deploy must know of the new tasks |
+//! | `unplaceable` | whether no node at all can run or serve them |
 //! | `outlook` | whether a gap of a service is planned, for entry nodes |
 //! | `events` | what the leader logs, and records in the history |
 //!
@@ -78,6 +79,7 @@ mod returns;
 pub mod schedule;
 mod slot;
 mod stopped;
+mod unplaceable;
 mod unplaced;
 pub mod update;
 mod view;

@@ -2,17 +2,15 @@
 //!
 //! An update is judged by the orchestrator. This also covers what is no update: a new service, and a changed route to the same tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::view::{Slot, View};
-use super::{first_start, progress, restart};
-use crate::allocator::port_name;
+use super::{first_start, progress, restart, unplaceable};
 use crate::https::{judge, mounted};
-use crate::scheduler::{Needs, NodeLoad, Obstacle, host_ports};
-use crate::{records, settings, volumes};
+use crate::{records, settings};
 use skep_base::types::Selector;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{Node, NodeState, PortConfig, Service, Task, TaskState};
+use skep_base::types::object::{NodeState, PortConfig, Service, Task, TaskState};
 use skep_base::types::workload::https::entry::ProbeResult;
 use skep_base::types::workload::https::mounted::is_mounted;
 use skep_base::types::workload::https::visit::VisitOutcome;
@@ -21,36 +19,45 @@ use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_consensus::store::State;
 
+/// Returns what a deploy must know about the current tasks of `service`, beyond their counts.
 pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
     let view = View::new(now_ms, state, service);
     let is_new = |task: &&Task| task.is_wanted() && view.is_current(task);
     let tasks: Vec<&Task> = state.tasks(Selector::Service(service.id)).filter(is_new).collect();
     let starting = tasks.iter().filter(|task| first_start::is_never_healthy(task) && !view.is_unreachable(task));
     let migrating = tasks.iter().filter(|task| first_start::may_be_migrating(&view, task));
-    let stack = service.spec.annotations.labels.get(STACK_LABEL);
-    let lease = stack.and_then(|stack| records::get::<StackLease>(state, stack));
-    let lacks_task = tasks.is_empty() || tasks.iter().any(|task| !task.is_serving());
     let is_crash_looping = view.slots().values().any(|slot| is_crash_looping(&view, slot));
+    let lacks_task = tasks.is_empty() || tasks.iter().any(|task| !task.is_serving());
+    let may_be_failing = view.probes().has_routes() || lacks_task || is_crash_looping;
     let new_ports: Vec<&PortConfig> = settings::new_ports(service).collect();
     let former_ports = settings::ports(&service.spec).iter().filter(|port| !new_ports.contains(port));
     Readiness {
         is_crash_looping,
         routine_exit: routine_exit(&view),
         erring: starting.clone().filter(|task| is_erring(&view, task)).map(|task| task.id).take(MAX_LISTED).collect(),
-        outages: match lease {
-            // Before its handover, a command reads each service once for its baseline.
-            Some(lease) if lease.handover.is_none() || view.probes().has_routes() || lacks_task || is_crash_looping => {
-                outages(state, &lease)
-            }
-            _ => Vec::new(),
-        },
+        outages: outages_if_needed(&view, may_be_failing),
         unanswered: unanswered(&view, &tasks),
         never_healthy: starting.map(|task| never_healthy(&view, task)).max_by_key(|delay| delay.is_overdue),
         without_certificate: without_certificate(&view, &tasks),
-        unplaceable: unplaceable(&view, &tasks),
-        closed_port: closed_port(state, new_ports.iter().copied()),
-        closed_former_port: closed_port(state, former_ports),
+        unplaceable: unplaceable::reason(&view, &tasks),
+        closed_port: unplaceable::closed_port(state, new_ports.iter().copied()),
+        closed_former_port: unplaceable::closed_port(state, former_ports),
         migrating: migrating.take(MAX_LISTED).map(|task| migration(&view, task)).collect(),
+    }
+}
+
+/// Returns the lease of the deploy that is working on the service's stack.
+fn lease(view: &View<'_>) -> Option<StackLease> {
+    let stack = view.service.spec.annotations.labels.get(STACK_LABEL)?;
+    records::get(view.state, stack)
+}
+
+/// Finding the [`outages`] reads all services, so this does it only when a deploy uses them. That is for the baseline, which a
+/// command reads before its handover, and for a service whose failure they could explain.
+fn outages_if_needed(view: &View<'_>, may_be_failing: bool) -> Vec<Outage> {
+    match lease(view) {
+        Some(lease) if lease.handover.is_none() || may_be_failing => outages(view.state, &lease),
+        _ => Vec::new(),
     }
 }
 
@@ -86,7 +93,9 @@ pub fn outages(state: &State, lease: &StackLease) -> Vec<Outage> {
     outages
 }
 
-/// One task that answers serves the site. The others are then given only a moment to join it.
+/// Returns the wait for the newest task that runs and does not answer its routes.
+///
+/// One task that answers serves the site. The others then get only a moment to join it, and are never overdue.
 fn unanswered(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
     let mut is_served = false;
     let mut failures = Vec::new();
@@ -130,6 +139,8 @@ fn is_crash_looping(view: &View<'_>, slot: &Slot<'_>) -> bool {
     lifetime_ms < LONGEST_LOOP_MS && !view.has_run_for(newest.task, lifetime_ms + monitor_ms)
 }
 
+/// Describes the exit of a worker that exits with 0 by design, if every slot has such a task or a serving one.
+///
 /// A worker that exits when it is idle may never be seen running, and has converged all the same.
 fn routine_exit(view: &View<'_>) -> Option<String> {
     let mut exited = None;
@@ -146,11 +157,13 @@ fn routine_exit(view: &View<'_>) -> Option<String> {
     Some(delay(view, exited?, "has exited with 0, and is restarted", false).text)
 }
 
+/// Returns whether a starting task has answered only with server errors for some time.
 fn is_erring(view: &View<'_>, task: &Task) -> bool {
     let answer = view.probes().started_answer(task);
     answer.is_some_and(|visit| visit.has_lasted && matches!(visit.outcome, Some(VisitOutcome::ServerError(_))))
 }
 
+/// Returns the wait for a task that has not yet passed its health check.
 fn never_healthy(view: &View<'_>, task: &Task) -> Delay {
     let output = if task.status.error.is_empty() { &task.status.message } else { &task.status.error };
     let deadline = short_duration(view.settings.update_deadline_ms);
@@ -158,12 +171,14 @@ fn never_healthy(view: &View<'_>, task: &Task) -> Delay {
     delay(view, task, &text, is_past_deadline(view, task))
 }
 
+/// Returns the wait for a task whose mounted certificate does not exist yet.
 fn without_certificate(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
     let task = tasks.iter().find(|task| mounted::is_waiting(task))?;
     let found = judge::mounts(view.state, view.now_ms)(view.service)?;
     Some(Delay { task: task.id, text: found.problem.sentence(), is_overdue: is_past_deadline(view, task) })
 }
 
+/// Returns the wait for a task that must not be stopped, because it may be migrating its data.
 fn migration(view: &View<'_>, task: &Task) -> Delay {
     // The deadline of an update may end sooner, because it also counts earlier attempts.
     // A task that was restarted after the failure has only inherited the mark, and gets its own time.
@@ -173,15 +188,13 @@ fn migration(view: &View<'_>, task: &Task) -> Delay {
     delay(view, task, "is still starting, and may be migrating its data", has_failed || is_past_deadline(view, task))
 }
 
-/// A deploy that resumes a paused update gives the task its time again.
+/// Returns whether a task has used up its update deadline. A deploy that resumes a paused update gives the task its time again.
 fn is_past_deadline(view: &View<'_>, task: &Task) -> bool {
     let resumed = view.service.update_status.as_ref().and_then(|status| status.started_at).unwrap_or_default();
     let mut since_ms = view.clock.created_ms(task).max(resumed.0);
     // So does each deploy for a task that mounts a certificate, because the task may have spent its time waiting for that.
     if is_mounted(&task.service_annotations.labels) {
-        let stack = view.service.spec.annotations.labels.get(STACK_LABEL);
-        let lease = stack.and_then(|stack| records::get::<StackLease>(view.state, stack));
-        let deployed = lease.map(|lease| lease.began).unwrap_or_default().max(view.service.meta.updated_at);
+        let deployed = lease(view).map(|lease| lease.began).unwrap_or_default().max(view.service.meta.updated_at);
         since_ms = since_ms.max(deployed.0);
     }
     view.has_passed(since_ms, view.settings.update_deadline_ms)
@@ -191,61 +204,6 @@ fn delay(view: &View<'_>, task: &Task, predicate: &str, is_overdue: bool) -> Del
     let node = view.node_of(task).map_or("its node", |node| &node.description.hostname);
     let text = format!("task {}.{} on {node} {predicate}", task.service_annotations.name, task.slot_name());
     Delay { task: task.id, text, is_overdue }
-}
-
-fn unplaceable(view: &View<'_>, tasks: &[&Task]) -> Option<String> {
-    if view.settings.is_stopped || tasks.iter().any(|task| task.status.state > TaskState::Pending) {
-        return None;
-    }
-    let is_global = view.service.spec.mode.is_global();
-    let sample = volumes::sample(view.service, 0);
-    let needs = Needs::of(view.state, if is_global { &sample } else { tasks.first()? });
-    let mut groups = BTreeMap::<String, Vec<Obstacle<'_>>>::new();
-    for node in view.state.nodes() {
-        let obstacle = needs.obstacle(node, &NodeLoad::default())?;
-        match obstacle {
-            Obstacle::Down { .. }
-            | Obstacle::NotReady
-            | Obstacle::Paused
-            | Obstacle::Drained
-            | Obstacle::ExecutorUnavailable(_)
-            | Obstacle::VolumeInUse(_)
-            | Obstacle::VolumeHeld(_) => return None,
-            // The node has yet to look for it.
-            Obstacle::Device(path) if node.description.has_device(path).is_none() => return None,
-            _ => groups.entry(obstacle.group_key()).or_default().push(obstacle),
-        }
-    }
-    // A global service may be meant for a kind of node that the swarm does not have at present.
-    let is_choice = |obstacle: &Obstacle<'_>| matches!(obstacle, Obstacle::Constraint(_) | Obstacle::Device(_));
-    if is_global && groups.values().flatten().all(is_choice) && !view.probes().has_routes() {
-        return None;
-    }
-    let describe = |group: &Vec<Obstacle<'_>>| {
-        Some(group.iter().max_by_key(|obstacle| obstacle.closeness())?.describe(group.len(), view.now_ms))
-    };
-    let reasons: Vec<String> = groups.values().filter_map(describe).collect();
-    Some(format!("no node of the swarm can run its tasks: {}", reasons.join(", ")))
-}
-
-/// Describes the first of the `ports` that no node can serve.
-fn closed_port<'a>(state: &State, ports: impl Iterator<Item = &'a PortConfig>) -> Option<String> {
-    let ready_nodes = || state.nodes().filter(|node| node.status.state == NodeState::Ready);
-    for port in ports.map(port_name) {
-        if let Some(error) = ready_nodes().next()?.description.port_error(&port)
-            && ready_nodes().all(|node| node.description.port_error(&port).is_some())
-            && !ready_nodes().any(|node| has_task_at_port(state, node, &port))
-        {
-            return Some(format!("no node can serve its port {port}: {error}"));
-        }
-    }
-    None
-}
-
-/// A former task in host mode holds the port until it has stopped, which may take its whole grace period.
-fn has_task_at_port(state: &State, node: &Node, port: &str) -> bool {
-    let unended = state.tasks(Selector::Node(node.id.into())).filter(|task| !task.status.state.is_terminal());
-    unended.flat_map(host_ports).any(|held| port_name(held) == port)
 }
 
 const LONGEST_LOOP_MS: u64 = 120_000;

@@ -12,7 +12,7 @@ use crate::constraint::{Constraint, has_platform};
 use crate::controller::Clock;
 use crate::https::mounted::Candidates;
 use crate::scheduler::{holds_resources, slot_tasks};
-use crate::settings::{self, Settings, TaskTemplate};
+use crate::settings::{self, Pinning, Settings, TaskTemplate};
 use crate::volumes;
 use skep_base::types::labels::DRAIN;
 use skep_base::types::object::{
@@ -342,8 +342,8 @@ impl<'a> View<'a> {
 
     /// Whether the task runs what the service's spec says, in effect.
     pub fn has_template(&self, task: &Task) -> bool {
-        if let Some(runs) = self.template.is_pinning_of(task, self.service) {
-            return runs || task.spec_version == self.service.spec_version;
+        if let Some(pinning) = self.template.pinning_of(task, self.service) {
+            return pinning == Pinning::Met || task.spec_version == self.service.spec_version;
         }
         task.spec_version == self.service.spec_version
             || *self

@@ -3,7 +3,8 @@
 //! These are warnings because Swarm or released versions accept such specs. A message names a field as the leader's refusals do,
 //! and never shows the value of a variable.
 
-use super::{durations, ports};
+use super::level::durations;
+use super::ports;
 use crate::constraint::Key;
 use skep_base::types::labels::{
     ALL, DNS_UNREADY, DRAIN, JOB_TIMEOUT, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE,

@@ -11,7 +11,7 @@ pub fn has_started(spec: &TaskSpec, state: TaskState) -> bool {
 }
 
 /// Returns how long a task waits for a dependency with this spec that is starting.
-pub fn start_limit_ms(spec: &TaskSpec) -> u64 {
+pub fn dependency_wait_ms(spec: &TaskSpec) -> u64 {
     let check = spec.container().and_then(|container| container.healthcheck.as_ref());
     PATIENCE_MS.saturating_add(check.map_or(0, |check| check.start_period_ms)).min(LONGEST_WAIT_MS)
 }

@@ -13,7 +13,7 @@ use skep_base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
 use skep_base::types::{Kind, NodeId, ObjectId};
 use skep_manager::constraint;
 use skep_manager::control::redact::values;
-use skep_manager::settings::TaskTemplate;
+use skep_manager::settings::{Pinning, TaskTemplate};
 
 /// With more objects than this, reading all is as cheap as naming them.
 const MAX_NAMED: usize = 100;
@@ -69,10 +69,13 @@ struct CurrentSpec {
 impl CurrentSpec {
     fn is_of(&self, task: &stored::Task) -> bool {
         let Self { service, template } = self;
-        task.spec_version == service.spec_version
-            || template
-                .is_pinning_of(task, service)
-                .unwrap_or_else(|| template.is_met_by(&TaskTemplate::of_task(task, service)))
+        if task.spec_version == service.spec_version {
+            return true;
+        }
+        match template.pinning_of(task, service) {
+            Some(pinning) => pinning == Pinning::Met,
+            None => template.is_met_by(&TaskTemplate::of_task(task, service)),
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use super::{Entry, Machine};
 use skep_base::sys::time::Instant;
 use skep_base::types::ObjectId;
 use skep_base::types::object::TaskState;
-use skep_base::types::workload::boot_order::{LONGEST_WAIT_MS, PATIENCE_MS, has_started, start_limit_ms};
+use skep_base::types::workload::boot_order::{LONGEST_WAIT_MS, PATIENCE_MS, dependency_wait_ms, has_started};
 
 /// What one task of a dependency means for a task that waits. The last variant of any such task counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +51,7 @@ impl Machine {
         let is_coming = is_at_gate || is_alive || entry.withholds_end() || entry.first_start().is_some();
         // The restarts of a crash loop must not prolong the wait.
         let began_at = entry.started_alone_at().map_or(since, |at| at.max(since));
-        let limit = Duration::from_millis(spec.map_or(PATIENCE_MS, start_limit_ms));
+        let limit = Duration::from_millis(spec.map_or(PATIENCE_MS, dependency_wait_ms));
         if is_coming && now.since(began_at) < limit { Progress::UnderWay } else { Progress::Hopeless }
     }
 }

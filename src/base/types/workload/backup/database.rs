@@ -19,7 +19,7 @@ pub const ARGUMENTS_VARIABLE: &str = "SKEP_TASK_ARGUMENTS";
 ///
 /// That is its `skep.update.deadline`, but never less than a minute. A load that keeps failing must end, so that the
 /// former data comes back. So `never` means the default.
-pub fn start_limit_ms(labels: &BTreeMap<String, String>) -> u64 {
+pub fn empty_start_limit_ms(labels: &BTreeMap<String, String>) -> u64 {
     match UPDATE_DEADLINE.of(labels) {
         u64::MAX => UPDATE_DEADLINE.of(&BTreeMap::new()),
         deadline_ms => deadline_ms.max(60_000),
@@ -104,7 +104,7 @@ mod tests {
     fn a_start_gets_at_least_a_minute_and_never_forever() {
         for (deadline, limit_ms) in [("20s", 60_000), ("3h", 10_800_000), ("never", 600_000)] {
             let labels = [(UPDATE_DEADLINE.key.to_owned(), deadline.to_owned())].into();
-            assert_eq!(start_limit_ms(&labels), limit_ms);
+            assert_eq!(empty_start_limit_ms(&labels), limit_ms);
         }
     }
 }

@@ -13,7 +13,7 @@ use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::backup::coverage::Commands;
-use skep_base::types::workload::backup::database::{self, start_limit_ms};
+use skep_base::types::workload::backup::database::{self, empty_start_limit_ms};
 use skep_base::types::workload::backup::order::Job;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupState, Cause, Fault, Standby};
@@ -225,7 +225,7 @@ fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, pee
     let Commands { service, load, is_of_recipe, .. } = &commands(session.context, name, peer)?;
     session.await_services(&[service.clone()].into())?;
     let spec = session.context.client.service(service, false, session.context.timeout)?.service.spec;
-    let start_limit = Duration::from_millis(start_limit_ms(&spec.annotations.labels));
+    let start_limit = Duration::from_millis(empty_start_limit_ms(&spec.annotations.labels));
     // An older node reports a refused login as any other failure.
     let node = nodes(session.context)?.into_iter().find(|node| node.id == peer.id);
     let reports_logins =
