@@ -52,7 +52,7 @@ pub enum Lack {
 #[derive(Clone, Copy, Debug)]
 pub struct Crash {
     pub at_ms: u64,
-    /// About when the series began. `None` if this is no series.
+    /// When the series began. `None` if this is no series.
     pub loop_began_ms: Option<u64>,
     /// A successor that serves for less has not shown that it does better.
     pub proof_ms: u64,
@@ -204,20 +204,15 @@ impl Survey<'_> {
         let cycle_ms = |entry: &Entry<'_>| self.entered_ms(entry.task).saturating_sub(clock.created_ms(entry.task));
         let life_ms = |entry: &Entry<'_>| cycle_ms(entry).saturating_sub(entry.record.delay_ms);
         let longest_ms = CRASH_LOOP_MS.saturating_add(start_period_ms(newest.task));
-        let was_short = |entry: &Entry<'_>| {
-            let never_served = entry.task.status.state == TaskState::Rejected || entry.task.job_iteration.is_some();
-            has_crashed(entry) && (never_served || life_ms(entry) < longest_ms)
-        };
-        let series: Vec<_> = earlier.iter().rev().take_while(|it| was_short(it)).collect();
+        let series: Vec<_> = earlier.iter().rev().take_while(|it| is_short_crash(it, life_ms(it))).collect();
         let at_ms = last.map_or_else(|| clock.created_ms(newest.task), |it| self.entered_ms(it.task));
-        let began_ms = match series.len() == earlier.len() {
-            // The history has lost the beginning.
-            true => {
-                let cycle_ms = last.map_or(newest.record.delay_ms, |it| cycle_ms(it));
-                Some(at_ms.saturating_sub(cycle_ms.saturating_mul(restarts - 1)))
-            }
-            false => series.last().map(|first| self.entered_ms(first.task)),
-        };
+        // The stored beginning is on the clock of the newest task's creation. A leader before 0.8.0 stores none.
+        let stored_ms = newest.record.restarts.series_began_ms.map(|began_ms| {
+            let before_creation_ms = newest.task.meta.created_at.0.saturating_sub(began_ms);
+            clock.created_ms(newest.task).saturating_sub(before_creation_ms)
+        });
+        let seen_ms = series.last().map(|first| self.entered_ms(first.task));
+        let began_ms = stored_ms.into_iter().chain(seen_ms).min();
         // Tasks that could not start, as for a failed pull, are disproved by the first one that serves.
         let is_overcome = newest.task.is_serving()
             && !series.is_empty()
@@ -245,6 +240,12 @@ impl Survey<'_> {
 
 fn has_failed(entry: &Entry<'_>) -> bool {
     (ended_by_itself(entry) || entry.record.has_timed_out()) && entry.task.status.state != TaskState::Complete
+}
+
+/// Returns whether a task that has lived for `life_ms` has crashed soon enough to be part of a crash loop.
+pub(super) fn is_short_crash(entry: &Entry<'_>, life_ms: u64) -> bool {
+    let never_served = entry.task.status.state == TaskState::Rejected || entry.task.job_iteration.is_some();
+    has_crashed(entry) && (never_served || life_ms < CRASH_LOOP_MS.saturating_add(start_period_ms(entry.task)))
 }
 
 /// An end that nobody saw is no sign of a crash. After a power cut, a node may have no record of its tasks at all.

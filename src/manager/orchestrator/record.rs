@@ -132,6 +132,8 @@ pub struct Restarts {
     pub times_ms: Vec<u64>,
     /// Tasks in a row that ended right after their start.
     pub quick_failures: u64,
+    /// When the first task of the present series of crashes ended. The task history may be too short to tell.
+    pub series_began_ms: Option<u64>,
 }
 
 /// Why a task that may be healthy is replaced.
@@ -161,6 +163,7 @@ impl Record {
                 count: number(RESTARTS).unwrap_or(0),
                 times_ms: times.filter_map(|time| time.parse().ok()).collect(),
                 quick_failures: number(QUICK_FAILURES).unwrap_or(0),
+                series_began_ms: number(SERIES_BEGAN),
             },
             delay_ms: number(DELAY).unwrap_or(0),
             replacement: began(UPDATE_BEGAN, Cause::Update)
@@ -204,6 +207,7 @@ impl Record {
             (SEQUENCE, positive(self.sequence)),
             (RESTARTS, positive(self.restarts.count)),
             (QUICK_FAILURES, positive(self.restarts.quick_failures)),
+            (SERIES_BEGAN, self.restarts.series_began_ms),
             (DELAY, positive(self.delay_ms)),
             (UPDATE_BEGAN, began(Cause::Update)),
             (MOVE_BEGAN, began(Cause::Move)),
@@ -286,6 +290,7 @@ const SEQUENCE: &str = "skep.sequence";
 const RESTARTS: &str = skep_base::types::workload::image::RESTARTS_LABEL;
 const RESTART_TIMES: &str = "skep.restart-times";
 const QUICK_FAILURES: &str = "skep.quick-failures";
+const SERIES_BEGAN: &str = "skep.crashes-began";
 const DELAY: &str = "skep.delay";
 const UPDATE_BEGAN: &str = "skep.update-began";
 const MOVE_BEGAN: &str = "skep.move-began";
@@ -328,7 +333,7 @@ mod tests {
     fn the_facts_of_one_task_are_stored_side_by_side() {
         let record = Record {
             sequence: 2,
-            restarts: Restarts { count: 3, times_ms: vec![4, 5], quick_failures: 6 },
+            restarts: Restarts { count: 3, times_ms: vec![4, 5], quick_failures: 6, series_began_ms: Some(7) },
             replacement: Some((Cause::Move, 7)),
             ending: Ending::Lost,
             succession: Succession::Awaited,

@@ -105,8 +105,15 @@ pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
     // A replacement that is under way goes on. Its deadline begins again only if the time was lost with a node.
     let replacement = replacement.filter(|(cause, _)| *cause != Cause::Update || monitored.is_some());
     let began_ms = |stored_ms: u64| if is_lost { view.now_ms } else { stored_ms.saturating_add_signed(step_ms) };
+    let series_began_ms = super::health::is_short_crash(last, life_ms)
+        .then(|| restarts.series_began_ms.unwrap_or_else(|| ended_ms(view, last)).saturating_add_signed(step_ms));
     Record {
-        restarts: Restarts { quick_failures, times_ms, count: restarts.count + last.task.details().restarts },
+        restarts: Restarts {
+            quick_failures,
+            times_ms,
+            series_began_ms,
+            count: restarts.count + last.task.details().restarts,
+        },
         delay_ms: policy_delay_ms.max(backoff_ms(quick_failures)),
         replacement: replacement.map(|(cause, stored_ms)| (cause, began_ms(stored_ms))),
         monitored,

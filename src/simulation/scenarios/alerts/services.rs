@@ -81,6 +81,27 @@ fn a_crash_loop_is_one_alert_at_any_pace() {
 }
 
 #[test]
+fn a_new_leader_knows_when_a_crash_loop_began() {
+    let spec = Spec::replicated("a", 1).restart(RestartCondition::Any, 5000, 0);
+    let mut world = swarm(1, std::slice::from_ref(&spec));
+    // Crashes come quickly at first, and then slowly. So the last pause says nothing about the beginning.
+    let began_ms = world.wall_ms();
+    for pause_ms in [[7000; 12].as_slice(), &[MINUTE; 3]].concat() {
+        let task = world.serving("a").pop_first().unwrap();
+        world.node(1).kill(task);
+        world.run(pause_ms);
+    }
+    world.change_leader(0);
+    for _ in 0..8 {
+        let task = world.serving("a").pop_first().unwrap();
+        world.node(1).kill(task);
+        world.run(MINUTE);
+    }
+    let alert = all(&world).into_iter().find(|alert| alert.kind == CrashLoop).unwrap();
+    assert!(alert.since.0.abs_diff(began_ms) < 5000, "{} {began_ms}", alert.since.0);
+}
+
+#[test]
 fn a_service_that_serves_after_failed_starts_is_not_said_to_keep_crashing() {
     for (end, is_loop) in [(TaskState::Rejected, false), (TaskState::Failed, true)] {
         let mut world = swarm(1, &[Spec::replicated("a", 1)]);
