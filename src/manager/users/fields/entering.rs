@@ -56,3 +56,33 @@ fn is_of_project(service: &Annotations, mount: &Mount) -> bool {
     let checkout = service.labels.get(DIRECTORY_LABEL).map(Path::new).filter(|directory| directory.parent().is_some());
     is_managed || checkout.is_some_and(|directory| Path::new(source).starts_with(directory))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skep_base::types::object::BindOptions;
+
+    #[test]
+    fn only_a_read_only_mount_of_the_time_zone_is_no_obstacle() {
+        for (source, read_only, may_enter) in [
+            ("/etc/localtime", true, true),
+            ("/etc/timezone", true, true),
+            ("/usr/share/zoneinfo/Europe/Berlin", true, true),
+            ("/etc/localtime", false, false),
+            ("/etc/localtime.d", true, false),
+            ("/usr/share/zoneinfo/../../../etc/shadow", true, false),
+            ("/etc", true, false),
+        ] {
+            let mount = Mount {
+                kind: MountKind::Bind(BindOptions::default()),
+                source: source.to_owned(),
+                target: "/etc/localtime".to_owned(),
+                read_only,
+                consistency: Default::default(),
+            };
+            let mut spec = ServiceSpec::default();
+            spec.task.runtime = Runtime::Container(ContainerSpec { mounts: vec![mount], ..Default::default() }.into());
+            assert_eq!(obstacles(&spec, Rights::OfAnyUser).is_empty(), may_enter, "{source} {read_only}");
+        }
+    }
+}

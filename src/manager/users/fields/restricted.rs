@@ -14,6 +14,7 @@ use skep_base::types::workload::archive;
 use skep_base::types::workload::docker_socket::clean;
 use skep_base::types::workload::https::{mounted, route};
 use skep_base::types::workload::network::HOST_NETWORK_ID;
+use skep_base::types::workload::volumes::paths::has_parent_step;
 use skep_base::types::workload::volumes::{DIRECTORY_LABEL, system};
 use skep_base::types::{Kind, ObjectId};
 
@@ -422,6 +423,7 @@ impl<'a> Classifier<'a> {
     /// Describes the mount if its kind, source or options need an admin. Returns `None` if a deployer may set them.
     fn restriction_by_kind(&self, mount: &Mount) -> Option<Restricted> {
         match &mount.kind {
+            MountKind::Bind(_) if is_time_zone(mount) => Some(mount_setting("bind mount", mount)),
             MountKind::Bind(_) => Some(mount_setting("bind mount", mount).on_node()),
             MountKind::Npipe | MountKind::Cluster => Some(mount_setting("mount", mount).on_node()),
             MountKind::Tmpfs(TmpfsOptions { options, size_bytes: _, mode: _ }) => {
@@ -535,6 +537,16 @@ impl<'a> Classifier<'a> {
 fn mount_setting(noun: &str, mount: &Mount) -> Restricted {
     Restricted::new("volumes", format!("the {noun} {:.120}:{:.120}", mount.source, mount.target)).with(mount)
 }
+
+/// Returns whether a bind mount only lets the task read the node's time zone. That gives no access to the node.
+fn is_time_zone(mount: &Mount) -> bool {
+    let source = std::path::Path::new(&mount.source);
+    let is_plain = !mount.source.contains("{{") && !mount.target.contains("{{") && !has_parent_step(source);
+    let is_of_zones = TIME_ZONE_PATHS.iter().any(|path| source.starts_with(path));
+    mount.read_only && is_plain && is_of_zones && !has_reserved_target(mount)
+}
+
+const TIME_ZONE_PATHS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"];
 
 pub(super) fn has_reserved_target(mount: &Mount) -> bool {
     mount.target.contains("{{") || is_reserved(&mount.target)
