@@ -75,7 +75,16 @@ fn the_delay_holds_with_and_without_a_leader() {
 
 #[test]
 fn the_node_leads_its_own_ports_routes_and_overlays_to_the_task_once_it_is_healthy() {
+    for boots_alone in [false, true] {
+        check_own_traffic(boots_alone);
+    }
+}
+
+fn check_own_traffic(boots_alone: bool) {
     let mut world = swarm();
+    if boots_alone {
+        world.let_boot_alone(1);
+    }
     let settings = HttpsSettings { entry_constraints: vec!["node.hostname==n1".into()], ..HttpsSettings::default() };
     world.commit(records::put(&world.state(), &settings).unwrap());
     let network = world.create_network("front", "");
@@ -96,6 +105,13 @@ fn the_node_leads_its_own_ports_routes_and_overlays_to_the_task_once_it_is_healt
     assert_eq!(targets(&mut world), [[]; 3]);
     world.run(10_000);
     assert_eq!(targets(&mut world), [[task]; 3]);
+    if boots_alone {
+        world.cut(1);
+        world.reboot(1);
+        world.run(45_000);
+        assert_eq!(targets(&mut world), [[task]; 3]);
+        return;
+    }
     world.run_watching(OUTAGE_MS, |world| assert!(!targets(world)[0].is_empty()));
     assert_eq!(targets(&mut world), [[task]; 3]);
 }

@@ -21,11 +21,13 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    /// Returns `None` unless the task serves, and the store does not show it as running.
-    fn of(id: ObjectId, entry: &Entry, node: NodeId) -> Option<Self> {
+    /// Returns `None` unless the task serves, and the store does not show it as running. A node that `is_alone` knows
+    /// nothing of the store: its boot memo may have a task that ran, and lists that were made before the task started.
+    fn of(id: ObjectId, entry: &Entry, node: NodeId, is_alone: bool) -> Option<Self> {
         let (task, directions) = entry.granted()?;
         let status = entry.status.as_ref().filter(|it| it.state == TaskState::Running && it.error.is_empty())?;
-        if !entry.is_wanted() || entry.is_told_to_stop || entry.assigned.as_ref()?.state >= TaskState::Running {
+        let is_listed_by_managers = !is_alone && entry.assigned.as_ref()?.state >= TaskState::Running;
+        if !entry.is_wanted() || entry.is_told_to_stop || is_listed_by_managers {
             return None;
         }
         let mut backends = Vec::new();
@@ -52,7 +54,7 @@ impl Machine {
     /// Lists a task, or stops doing so. Returns whether that is a change.
     pub(super) fn update_listing(&mut self, id: ObjectId) -> bool {
         let entry = self.tasks.get(&id).filter(|entry| entry.was_restarted() || self.outage.has_begun());
-        let listing = entry.and_then(|entry| Listing::of(id, entry, self.node.id));
+        let listing = entry.and_then(|entry| Listing::of(id, entry, self.node.id, self.is_alone()));
         if self.unlisted.get(&id) == listing.as_ref() {
             return false;
         }
