@@ -11,7 +11,7 @@ use skep_base::types::finding::{Judgement, SiteState};
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::disk::DiskReport;
-use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::https::entry::{EntryReport, FloatingState};
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::{Change, ChangeId, NodeId, ObjectId, Operation, Selector, Timestamp};
 use skep_consensus::store::State;
@@ -33,10 +33,8 @@ impl OwnFacts {
     /// The result is only for reading: never derive a write from it.
     pub fn applied_to(&self, mut state: State, now: Timestamp) -> State {
         let mut operations = self.task_updates(&state, now);
-        if let Some(entry) = &self.entry
-            && records::get::<EntryReport>(&state, &entry.key()).as_ref() != Some(entry)
-        {
-            operations.extend(records::put_admitted(&state, entry));
+        for report in self.entry_updates(&state) {
+            operations.extend(records::put_admitted(&state, &report));
         }
         if let Some(disks) = &self.disks {
             if disks.full.is_empty() {
@@ -71,6 +69,25 @@ impl OwnFacts {
             }
         }
         judgement.sites.order_by_key(|site| site.state);
+    }
+
+    /// Returns the reports about HTTPS that must replace stored ones.
+    fn entry_updates(&self, state: &State) -> Vec<EntryReport> {
+        let Some(own) = &self.entry else { return Vec::new() };
+        let holds_address = |report: &EntryReport| matches!(report.floating, Some(FloatingState::Holding { .. }));
+        let mut own = own.clone();
+        let mut updates = Vec::new();
+        for stored in records::list::<EntryReport>(state) {
+            if stored.node == own.node {
+                // A node that has booted alone follows the settings that it had, but has no revision for them.
+                own.applied = own.applied.max(stored.applied);
+            } else if holds_address(&own) && holds_address(&stored) {
+                // This node has taken over the floating address since that report.
+                updates.push(EntryReport { floating: Some(FloatingState::Standby), ..stored });
+            }
+        }
+        updates.push(own);
+        updates
     }
 
     /// Returns an update for each task of this node whose stored status is out of date.

@@ -3,8 +3,8 @@
 use super::*;
 use skep_base::types::finding::{Cause, SiteState};
 use skep_base::types::workload::disk::{Disk, DiskReport, Space};
-use skep_base::types::workload::https::HttpsSettings;
-use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::https::entry::{EntryReport, FloatingState};
+use skep_base::types::workload::https::{FloatingIp, HttpsSettings};
 use skep_base::types::{NodeId, Timestamp};
 use skep_manager::control::findings;
 use skep_manager::notify::own::OwnFacts;
@@ -57,6 +57,24 @@ fn a_site_that_the_node_does_not_both_serve_and_run_is_unknown() {
     };
     assert_eq!(check(&facts), ["a up", "b unknown"]);
     assert_eq!(check(&OwnFacts { entry: None, ..facts }), ["a unknown", "b unknown"]);
+}
+
+#[test]
+fn a_node_that_has_booted_alone_and_holds_the_floating_address_is_its_one_holder() {
+    let holding = FloatingState::Holding { hook_error: None };
+    for of_other in [FloatingState::Standby, holding.clone()] {
+        let (mut world, mut facts) = swarm();
+        let floating_ip = Some(FloatingIp { address: [10, 0, 0, 9].into(), hook: None });
+        world.commit(records::put(&world.state(), &HttpsSettings { floating_ip, ..Default::default() }).unwrap());
+        world.run(60_000);
+        let applied = world.state().revision();
+        for (node, floating) in [(NodeId(1), FloatingState::Standby), (NodeId(2), of_other)] {
+            let report = EntryReport { node, applied, floating: Some(floating), ..EntryReport::default() };
+            world.commit(records::put(&world.state(), &report).unwrap());
+        }
+        facts.entry = Some(EntryReport { node: NodeId(1), floating: Some(holding.clone()), ..EntryReport::default() });
+        assert!(!finds(&world, &facts, Cause::NoEntryNode) && !finds(&world, &facts, Cause::EntryFault));
+    }
 }
 
 #[test]
