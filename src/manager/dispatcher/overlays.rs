@@ -136,6 +136,11 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
             continue;
         }
         let Some(node) = task.node_id.and_then(|node| state.node(node)) else { continue };
+        // A dropped manager may run on in a second swarm, with the same VXLAN id and addresses. Nodes accept the packets only of
+        // those that are listed here.
+        if node.was_dropped() {
+            continue;
+        }
         let service = task.service_id;
         let stands_in = traffic::is_stand_in(state, task, node)
             && service.is_some_and(|service| {

@@ -293,3 +293,17 @@ fn options_of_the_ipam_driver_get_a_warning() {
     };
     World::new(1, 1).try_create_network("net", "", with_option).unwrap();
 }
+
+#[test]
+fn a_lost_node_stays_on_its_overlays_unless_a_recovery_has_dropped_it() {
+    let mut world = World::new(1, 2);
+    let network = world.create_network("back", "");
+    world.create(&Spec::new("a", ServiceMode::Global).in_container().network(network));
+    world.settle();
+    world.cut(2);
+    world.run(120_000);
+    assert_eq!(world.node(1).overlays[0].nodes.len(), 2);
+    world.change_node(2, |node| node.status.message = skep_base::types::object::Node::DROPPED.to_owned());
+    world.run(5000);
+    assert_eq!(world.node(1).overlays[0].nodes.len(), 1);
+}
