@@ -53,6 +53,9 @@ pub struct Finding {
     pub problems: BTreeSet<String>,
     /// The services that wait for the node, if the subject is a lost node.
     pub held_up: Vec<Subject>,
+    /// The services that run on the node, if the subject is a node with a fault.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub affects: Vec<Subject>,
     /// The id of the finding's open alert. It is `None` until the failure has lasted for the wait.
     pub alert: Option<ObjectId>,
     /// The time at which the failure began. It is `None` without an alert, because only an alert records that time.
@@ -296,16 +299,18 @@ impl Judgement {
                 let host = finding.subject.host.as_deref();
                 sites.iter().any(|site| site.address.split('/').next() == host)
             }
-            _ => {
-                let mut subjects = finding.held_up.iter().chain([&finding.subject]);
-                subjects.any(|subject| subject.service.as_deref() == Some(name))
-            }
+            _ => finding.subjects().any(|subject| subject.service.as_deref() == Some(name)),
         };
         self.findings.iter().filter(concerns_service).collect()
     }
 }
 
 impl Finding {
+    /// Returns the subject, and the services that suffer from it.
+    pub fn subjects(&self) -> impl Iterator<Item = &Subject> {
+        self.held_up.iter().chain(&self.affects).chain([&self.subject])
+    }
+
     /// Returns a finding with the usual impact of its cause.
     pub fn new(cause: Cause, subject: Subject, summary: String, hint: String) -> Self {
         Self { cause, impact: cause.impact(), subject, summary, hint, ..Self::default() }
@@ -360,6 +365,7 @@ impl From<Alert> for Finding {
             sites,
             problems,
             held_up: Vec::new(),
+            affects: Vec::new(),
             alert: Some(id),
             since: Some(since),
         }

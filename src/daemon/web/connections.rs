@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use skep_base::sys::mutex::lock;
+use skep_base::types::{Code, Status};
 use skep_transport::client::{Client, ClientError, Dialer};
 
 pub(super) enum Connections {
@@ -28,15 +29,23 @@ impl Connections {
                 let mut place = free.unwrap_or_else(|| lock(&clients[0]));
                 let mut client = match place.take() {
                     Some(client) => client,
-                    None => dialer.client(*timeout)?,
+                    None => dialer.client(*timeout).map_err(passed_on)?,
                 };
                 let result = read(&mut client);
                 if matches!(result, Ok(_) | Err(ClientError::Refused(_))) {
                     *place = Some(client);
                 }
-                result
+                result.map_err(passed_on)
             }
         }
+    }
+}
+
+/// Lets the page show the client's own words, as the command line does. They may say that a manager has no leader.
+fn passed_on(error: ClientError) -> ClientError {
+    match error {
+        ClientError::Refused(status) => ClientError::Refused(status),
+        error => ClientError::Refused(Status::new(Code::Unavailable, error.into_status().message)),
     }
 }
 

@@ -143,7 +143,7 @@ pub(super) fn document<T: Serialize>(read: Result<T, ClientError>) -> Document {
         Err(ClientError::Refused(status)) => {
             let is_key_refused = status.code == Code::Unauthenticated;
             let is_missing = status.code == Code::NotFound;
-            (503, serde_json::to_vec(&Problem { error: &status.message, is_key_refused, is_missing }))
+            (503, serde_json::to_vec(&Problem { error: &status.message, is_key_refused, is_missing, is_silent: false }))
         }
         // These messages name the socket's path.
         Err(_) => (
@@ -152,6 +152,7 @@ pub(super) fn document<T: Serialize>(read: Result<T, ClientError>) -> Document {
                 error: "the node does not answer",
                 is_key_refused: false,
                 is_missing: false,
+                is_silent: true,
             }),
         ),
     };
@@ -174,6 +175,9 @@ struct Problem<'a> {
     /// Whether the subject does not exist, so that the page must forget what it has shown of it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_missing: bool,
+    /// Whether the node has given no answer at all.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_silent: bool,
 }
 
 const TEXT: &str = "text/plain; charset=utf-8";

@@ -202,14 +202,19 @@ pub(super) fn last_deploy(history: &StackHistory, audience: Audience, now_ms: u6
     Some(row)
 }
 
-/// A stack's backup is as old as that of its oldest part, and has no age while a part lacks one. Returns `None` without data.
+/// A stack's backup is as old as that of its oldest part, and has no age while a part lacks one. It has the problem of
+/// any part. Returns `None` without data.
 pub(super) fn last_backup(parts: &[&PartStatus]) -> Option<Value> {
     if parts.is_empty() {
         return None;
     }
     let ages: Option<Vec<u64>> = parts.iter().map(|part| part.last_good().and(part.age_ms)).collect();
     let oldest_ms = ages.and_then(|ages| ages.into_iter().max());
-    Some(json!({ "age_ms": oldest_ms }))
+    let mut backup = json!({ "age_ms": oldest_ms });
+    if let Some(problem) = parts.iter().find_map(|part| part.problems.first()) {
+        backup["problem"] = json!(problem.kind);
+    }
+    Some(backup)
 }
 
 /// The managers have parsed the route, so its URL is a host and a path. A wildcard leads nowhere.

@@ -20,13 +20,20 @@ pub(super) struct Impacts<'a> {
     pub stacks: BTreeMap<&'a str, Impact>,
     services: BTreeMap<&'a str, Impact>,
     nodes: BTreeMap<&'a str, Impact>,
+    /// The nodes that do not answer. Nobody knows the state of their tasks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lost_nodes: Vec<&'a str>,
 }
 
 impl<'a> Impacts<'a> {
     pub fn of(judgement: &'a Judgement) -> Self {
         let mut impacts = Self::default();
-        for Finding { subject, impact, cause, held_up, .. } in &judgement.findings {
-            for affected in held_up.iter().chain([subject]) {
+        for finding in &judgement.findings {
+            let Finding { subject, impact, cause, .. } = finding;
+            if *cause == Cause::NodeDown {
+                impacts.lost_nodes.extend(subject.node.as_deref());
+            }
+            for affected in finding.subjects() {
                 raise(&mut impacts.stacks, affected.stack.as_deref(), *impact);
                 raise(&mut impacts.services, affected.service.as_deref(), *impact);
             }
@@ -121,21 +128,20 @@ fn raise<'a>(impacts: &mut BTreeMap<&'a str, Impact>, name: Option<&'a str>, imp
 }
 
 fn finding_row(finding: &Finding, audience: Audience, now_ms: u64) -> Value {
-    let Finding { impact, summary, hint, detail, subject, held_up, .. } = finding;
+    let Finding { impact, summary, hint, detail, .. } = finding;
     let age_ms = finding.since.map(|since| now_ms.saturating_sub(since.0));
     if audience == Audience::Anonymous {
         let summary = public::summary(finding);
         return json!({ "impact": impact, "summary": summary, "hint": public::hint(finding), "age_ms": age_ms });
     }
-    let affected = || held_up.iter().chain([subject]);
     json!({
         "impact": impact,
         "summary": summary,
         "hint": hint,
         "detail": detail,
         "age_ms": age_ms,
-        "stacks": affected().filter_map(|it| it.stack.as_deref()).collect::<Value>(),
-        "services": affected().filter_map(|it| it.service.as_deref()).collect::<Value>(),
+        "stacks": finding.subjects().filter_map(|it| it.stack.as_deref()).collect::<Value>(),
+        "services": finding.subjects().filter_map(|it| it.service.as_deref()).collect::<Value>(),
     })
 }
 

@@ -108,9 +108,9 @@ export async function request(path, signal) {
   if (response.headers.get("Content-Type") !== "application/json") {
     throw new Error(`the node is ${text.trim().slice(0, 200) || "busy"}`);
   }
-  const { error, is_key_refused, is_missing } = JSON.parse(text);
+  const { error, is_key_refused, is_missing, is_silent } = JSON.parse(text);
   if (is_key_refused) keyRefusal = error;
-  throw Object.assign(new Error(error), { isMissing: is_missing === true });
+  throw Object.assign(new Error(error), { isMissing: is_missing === true, isSilent: is_silent === true });
 }
 
 export async function read(path, timeoutMs) {
@@ -119,7 +119,7 @@ export async function read(path, timeoutMs) {
 }
 
 function noAnswer() {
-  throw new Error("the node does not answer");
+  throw Object.assign(new Error("the node does not answer"), { isSilent: true });
 }
 
 /** Repeats `attempt` with pauses until `signal` ends that, and gives `complain` a sentence for each failure. */

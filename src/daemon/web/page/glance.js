@@ -12,6 +12,7 @@ const PROBLEMS = {
   overdue: "overdue",
   check_failed: "check failed",
   trial_failed: "trial failed",
+  damaged: "damaged",
   retention_failed: "old backups stay",
   unsaved: "no backup",
 };
@@ -117,7 +118,11 @@ function deployInWords({ revision, age_ms, outcome, restores, author }) {
   return `${what}${author ? ` by ${author}` : ""}, ${duration(age_ms)} ago${outcome === "succeeded" ? "" : ` (${outcome})`}`;
 }
 
-const backupInWords = ({ age_ms }) => (age_ms === null ? "Has data that is not backed up" : `Backed up ${duration(age_ms)} ago`);
+function backupInWords({ age_ms, problem }) {
+  if (age_ms === null) return "Has data that is not backed up";
+  if (problem) return `Last backup ${duration(age_ms)} ago (${PROBLEMS[problem] ?? "has a problem"})`;
+  return `Backed up ${duration(age_ms)} ago`;
+}
 
 const backupRow = {
   key: byPosition,

@@ -21,6 +21,8 @@ export function impactOn(kind, name) {
   return judgement && Object.hasOwn(judgement.impacts[kind], name) ? judgement.impacts[kind][name] : "";
 }
 
+export const isLost = (node) => judgement?.impacts.lost_nodes?.includes(node) ?? false;
+
 const collator = new Intl.Collator("en", { numeric: true });
 export const byName = (one, other) => collator.compare(one.name, other.name);
 

@@ -127,7 +127,7 @@ function splitAtMatches(text, search) {
 
 function showCount() {
   const shown = byId("log").childElementCount;
-  const all = `the last ${plural(lines.length, "line")}`;
+  const all = `${plural(lines.length, "line")}, the latest of each task`;
   const text = shown < lines.length ? `${number(shown)} of ${all}` : all;
   setText(byId("log-count"), lines.length === 0 ? "no lines yet" : text);
 }

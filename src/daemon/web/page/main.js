@@ -67,6 +67,7 @@ async function poll(source) {
     source.onRead?.(latest);
   } else if (++source.failures > 1) {
     source.error = error.message;
+    source.isSilent = error.isSilent;
     if (error.isMissing) source.latest = null;
   } else {
     // A busy node drops a request now and then, so the first failure is only repeated.
@@ -89,6 +90,9 @@ function doubt() {
   if (!frame && ring.error) return ["down", "Unavailable", `The page needs a running manager, but ${ring.error}.`];
   if (!frame) return ["unknown", "Connecting", ""];
   const here = nameOf(frame, frame.here);
+  if (ring.error && !ring.isSilent) {
+    return ["down", "Unavailable", `The swarm cannot be read: ${ring.error}. This is the state at ${clock(frame.at_ms)}.`];
+  }
   if (ring.error) {
     const next = "The page keeps trying; another manager may serve it too.";
     return ["down", "Manager gone", `Lost ${here}: ${ring.error}. This is the state at ${clock(frame.at_ms)}. ${next}`];
@@ -149,7 +153,7 @@ function showPage(overview) {
     case "backups":
       showBackups(stacks.latest?.backups);
       if (!stacks.latest || stacks.latest.backups) return null;
-      return has("backups") ? "Backups are off." : "Only an admin sees the backups.";
+      return has("backups") ? "Backups are off." : "Only an admin sees the list of backups.";
     case "events":
       showEvents(readable(events));
       return readable(events)?.length === 0 && "There are no events yet.";

@@ -3,7 +3,7 @@
 import { byId, byPosition, duration, element, inLine, number, plural } from "./dom.js";
 import { setAttributes, setProse, setText, syncChildren } from "./dom.js";
 import { countInWords } from "./glance.js";
-import { byImpact, byName, impactOn, setBadge } from "./judgement.js";
+import { byImpact, byName, impactOn, isLost, setBadge } from "./judgement.js";
 import { openLog } from "./log.js";
 import { addressOf } from "./pages.js";
 
@@ -160,7 +160,9 @@ const taskRow = {
   update({ children: [title, place, condition, reason] }, { name, node, state, has_ended, age_ms, error }) {
     setText(title, name);
     setText(place, node);
-    setText(condition, has_ended ? `${state} ${duration(age_ms)} ago` : `${state} for ${duration(age_ms)}`);
+    if (has_ended) setText(condition, `${state} ${duration(age_ms)} ago`);
+    else if (isLost(node)) setText(condition, `was ${state} when its node last answered`);
+    else setText(condition, `${state} for ${duration(age_ms)}`);
     setText(reason, error);
   },
 };

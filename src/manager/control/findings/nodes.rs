@@ -15,7 +15,7 @@ use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
 use skep_base::types::object::{Availability, Node, NodeState};
 use skep_base::types::workload::disk::DiskReport;
-use skep_base::types::{NodeId, Role};
+use skep_base::types::{NodeId, Role, Selector};
 use skep_consensus::store::State;
 
 /// Adds a verdict on whether each node is up.
@@ -182,10 +182,20 @@ fn verdict_on_disks<'a>(round: &mut Round<'a>, node: &Node, report: Option<&Disk
     let cause = if report.has_full_disk() { Cause::DiskFull } else { Cause::DiskNearlyFull };
     let mut finding = Finding::new(cause, subject, report.summary(name), report.hint());
     finding.detail = report.detail();
+    finding.affects = services_on(round.state, node);
 
     let stored_ms = records::meta(round.state, report).map(|meta| meta.created_at.0.max(changed_ms));
     round.track_failure(&FindingKey::Disk(node.id), stored_ms, finding)
 }
 
+/// Returns the services that have a task on the node, in the order of their names.
+fn services_on(state: &State, node: &Node) -> Vec<Subject> {
+    let tasks = state.tasks(Selector::Node(node.id.into())).filter(|task| task.is_wanted());
+    let services = tasks.filter_map(|task| state.service(task.service_id?));
+    let by_name: BTreeMap<_, _> = services.map(|service| (&service.spec.annotations.name, service)).collect();
+    by_name.into_values().take(MAX_AFFECTED).map(subject_of).collect()
+}
+
+const MAX_AFFECTED: usize = 200;
 const MAX_NAMED_VOLUMES: usize = 5;
 const MAX_HELD_UP: usize = 50;

@@ -143,7 +143,7 @@ impl Scope {
     /// Narrows the findings and sites to what the user may see.
     ///
     /// A viewer gets all findings without their details. A deployer gets those of its own stacks, a lost node for which
-    /// they wait, and a fault of the entry nodes if that takes its sites down.
+    /// they wait, a fault of a node on which they run, and a fault of the entry nodes if that takes its sites down.
     pub fn judgement(&self, mut judgement: Judgement) -> Judgement {
         let Judgement { findings, sites, .. } = &mut judgement;
         if self.is_viewer() {
@@ -162,10 +162,17 @@ impl Scope {
             if !finding.held_up.is_empty() {
                 describe_own_wait(finding);
             }
+            finding.affects.retain(|subject| is_own(&subject.stack));
+            if !finding.affects.is_empty() {
+                describe_own_share(finding);
+            }
+            if finding.cause == Cause::Backup {
+                finding.hint = format!("ask an admin: {}", finding.hint);
+            }
         }
         findings.retain(|finding| {
             let is_outage = has_outage && finding.cause == Cause::NoEntryNode;
-            is_own(&finding.subject.stack) || !finding.held_up.is_empty() || is_outage
+            finding.subjects().any(|subject| is_own(&subject.stack)) || is_outage
         });
         judgement
     }
@@ -302,6 +309,14 @@ fn describe_own_wait(finding: &mut Finding) {
     let services: Vec<&str> = finding.held_up.iter().filter_map(|subject| subject.service.as_deref()).collect();
     finding.summary = format!("node {node} does not answer; it holds up {}", services.join(", "));
     finding.hint = "ask an admin to bring the node back, or to restore its volumes on another".to_owned();
+    finding.detail.clear();
+}
+
+/// Rewrites the finding of a node's fault. Its summary names no stack, but its hint and detail may name any.
+fn describe_own_share(finding: &mut Finding) {
+    let services: Vec<&str> = finding.affects.iter().filter_map(|subject| subject.service.as_deref()).collect();
+    finding.summary = format!("{}; the node runs {}", finding.summary, services.join(", "));
+    finding.hint = "ask an admin; `skep status` on a manager says what to do".to_owned();
     finding.detail.clear();
 }
 

@@ -21,13 +21,20 @@ pub(crate) struct Remedy {
     text: String,
     /// `None` if the command starts a replica empty.
     copy_time: Option<Timestamp>,
+    /// The end of the sentence if the backup is in doubt, and otherwise empty.
+    doubt: &'static str,
 }
 
 impl Remedy {
     /// For a text that is read later.
     pub fn dated(&self) -> String {
         let Some(copy_time) = self.copy_time else { return self.text.clone() };
-        format!("{} brings back its backup of {:.16} UTC", self.text, copy_time.to_string().replace('T', " "))
+        format!(
+            "{} brings back its backup of {:.16} UTC{}",
+            self.text,
+            copy_time.to_string().replace('T', " "),
+            self.doubt
+        )
     }
 }
 
@@ -36,9 +43,9 @@ pub(super) fn advice(state: &State, now_ms: u64, task: &Task) -> Option<String> 
     if let Some(node) = claims.iter().filter_map(|claim| state.node(claim.node)).find(|node| node.is_unattended()) {
         return Some(daemon_advice(node));
     }
-    let Remedy { text, copy_time } = remedy(state, task)?;
+    let Remedy { text, copy_time, doubt } = remedy(state, task)?;
     let Some(copy_time) = copy_time else { return Some(text) };
-    Some(format!("{text} brings back its backup of {} ago", short_duration(now_ms.saturating_sub(copy_time.0))))
+    Some(format!("{text} brings back its backup of {} ago{doubt}", short_duration(now_ms.saturating_sub(copy_time.0))))
 }
 
 /// Returns the advice for a node that is down only because its daemon does not run.
@@ -55,7 +62,7 @@ pub(crate) fn later_remedy(state: &State, task: &Task) -> Option<Remedy> {
         let copy_time = Some(backups(state, claim)?.last_good?.time);
         let text =
             format!("if node {} is lost for good: `skep volume restore {}`", claim.hostname, quoted(&claim.name));
-        Some(Remedy { text, copy_time })
+        Some(Remedy { text, copy_time, doubt: doubt(state, claim) })
     })
 }
 
@@ -90,7 +97,7 @@ pub(crate) fn remedy(state: &State, task: &Task) -> Option<Remedy> {
         } else {
             format!("{case}: `skep volume restore {} --node {node}`", quoted(name))
         };
-        Some(Remedy { text, copy_time })
+        Some(Remedy { text, copy_time, doubt: doubt(state, claim) })
     })
 }
 
@@ -120,6 +127,18 @@ pub(super) fn awaited_dump(state: &State, task: &Task) -> Option<String> {
 
 fn backups(state: &State, claim: &Claim) -> Option<BackupState> {
     records::get(state, Part::of_claim(&claim.name).as_str())
+}
+
+/// Returns a warning if the claim's backup is known to be damaged, or has failed its last check.
+fn doubt(state: &State, claim: &Claim) -> &'static str {
+    let Some(backups) = backups(state, claim) else { return "" };
+    if backups.damage().is_some() {
+        ", but its repository is damaged, so the restore may fail"
+    } else if backups.last_check.is_some_and(|check| check.fault.is_some()) {
+        ", but the last check of its repository has failed"
+    } else {
+        ""
+    }
 }
 
 /// Whether the node has rejected the last of the slot's tasks that have ended, for lack of this volume.

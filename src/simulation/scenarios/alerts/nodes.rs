@@ -181,6 +181,30 @@ fn a_drained_node_may_be_down_unless_it_is_a_manager() {
 }
 
 #[test]
+fn the_alert_of_a_lost_node_does_not_vouch_for_a_damaged_backup() {
+    let mut world = swarm(2, &[pinned("db")]);
+    let last_good = Some(GoodCopy { time: Timestamp(world.wall_ms()), ..GoodCopy::default() });
+    let found_damage = Some(Default::default());
+    put(&mut world, &BackupState { part: Part::of_claim("data"), last_good, found_damage, ..BackupState::default() });
+    world.cut(1);
+    let hint = check(&mut world, 7 * MINUTE, &[(NodeDown, OPEN)]).remove(0).hint;
+    assert!(hint.contains("UTC, but its repository is damaged"), "{hint}");
+}
+
+#[test]
+fn a_full_disk_names_the_services_of_its_node_alone() {
+    let mut world = swarm(2, &[pinned("db")]);
+    for node in [1, 2] {
+        put(&mut world, &DiskReport { node: NodeId(node), full: vec![Disk::default()] });
+    }
+    world.run(6 * MINUTE);
+    let findings = skep_manager::control::findings::read(&world.state(), world.wall_ms()).findings;
+    let of_db = findings.iter().filter(|finding| finding.subjects().any(|it| it.service.as_deref() == Some("db")));
+    let nodes: Vec<_> = of_db.map(|finding| finding.subject.node.as_deref()).collect();
+    assert_eq!((findings.len(), nodes), (2, vec![Some("n1")]));
+}
+
+#[test]
 fn a_full_disk_is_one_alert_which_the_loss_of_its_node_does_not_end() {
     let mut world = swarm(2, &[]);
     put(&mut world, &DiskReport { node: NodeId(2), full: vec![Disk::default()] });
