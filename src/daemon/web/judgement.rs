@@ -20,7 +20,7 @@ pub(super) struct Impacts<'a> {
     pub stacks: BTreeMap<&'a str, Impact>,
     services: BTreeMap<&'a str, Impact>,
     nodes: BTreeMap<&'a str, Impact>,
-    /// The nodes that do not answer. Nobody knows the state of their tasks.
+    /// The keys of the findings of the nodes that do not answer. Nobody knows the state of their tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lost_nodes: Vec<&'a str>,
 }
@@ -31,7 +31,7 @@ impl<'a> Impacts<'a> {
         for finding in &judgement.findings {
             let Finding { subject, impact, cause, .. } = finding;
             if *cause == Cause::NodeDown {
-                impacts.lost_nodes.extend(subject.node.as_deref());
+                impacts.lost_nodes.push(&finding.key);
             }
             for affected in finding.subjects() {
                 raise(&mut impacts.stacks, affected.stack.as_deref(), *impact);

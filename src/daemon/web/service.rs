@@ -12,6 +12,7 @@ use super::stack::Selection;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::NodeId;
+use skep_base::types::finding::FindingKey;
 use skep_base::types::workload::revision::{DeployOutcome, StackHistory};
 use skep_base::types::workload::trend::{DAY, HOUR, Subject, Trend};
 use skep_base::types::workload::volumes::STACK_LABEL;
@@ -32,6 +33,7 @@ pub(super) fn task_rows(mut tasks: Vec<TaskSummary>) -> Value {
         json!({
             "name": name,
             "node": node_name,
+            "node_key": task.node_id.map(|node| FindingKey::Node(node).to_string()),
             "state": task.status.state,
             "has_ended": task.status.state.is_terminal(),
             "age_ms": wall_ms().saturating_sub(task.status.timestamp.0),

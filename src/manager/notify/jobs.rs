@@ -61,10 +61,12 @@ impl Refusal {
 impl Job {
     /// Returns whether to ask the other managers, before sending, if the receiver has already been told.
     ///
-    /// A reminder is sent without asking. The other managers know that this manager sent the first message, so their
+    /// A reminder, or a repeat for one recipient, is sent without asking. The other managers know that this manager sent the first message, so their
     /// answer would always be yes.
     pub fn must_ask_peers(&self) -> bool {
-        self.asks_peers && self.message.entries.iter().all(|entry| entry.again.is_none())
+        self.asks_peers
+            && self.message.only_to.is_none()
+            && self.message.entries.iter().all(|entry| entry.again.is_none())
     }
 }
 

@@ -21,8 +21,10 @@ use skep_base::types::workload::revision::DeployOutcome;
 pub struct Message {
     /// A repeat of the message has the same id, so that a mail program can drop it. [`Self::identified`] sets it.
     pub id: u64,
-    /// If it is set, only these recipients of an e-mail get the message, because the others already have it.
-    pub only_to: Option<Vec<String>>,
+    /// If it is set, only this recipient of an e-mail gets the message, because the others already have it.
+    pub only_to: Option<String>,
+    /// These recipients of an e-mail get the message later, because they still wait for an earlier one.
+    pub not_to: Vec<String>,
     /// The swarm's name, as the message shows it. It has only ASCII characters.
     pub swarm: String,
     pub swarm_id: String,
@@ -57,6 +59,11 @@ struct Paragraph {
 }
 
 impl Message {
+    /// Returns whether this attempt is meant for one of the receiver's e-mail addresses.
+    pub fn is_for(&self, address: &str) -> bool {
+        self.only_to.as_ref().is_none_or(|only| only == address) && self.not_to.iter().all(|other| other != address)
+    }
+
     /// Gives the message an id that depends only on what it reports, and on what the receiver has got before. So the next
     /// leader also finds the same id for a repeat.
     pub fn identified(self, delivery: &Delivery) -> Self {

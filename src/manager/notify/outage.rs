@@ -178,11 +178,14 @@ impl Outage {
     }
 
     /// Returns the ids of the receivers that have been told that there is no leader now, by this manager or another.
-    pub fn told(&self) -> BTreeSet<ObjectId> {
+    ///
+    /// A mail server that is slow to answer counts as told. It would be as slow for the next manager, and take both messages.
+    pub fn told(&self, now_ms: u64) -> BTreeSet<ObjectId> {
         let mut told = self.told_by_peers.clone();
         for (id, outbox) in &self.outboxes {
             let mut entries = outbox.delivery.entries.iter();
-            let is_told = entries.any(|entry| is_open_leader_alert(&entry.alert) && !entry.is_owed());
+            let is_slow = outbox.sending_for_ms(now_ms).is_some_and(|sending_ms| sending_ms > SLOW_ATTEMPT_MS);
+            let is_told = entries.any(|entry| is_open_leader_alert(&entry.alert) && (!entry.is_owed() || is_slow));
             if is_told {
                 told.insert(*id);
             }
@@ -305,7 +308,9 @@ fn is_reported_as_down(state: &State, outage: &Alert) -> bool {
 }
 
 /// A manager delays its message by this time for each reachable manager with a lower id.
-/// The time is longer than the timeout of a delivery attempt, so the earlier manager's attempt can finish first.
+/// The time is longer than [`SLOW_ATTEMPT_MS`], so the earlier manager's attempt has failed by then, or counts as told.
 const TURN_MS: u64 = 30_000;
+/// An HTTP request ends sooner, and so does the wait for a mail server's connection.
+const SLOW_ATTEMPT_MS: u64 = 22_000;
 /// A missing leader becomes a finding after this time. An ordinary election takes less.
 pub const ELECTION_MS: u64 = 3000;

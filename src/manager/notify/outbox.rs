@@ -76,6 +76,7 @@ pub enum Next {
 #[derive(Default)]
 struct InFlight {
     message: Message,
+    began_ms: u64,
     /// The alerts that the message reports as open.
     open_alerts: Vec<ObjectId>,
     /// The alerts that the message reports as ended.
@@ -176,6 +177,11 @@ impl Outbox {
         self.in_flight.is_some()
     }
 
+    /// Returns how long the present attempt has lasted, or `None` if there is none.
+    pub fn sending_for_ms(&self, now_ms: u64) -> Option<u64> {
+        self.in_flight.as_ref().map(|in_flight| now_ms.saturating_sub(in_flight.began_ms))
+    }
+
     /// Returns whether some recipients of an e-mail still have to get it.
     pub fn has_deferrals(&self) -> bool {
         !self.deferrals.is_empty()
@@ -235,17 +241,19 @@ impl Outbox {
             return Next::Wait(None);
         }
         let message = match self.next_new(context, receiver) {
-            Next::Send(message) => message.identified(&self.delivery),
+            Next::Send(message) => self.deferrals.hold_back(message.identified(&self.delivery)),
             Next::Wait(until_ms) => {
                 let Some((deferred, retry_at_ms)) = self.deferrals.next() else { return Next::Wait(until_ms) };
                 let due_ms = retry_at_ms.max(self.not_before_ms);
                 if context.now_ms < due_ms {
                     return Next::Wait(Some(due_ms.min(until_ms.unwrap_or(u64::MAX))));
                 }
-                deferred.clone()
+                deferred
             }
         };
-        self.in_flight.get_or_insert_default().message = message.clone();
+        let in_flight = self.in_flight.get_or_insert_default();
+        in_flight.message = message.clone();
+        in_flight.began_ms = context.now_ms;
         Next::Send(message)
     }
 
@@ -282,6 +290,11 @@ impl Outbox {
                 self.owed_since_ms = None;
             }
             Outcome::Failed { reason, retry_after_ms } => {
+                // The failure of a repeat for one recipient says nothing about the others.
+                if let Some(address) = sent.message.only_to.clone() {
+                    let refusal = Refusal { address, answer: "the repeat has failed".to_owned(), is_temporary: true };
+                    return self.record_answers(context, &sent, &[refusal], history);
+                }
                 self.back_off(context, &sent, retry_after_ms);
                 self.record_failure(context, reason, history);
             }
@@ -444,7 +457,8 @@ impl Outbox {
 
     /// Records that each recipient of `sent` has got it, except those of `refusals`.
     fn record_answers(&mut self, context: &DeliveryContext, sent: &InFlight, refusals: &[Refusal], history: &Recorder) {
-        self.deferrals.record(&mut self.delivery, &sent.message, refusals, context.now_ms, context.wall_time);
+        self.deferrals.record(&sent.message, refusals, context.now_ms);
+        self.deferrals.report(&mut self.delivery, &sent.message, refusals, context.now_ms, context.wall_time);
         if sent.message.only_to.is_none() {
             self.record_success(context, sent, history);
         }

@@ -1,81 +1,108 @@
 //! Follows up the recipients that a mail server has refused while it took an e-mail for the others.
 //!
 //! A refusal for good is stored in the [`Delivery`], and is a finding until the server accepts that address again. After a
-//! temporary refusal, such as greylisting (RFC 6647), the same e-mail is repeated to those recipients alone. Only this
-//! manager's memory holds these repeats. Times whose names end in `_ms` are on the steady clock.
+//! temporary refusal, such as greylisting (RFC 6647), the same e-mail is repeated to that recipient alone. Later e-mails
+//! wait behind it, so that nobody hears of an alert's end before its beginning. Only this manager's memory holds these
+//! queues. Times whose names end in `_ms` are on the steady clock.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::jobs::Refusal;
 use super::message::Message;
 use skep_base::types::Timestamp;
 use skep_base::types::receiver::{Delivery, RefusedRecipient};
 
-/// The e-mails that some recipients of one receiver still have to get, from the oldest.
-pub struct Deferrals(VecDeque<Deferral>);
+/// The e-mails that some recipients of one receiver still have to get, by address.
+pub struct Deferrals(BTreeMap<String, Queue>);
 
-struct Deferral {
-    /// Its `only_to` has the recipients that are left.
-    message: Message,
-    first_refused_ms: u64,
+/// The e-mails for one recipient. There is at least one.
+struct Queue {
+    /// The oldest comes first.
+    messages: VecDeque<Message>,
+    refused_since_ms: u64,
     retry_at_ms: u64,
 }
 
 impl Deferrals {
     pub const fn new() -> Self {
-        Self(VecDeque::new())
+        Self(BTreeMap::new())
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns the e-mail to repeat next, and when that is due.
-    pub fn next(&self) -> Option<(&Message, u64)> {
-        let next = self.0.iter().min_by_key(|deferral| deferral.retry_at_ms)?;
-        Some((&next.message, next.retry_at_ms))
+    /// Leaves the recipients that wait for an earlier e-mail out of a new one. A test goes to everybody.
+    pub fn hold_back(&self, message: Message) -> Message {
+        if message.is_test { message } else { Message { not_to: self.0.keys().cloned().collect(), ..message } }
     }
 
-    /// Takes note that the server has taken `message` for all its recipients except those of `refusals`.
-    pub fn record(
-        &mut self,
+    /// Returns the e-mail to repeat next, and when that is due.
+    pub fn next(&self) -> Option<(Message, u64)> {
+        let (address, queue) = self.0.iter().min_by_key(|(_, queue)| queue.retry_at_ms)?;
+        let oldest = queue.messages.front()?.clone();
+        Some((Message { only_to: Some(address.clone()), not_to: Vec::new(), ..oldest }, queue.retry_at_ms))
+    }
+
+    /// Takes note that the server has taken `message` for each recipient that was tried, except those of `refusals`.
+    pub fn record(&mut self, message: &Message, refusals: &[Refusal], now_ms: u64) {
+        if let Some(address) = &message.only_to {
+            return self.record_repeat(address, refusals.iter().any(|refusal| refusal.is_temporary), now_ms);
+        }
+        if message.is_test {
+            return;
+        }
+        let refused = refusals.iter().filter(|refusal| refusal.is_temporary).map(|refusal| &refusal.address);
+        for address in refused.chain(&message.not_to) {
+            let queue = self.0.entry(address.clone()).or_insert_with(|| Queue {
+                messages: VecDeque::new(),
+                refused_since_ms: now_ms,
+                retry_at_ms: now_ms + FIRST_PAUSE_MS,
+            });
+            if queue.messages.len() == MAX_QUEUED {
+                queue.messages.pop_front();
+            }
+            queue.messages.push_back(message.clone());
+        }
+    }
+
+    /// Brings the delivery's list of refused recipients up to date after `message`. Call it after [`Self::record`].
+    pub fn report(
+        &self,
         delivery: &mut Delivery,
         message: &Message,
         refusals: &[Refusal],
         now_ms: u64,
-        wall_time: Timestamp,
+        now: Timestamp,
     ) {
-        let position = self.0.iter().position(|deferral| deferral.message.id == message.id);
-        let earlier = position.and_then(|position| self.0.remove(position));
-        let first_refused_ms = earlier.map_or(now_ms, |earlier| earlier.first_refused_ms);
-        let waited_ms = now_ms - first_refused_ms;
-
         delivery.refused.retain(|known| {
-            let was_tried = message.only_to.as_ref().is_none_or(|tried| tried.contains(&known.address));
-            !was_tried || refusals.iter().any(|refusal| refusal.address == known.address)
+            !message.is_for(&known.address) || refusals.iter().any(|refusal| refusal.address == known.address)
         });
-        for refusal in refusals {
-            let is_lasting = !refusal.is_temporary || waited_ms >= PATIENCE_MS;
-            let is_known = delivery.refused.iter().any(|known| known.address == refusal.address);
-            if is_lasting && !is_known && delivery.refused.len() < MAX_REFUSED {
-                let Refusal { address, answer, .. } = refusal.clone();
-                delivery.refused.push(RefusedRecipient { address, answer, since: wall_time });
+        for Refusal { address, answer, is_temporary } in refusals {
+            let has_lasted = self.0.get(address).is_some_and(|queue| now_ms - queue.refused_since_ms >= PATIENCE_MS);
+            let is_known = delivery.refused.iter().any(|known| known.address == *address);
+            if (!is_temporary || has_lasted) && !is_known && delivery.refused.len() < MAX_REFUSED {
+                delivery.refused.push(RefusedRecipient {
+                    address: address.clone(),
+                    answer: answer.clone(),
+                    since: now,
+                });
             }
         }
+    }
 
-        let temporary = refusals.iter().filter(|refusal| refusal.is_temporary);
-        let left: Vec<String> = temporary.map(|refusal| refusal.address.clone()).collect();
-        if left.is_empty() || message.is_test || waited_ms >= GIVE_UP_MS {
-            return;
+    fn record_repeat(&mut self, address: &str, is_deferred_again: bool, now_ms: u64) {
+        let Some(queue) = self.0.get_mut(address) else { return };
+        let waited_ms = now_ms - queue.refused_since_ms;
+        if is_deferred_again {
+            queue.retry_at_ms = now_ms + (waited_ms / 2).clamp(FIRST_PAUSE_MS, LONGEST_PAUSE_MS);
+        } else {
+            queue.messages.pop_front();
+            queue.refused_since_ms = now_ms;
         }
-        if self.0.len() == MAX_DEFERRED {
-            self.0.pop_front();
+        if queue.messages.is_empty() || is_deferred_again && waited_ms >= GIVE_UP_MS {
+            self.0.remove(address);
         }
-        self.0.push_back(Deferral {
-            message: Message { only_to: Some(left), ..message.clone() },
-            first_refused_ms,
-            retry_at_ms: now_ms + (waited_ms / 2).clamp(FIRST_PAUSE_MS, LONGEST_PAUSE_MS),
-        });
     }
 }
 
@@ -84,6 +111,6 @@ const PATIENCE_MS: u64 = 15 * 60_000;
 const GIVE_UP_MS: u64 = 24 * 3_600_000;
 const FIRST_PAUSE_MS: u64 = 60_000;
 const LONGEST_PAUSE_MS: u64 = 30 * 60_000;
-const MAX_DEFERRED: usize = 50;
+const MAX_QUEUED: usize = 50;
 /// Keeps the stored record small.
 const MAX_REFUSED: usize = 8;

@@ -145,7 +145,7 @@ impl OutageWatch {
     /// Runs one step of the `Outage`, and saves its state if the step has changed it.
     pub fn step(&mut self, now: Now, state: &State, view: ManagerView<'_>) {
         self.machine.step(now, state, view);
-        *lock(&self.peers.0.told) = self.machine.told();
+        *lock(&self.peers.0.told) = self.machine.told(now.monotonic_ms);
         let to_save = self.machine.to_save();
         if to_save == self.saved {
             return;

@@ -48,9 +48,7 @@ fn send_mail(Job { receiver, message, .. }: &Job, waits: Waits) -> Result<Outcom
     let mut account = Account::of(&endpoint).map_err(|status| status.message)?;
     let body = message.body(Format::Email).expect("only a heartbeat has no body");
     let mail = account.compose(&body.headers, &body.text, message.now, message.id);
-    if let Some(only_to) = &message.only_to {
-        account.to.retain(|address| only_to.contains(&address.to_string()));
-    }
+    account.to.retain(|address| message.is_for(address.as_str()));
     let refusals = smtp::submit(&account, &mail, trust(receiver), waits).map_err(|error| match error {
         SmtpError::Io(error) => outbound::cannot_reach("the mail server", None, &Error::Io(error), describe_tls_error),
         error => error.to_string(),
@@ -60,7 +58,9 @@ fn send_mail(Job { receiver, message, .. }: &Job, waits: Waits) -> Result<Outcom
     }
     let nobody_has_it = message.only_to.is_none() && refusals.len() == account.to.len();
     if nobody_has_it {
-        let advice = if account.credentials.is_none() { "; it may need a login" } else { "" };
+        // RFC 3463 keeps 5.7 for refusals by policy, such as "relay access denied".
+        let is_denied = refusals.iter().any(|refusal| refusal.answer.contains(" 5.7."));
+        let advice = if is_denied && account.credentials.is_none() { "; it may need a login" } else { "" };
         return Err(format!("{}{advice}", Refusal::describe_all(&refusals[..refusals.len().min(MAX_NAMED)])));
     }
     Ok(Outcome::SentExcept(refusals))

@@ -21,7 +21,7 @@ export function impactOn(kind, name) {
   return judgement && Object.hasOwn(judgement.impacts[kind], name) ? judgement.impacts[kind][name] : "";
 }
 
-export const isLost = (node) => judgement?.impacts.lost_nodes?.includes(node) ?? false;
+export const isLost = (nodeKey) => judgement?.impacts.lost_nodes?.includes(nodeKey) ?? false;
 
 const collator = new Intl.Collator("en", { numeric: true });
 export const byName = (one, other) => collator.compare(one.name, other.name);

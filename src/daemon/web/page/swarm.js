@@ -157,11 +157,11 @@ function drawTasks(liveList, details, { taskRows = [], task_count = 0 }) {
 const taskRow = {
   key: byPosition,
   create: () => element("li", "", element("span"), element("span", "muted"), element("span"), element("p", "detail")),
-  update({ children: [title, place, condition, reason] }, { name, node, state, has_ended, age_ms, error }) {
+  update({ children: [title, place, condition, reason] }, { name, node, node_key, state, has_ended, age_ms, error }) {
     setText(title, name);
     setText(place, node);
     if (has_ended) setText(condition, `${state} ${duration(age_ms)} ago`);
-    else if (isLost(node)) setText(condition, `was ${state} when its node last answered`);
+    else if (isLost(node_key)) setText(condition, `was ${state} when its node last answered`);
     else setText(condition, `${state} for ${duration(age_ms)}`);
     setText(reason, error);
   },

@@ -164,7 +164,10 @@ fn present_failures(mut round: Round<'_>) -> Vec<LastingFailure<'_>> {
 fn judge_receivers(round: &mut Round<'_>) {
     for delivery in records::list::<Delivery>(round.state) {
         let refusals = delivery.refusals();
-        let Delivery { receiver, receiver_id, failure, .. } = delivery;
+        let Delivery { receiver, receiver_id, failure, refused, .. } = delivery;
+        let mut problems: std::collections::BTreeSet<String> =
+            refused.into_iter().map(|recipient| recipient.address).collect();
+        problems.extend(failure.as_ref().map(|_| "all".to_owned()));
         let key = FindingKey::Receiver(receiver_id);
         let (since, summary, hint) = match (failure, refusals) {
             (Some(failure), _) => (
@@ -186,7 +189,8 @@ fn judge_receivers(round: &mut Round<'_>) {
             }
         };
         let subject = Subject { receiver: Some(receiver), ..Subject::default() };
-        round.conclude(key, since.0, Some(Finding::new(Cause::ReceiverFails, subject, summary, hint)));
+        let finding = Finding { problems, ..Finding::new(Cause::ReceiverFails, subject, summary, hint) };
+        round.conclude(key, since.0, Some(finding));
     }
 }
 

@@ -255,7 +255,12 @@ impl Scope {
             kind if self.is_viewer() || SWARM_WIDE_RECORDS.contains(&kind) => Ok(page),
             Delivery::KIND => Ok(rewrite(page, |delivery: &mut Delivery| {
                 delivery.entries.retain(|entry| is_own(&entry.alert));
+                // These may name the recipients' addresses.
                 delivery.refused.clear();
+                let reasons = delivery.failure.iter_mut().map(|failure| &mut failure.reason);
+                for reason in reasons.chain(&mut delivery.test_failure) {
+                    "an admin can see why".clone_into(reason);
+                }
             })),
             Silence::KIND => Ok(retain(page, |silence: Silence| match silence.scope {
                 SilenceScope::All | SilenceScope::Kind(_) => true,
@@ -312,10 +317,12 @@ fn describe_own_wait(finding: &mut Finding) {
     finding.detail.clear();
 }
 
-/// Rewrites the finding of a node's fault. Its summary names no stack, but its hint and detail may name any.
+/// Rewrites the finding of a node's disk, whose texts may name the services and volumes of any stack.
 fn describe_own_share(finding: &mut Finding) {
     let services: Vec<&str> = finding.affects.iter().filter_map(|subject| subject.service.as_deref()).collect();
-    finding.summary = format!("{}; the node runs {}", finding.summary, services.join(", "));
+    let node = finding.subject.node.as_deref().unwrap_or_default();
+    let fault = if finding.cause == Cause::DiskNearlyFull { "is nearly full" } else { "is full, or takes no writes" };
+    finding.summary = format!("a disk of node {node} {fault}; the node runs {}", services.join(", "));
     finding.hint = "ask an admin; `skep status` on a manager says what to do".to_owned();
     finding.detail.clear();
 }

@@ -90,7 +90,7 @@ fn a_refused_recipient_keeps_no_other_from_the_message() {
 
 #[test]
 fn a_repeat_for_one_recipient_names_only_that_one_to_the_server() {
-    let repeat = Message { id: 0xabc, only_to: Some(vec!["c@a.test".to_owned()]), ..message(Vec::new()) };
+    let repeat = Message { id: 0xabc, only_to: Some("c@a.test".to_owned()), ..message(Vec::new()) };
     let (outcome, heard) =
         exchange_of(repeat.clone(), "", "&tls=off", "220 a\n250 a\n250 ok\n450 4.2.0 wait\n221 bye\n");
     assert_eq!(outcome, Outcome::SentExcept(vec![refusal("c@a.test", "450 4.2.0")]));
@@ -107,7 +107,7 @@ fn answer(swarm: &Swarm, outcome: Outcome) {
 }
 
 /// Takes the id and the chosen recipients of each attempt since the last call.
-fn attempts(swarm: &Swarm) -> Vec<(u64, Option<Vec<String>>)> {
+fn attempts(swarm: &Swarm) -> Vec<(u64, Option<String>)> {
     std::mem::take(&mut swarm.network.get().started).into_iter().map(|message| (message.id, message.only_to)).collect()
 }
 
@@ -141,7 +141,7 @@ fn a_greylisted_recipient_alone_gets_the_same_e_mail_later_and_is_named_only_if_
         swarm.run(refused_for_ms);
         assert_eq!(refusals(swarm).is_some(), is_named);
         let refused = attempts(swarm);
-        let repeat = (refused[0].0, Some(vec!["grey@a.test".to_owned()]));
+        let repeat = (refused[0].0, Some("grey@a.test".to_owned()));
         assert_eq!(refused[0].1, None);
         assert!((3..20).contains(&refused.len()) && refused[1..].iter().all(|it| *it == repeat), "{refused:?}");
 
@@ -150,6 +150,26 @@ fn a_greylisted_recipient_alone_gets_the_same_e_mail_later_and_is_named_only_if_
         assert_eq!(attempts(swarm), [repeat]);
         assert_eq!(refusals(swarm), None);
     }
+}
+
+#[test]
+fn a_deferred_recipient_gets_the_beginning_before_the_end_and_a_failed_repeat_alarms_nobody() {
+    let swarm = &mut Swarm::new();
+    let grey = || "grey@a.test".to_owned();
+    answer(swarm, Outcome::SentExcept(vec![refusal(&grey(), "450 4.2.0")]));
+    let alert = swarm.open("n1");
+    swarm.run(MINUTE / 2);
+    answer(swarm, Outcome::failed("the server is down"));
+    swarm.run(10 * MINUTE);
+    assert_eq!(swarm.delivery("chat").unwrap().failure, None);
+    let beginning = attempts(swarm)[0].0;
+
+    answer(swarm, Outcome::Sent);
+    swarm.end(alert);
+    swarm.run(HOUR);
+    let sent = std::mem::take(&mut swarm.network.get().started);
+    let to_grey: Vec<u64> = sent.iter().filter(|message| message.is_for(&grey())).map(|message| message.id).collect();
+    assert_eq!((sent.len(), to_grey), (3, vec![beginning, sent[0].id]));
 }
 
 #[test]

@@ -51,7 +51,8 @@ impl Minority {
         let state = self.swarm.state();
         for _ in 0..span_ms / SECOND {
             self.now_ms += SECOND;
-            let told: Vec<_> = self.running.iter().flat_map(|id| self.managers[id.0 as usize].0.told()).collect();
+            let told: Vec<_> =
+                self.running.iter().flat_map(|id| self.managers[id.0 as usize].0.told(self.now_ms)).collect();
             for id in &self.running {
                 let (outage, network) = &mut self.managers[id.0 as usize];
                 network.get().now_ms = self.now_ms;
@@ -107,6 +108,15 @@ fn the_manager_that_has_reported_the_outage_sends_its_reminders() {
     it.check(28 * MINUTE, ["+**", ""]);
     it.has_leader = true;
     it.check(MINUTE, ["-", ""]);
+}
+
+#[test]
+fn a_mail_server_that_confirms_after_a_minute_hears_from_one_manager() {
+    let it = &mut Minority::new();
+    for (_, network) in &it.managers {
+        network.get().answers.insert("chat", (MINUTE, super::super::jobs::Outcome::Sent));
+    }
+    it.check(10 * MINUTE, ["+", ""]);
 }
 
 #[test]

@@ -196,4 +196,12 @@ fn a_deployer_learns_of_a_lost_node_only_as_far_as_its_own_services_wait() {
     };
     assert_eq!(summaries(vec![waiting("blog"), waiting("shop")]), ["node b does not answer; it holds up shop_worker"]);
     assert!(summaries(vec![waiting("blog")]).is_empty());
+
+    let node = Subject { node: Some("b".to_owned()), ..Subject::default() };
+    let full = Finding::new(Cause::DiskFull, node, "the largest part is blog_data".into(), "blog_data".into());
+    let findings = vec![Finding { affects: vec![waiting("blog"), waiting("shop")], ..full }];
+    let scope = scope::Scope::of(&world.state(), principals()[1]).unwrap().unwrap();
+    let findings = scope.judgement(Judgement { findings, ..Judgement::default() }).findings;
+    assert!(!serde_json::json!(findings).to_string().contains("blog"));
+    assert_eq!(findings[0].summary, "a disk of node b is full, or takes no writes; the node runs shop_worker");
 }
