@@ -7,7 +7,7 @@ use super::{Client, ClientError, Connection, GRACE};
 use skep_base::codec::frame::{END, FrameKind};
 use skep_base::codec::{DecodeError, envelope, request};
 use skep_base::sys::backoff::{self, Backoff};
-use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::entropy::{Entropy, OsEntropy};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::{Answer, Call};
 use skep_base::types::limits::MAX_FRAME_BYTES;
@@ -88,9 +88,13 @@ pub(super) struct Retries {
 impl Retries {
     /// Returns the next pause.
     pub(super) fn next(&mut self) -> Duration {
+        self.next_with(&mut OsEntropy)
+    }
+
+    pub(super) fn next_with(&mut self, entropy: &mut impl Entropy) -> Duration {
         let full = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).doubled(self.count);
         self.count += 1;
-        backoff::jitter(full, &mut OsEntropy)
+        backoff::jitter(full, entropy)
     }
 
     /// Sleeps for the next pause. Returns false at once if the deadline would pass first.

@@ -14,7 +14,8 @@ pub enum ClientError {
     Refused(Status),
     /// The request was sent, and the connection broke or the time ran out before an answer came.
     Lost(Status),
-    /// A write may have been applied. Repeat it under the same id to learn the outcome.
+    /// A write may have been applied, or may still be, even after a read has not found it. Repeat it under the same id to
+    /// learn the outcome.
     OutcomeUnknown {
         /// The id of the write.
         id: WriteId,

@@ -8,7 +8,8 @@
 //!
 //! - [`Client::write`] applies its change at most once. Its [`WriteId`] is fixed before the first attempt, so a retry
 //!   fetches a lost answer and does not write again. The call ends with a definite answer, or with
-//!   [`ClientError::OutcomeUnknown`], which holds what is needed to retry later.
+//!   [`ClientError::OutcomeUnknown`], which holds what is needed to retry later. The embedding library shares the
+//!   machine that decides this (`retry`).
 //! - The revision in a new [`WriteId`] is at most about a second old, however long the client has been idle, so
 //!   managers can deduplicate the write.
 //! - Transient failures ([`Code::is_transient`](skep_base::types::Code::is_transient)) are retried until the timeout.
@@ -56,6 +57,8 @@ mod maps;
 mod networks;
 mod read;
 mod records;
+#[doc(hidden)]
+pub mod retry;
 mod root;
 mod services;
 mod session;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::retry::WriteRetries;
 use super::{Client, ClientError, Retries, WriteId, Written};
 use skep_base::codec::envelope;
 use skep_base::sys::time::monotonic;
@@ -269,15 +270,13 @@ impl Client {
         timeout: Duration,
     ) -> Result<Written, ClientError> {
         let mut request = WorkloadWriteRequest { change: Default::default(), after: Revision(0), write };
-        let mut encode = |id: WriteId| {
+        let encode = |id: WriteId| {
             request.change = id.change;
             request.after = id.after;
             envelope::encode_v2(&request)
         };
-        match again {
-            Some(id) => self.send_write(id, &encode(id), true, monotonic() + timeout),
-            None => self.write_under_new_id(encode, timeout),
-        }
+        let retries = if again.is_some() { WriteRetries::in_doubt() } else { WriteRetries::with_own_ids() };
+        self.send_write(again, retries, encode, timeout)
     }
 
     fn explain(&mut self, what: WorkloadRead, stale: bool, timeout: Duration) -> Result<Explanation, ClientError> {

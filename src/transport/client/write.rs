@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Client, ClientError, Retries};
+use super::retry::{FailedAttempt, NextStep, WriteRetries};
+use super::{Client, ClientError};
 use crate::net::requests::may_overtake_refusal;
 use skep_base::codec::envelope;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::{Answer, Call, Write, WriteRequest};
-use skep_base::types::{ChangeId, Code, ObjectId, Revision, Status};
+use skep_base::types::{ChangeId, ObjectId, Revision};
 
 /// The idempotency key of a write. A write is applied at most once, however often it is sent under the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,73 +48,37 @@ impl Client {
 
     /// Sends a write under a new id.
     pub fn write(&mut self, write: Write, timeout: Duration) -> Result<Written, ClientError> {
-        let mut request = WriteRequest { change: ChangeId(0), after: Revision(0), write };
-        let encode = |id: WriteId| {
-            request.change = id.change;
-            request.after = id.after;
-            envelope::encode(&request)
-        };
-        self.write_under_new_id(encode, timeout)
-    }
-
-    pub(super) fn write_under_new_id(
-        &mut self,
-        mut encode: impl FnMut(WriteId) -> Vec<u8>,
-        timeout: Duration,
-    ) -> Result<Written, ClientError> {
-        let deadline = monotonic() + timeout;
-        let mut retries = Retries::default();
-        loop {
-            let id = self.write_id();
-            match self.send_write(id, &encode(id), false, deadline) {
-                // The manager lags so far that its revision is older than the leader's dedup table. The id was never
-                // used, so it is safe to retry with a new id and a newer revision.
-                Err(ClientError::Refused(status)) if status.is_forgotten_write() => {
-                    if !retries.wait(deadline) {
-                        let status =
-                            Status::new(Code::Unavailable, "this manager has not caught up with the others yet")
-                                .with_hint("nothing was written: try again, or ask another manager");
-                        return Err(ClientError::Refused(status));
-                    }
-                    self.recent_until = Instant::default();
-                }
-                result => return result,
-            }
-        }
+        self.send_write(None, WriteRetries::with_own_ids(), encoder(write), timeout)
     }
 
     /// Sends a write for the first time, under the given id.
     pub fn write_as(&mut self, id: WriteId, write: Write, timeout: Duration) -> Result<Written, ClientError> {
-        let request = WriteRequest { change: id.change, after: id.after, write };
-        self.send_write(id, &envelope::encode(&request), false, monotonic() + timeout).map_err(|error| match error {
-            ClientError::Refused(status) if status.is_forgotten_write() => ClientError::OutcomeUnknown { id, status },
-            error => error,
-        })
+        self.send_write(Some(id), WriteRetries::with_given_id(), encoder(write), timeout)
     }
 
     /// Retries a write that ended with [`ClientError::OutcomeUnknown`] under this id. The write is applied unless it
     /// already was, and the answer is the same either way. If a refusal reveals nothing about the earlier attempt, the
     /// outcome stays unknown.
     pub fn write_again(&mut self, id: WriteId, write: Write, timeout: Duration) -> Result<Written, ClientError> {
-        let request = WriteRequest { change: id.change, after: id.after, write };
-        self.send_write(id, &envelope::encode(&request), true, monotonic() + timeout)
+        self.send_write(Some(id), WriteRetries::in_doubt(), encoder(write), timeout)
     }
 
-    /// Sends a write, with retries. `in_doubt` means that an earlier attempt may have taken effect, so that only an
-    /// answer about this id is definite. `FORGOTTEN` is returned as a refusal only while no attempt is in doubt.
+    /// Sends a write until `retries` ends it. It gets a new id if it has none.
     pub(super) fn send_write(
         &mut self,
-        id: WriteId,
-        body: &[u8],
-        mut in_doubt: bool,
-        deadline: Instant,
+        given_id: Option<WriteId>,
+        mut retries: WriteRetries,
+        mut encode: impl FnMut(WriteId) -> Vec<u8>,
+        timeout: Duration,
     ) -> Result<Written, ClientError> {
+        let deadline = monotonic() + timeout;
+        let mut id = given_id.unwrap_or_else(|| self.write_id());
+        let mut body = encode(id);
         self.target.announce_change();
-        let mut retries = Retries::default();
         loop {
             let connected = self.connection(deadline).map(|_| ());
             let is_connected = connected.is_ok();
-            let error = match connected.and_then(|()| self.attempt(Call::Write, body, deadline)) {
+            let error = match connected.and_then(|()| self.attempt(Call::Write, &body, deadline)) {
                 Ok(Answer::Written { id, revision }) => {
                     // A retried write may have been committed long ago, so its revision may be older than the one that
                     // the client knows.
@@ -128,22 +93,29 @@ impl Client {
             // A refusal says nothing about an earlier attempt if the manager refused the connection, or was demoted and
             // now refuses every write.
             let is_from_manager = is_connected && self.hello.raft_id.is_some();
-            let is_answer = !in_doubt || is_from_manager && !may_overtake_refusal(body, error.status());
-            if error.is_definite() && is_answer {
-                return Err(error);
+            let covers_earlier = is_from_manager && !may_overtake_refusal(&body, error.status());
+            let attempt = FailedAttempt { id, error, covers_earlier };
+            match retries.next(attempt, deadline.since(monotonic()), &mut OsEntropy) {
+                NextStep::Resend(pause) => std::thread::sleep(pause),
+                NextStep::Renew(pause) => {
+                    std::thread::sleep(pause);
+                    self.recent_until = Instant::default();
+                    id = self.write_id();
+                    body = encode(id);
+                }
+                NextStep::Fail(error) => return Err(error),
             }
-            if !in_doubt && matches!(&error, ClientError::Refused(status) if status.is_forgotten_write()) {
-                return Err(error);
-            }
-            in_doubt |= error.leaves_doubt();
-            if error.is_transient() && retries.wait(deadline) {
-                continue;
-            }
-            return Err(match in_doubt {
-                true => ClientError::OutcomeUnknown { id, status: error.into_status() },
-                false => error,
-            });
         }
+    }
+}
+
+/// Returns a function that encodes `write` under an id.
+fn encoder(write: Write) -> impl FnMut(WriteId) -> Vec<u8> {
+    let mut request = WriteRequest { change: ChangeId(0), after: Revision(0), write };
+    move |id| {
+        request.change = id.change;
+        request.after = id.after;
+        envelope::encode(&request)
     }
 }
 
