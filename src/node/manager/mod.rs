@@ -44,6 +44,7 @@ mod space;
 mod stale_lineage;
 mod streams;
 mod users;
+mod window;
 mod workloads;
 
 use std::net::SocketAddr;

@@ -3,6 +3,9 @@
 //! The leader's Raft message only names a snapshot. The follower fetches the bytes with a separate call, and grants
 //! credit as it writes them. It resumes at the same offset if the connection breaks. The snapshot is used only once all
 //! of it is verified and on disk.
+//!
+//! Each credit shows the leader that the transfer makes progress. A stream that has ended takes no credit, so the sender
+//! ends it only when the follower has written every part.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,6 +18,7 @@ use bytes::Bytes;
 
 use super::event_sink::Completion;
 use super::pace::{Pace, WritePacer};
+use super::window::Window;
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::files::{self, RealDisk};
 use skep_base::sys::metrics::{Gauge, Metrics};
@@ -228,9 +232,17 @@ pub fn spawn_transfer(
 
 struct OutgoingSnapshot {
     reader: SnapshotReader,
-    credit: i64,
-    sent: u64,
-    next: Option<Vec<u8>>,
+    window: Window,
+    /// The rest of a chunk that was sent in part.
+    next: Option<Bytes>,
+    is_read: bool,
+}
+
+impl OutgoingSnapshot {
+    /// Whether the next part, or the end of the stream, may be sent now.
+    fn can_send(&self) -> bool {
+        if self.is_read { self.window.is_drained() } else { self.window.next_part() > 0 }
+    }
 }
 
 struct Receiving {
@@ -251,7 +263,7 @@ const DECODE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long fetching pauses after the disk was full. The leader would otherwise trigger a new fetch every few seconds.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(120);
 
-/// The snapshot's sender gets no more flow-control credit once this many parts, about 8 MiB, wait for the decoder.
+/// The snapshot's sender gets no more flow-control credit once this many parts, at most 8 MiB, wait for the decoder.
 const PARTS: usize = 32;
 
 struct Transfers {
@@ -288,7 +300,7 @@ impl Transfers {
                 Transfer::Serve { stream, position, offset } => self.serve(stream, position, offset),
                 Transfer::Credit { stream, available, answered } => {
                     if let Some(serving) = self.serving.get_mut(&stream) {
-                        serving.credit = i64::from(available) - (serving.sent - answered.min(serving.sent)) as i64;
+                        serving.window.grant(monotonic(), answered + u64::from(available));
                     }
                     self.send_on();
                 }
@@ -306,7 +318,7 @@ impl Transfers {
     /// When to resume rate-limited streams, or to check the decoder.
     fn next_turn(&self) -> Option<Instant> {
         let now = monotonic();
-        let send = self.serving.values().any(|serving| serving.credit > 0).then(|| self.pace.ready_at(now));
+        let send = self.serving.values().any(OutgoingSnapshot::can_send).then(|| self.pace.ready_at(now));
         let poll_decoder = self.receiving.as_ref().map(|_| now + DECODE_POLL_INTERVAL);
         send.into_iter().chain(poll_decoder).min()
     }
@@ -314,7 +326,7 @@ impl Transfers {
     /// Sends parts round-robin to the streams that have credit, until the rate limit is reached.
     fn send_on(&mut self) {
         loop {
-            let waiting = self.serving.iter().filter(|(_, serving)| serving.credit > 0).map(|(stream, _)| *stream);
+            let waiting = self.serving.iter().filter(|(_, serving)| serving.can_send()).map(|(stream, _)| *stream);
             let turns = in_turn(waiting.collect(), self.served);
             if turns.is_empty() {
                 return;
@@ -340,8 +352,8 @@ impl Transfers {
         });
         match opened {
             Ok(reader) if reader.meta().position == position => {
-                let credit = i64::from(skep_base::codec::frame::INITIAL_CREDIT);
-                self.serving.insert(stream, OutgoingSnapshot { reader, credit, sent: 0, next: None });
+                let window = Window::new(monotonic());
+                self.serving.insert(stream, OutgoingSnapshot { reader, window, next: None, is_read: false });
                 self.send_on();
             }
             Ok(_) => {
@@ -356,7 +368,7 @@ impl Transfers {
         }
     }
 
-    /// Sends as much of the current chunk as the stream's credit allows. Returns false if the rate limit is reached.
+    /// Sends as much of the current chunk as the stream's window allows. Returns false if the rate limit is reached.
     fn send_part(&mut self, stream: StreamId) -> bool {
         let Some(serving) = self.serving.get_mut(&stream) else { return true };
         let allowed = self.pace.refill(monotonic());
@@ -366,20 +378,21 @@ impl Transfers {
         self.served = Some(stream);
         let chunk = match serving.next.take() {
             Some(chunk) => Ok(Some(chunk)),
-            None => serving.reader.next_chunk(),
+            None if serving.is_read => Ok(None),
+            None => serving.reader.next_chunk().map(|chunk| chunk.map(Bytes::from)),
         };
         match chunk {
             Ok(Some(mut chunk)) => {
-                // Bytes beyond the credit or the rate limit are kept for a later call.
-                let window = u64::try_from(serving.credit).unwrap_or(0).min(allowed);
+                // Bytes beyond the window or the rate limit are kept for a later call.
+                let window = serving.window.next_part().min(allowed);
                 let room = usize::try_from(window).unwrap_or(usize::MAX).min(chunk.len());
                 let rest = chunk.split_off(room);
                 self.pace.spend(room as u64);
-                serving.credit -= room as i64;
-                serving.sent += room as u64;
+                serving.window.spend(room as u64);
                 serving.next = (!rest.is_empty()).then_some(rest);
-                let _ = self.net.send(Completion::Served { stream, body: chunk.into(), end: false });
+                let _ = self.net.send(Completion::Served { stream, body: chunk, end: false });
             }
+            Ok(None) if !serving.is_read => serving.is_read = true,
             Ok(None) => {
                 let _ = self.net.send(Completion::Served { stream, body: Bytes::new(), end: true });
                 self.serving.remove(&stream);

@@ -2,17 +2,18 @@
 //! writes the files.
 
 use super::*;
+use crate::manager::window::RECEIVER_CREDIT;
 use skep_base::sys::backoff::Backoff;
 
 /// A fetch is aborted after this many consecutive attempts that receive nothing.
 const FETCH_ATTEMPTS: u32 = 6;
 /// The first pause before a fetch is retried; doubled for each attempt.
 const FETCH_PAUSE: Duration = Duration::from_millis(100);
-/// The timeout for fetching a whole snapshot.
+/// The timeout between two parts. It is a last resort: a leader that sees no progress offers the snapshot again far sooner.
 const FETCH_DEADLINE_MS: u32 = 600_000;
 /// Extra initial credit, which widens the sender's window to 1 MiB. With one chunk in flight, the network and both CPUs
 /// would wait for each other, especially at high latency.
-const EXTRA_CREDIT: u32 = (1 << 20) - skep_base::codec::frame::INITIAL_CREDIT;
+const EXTRA_CREDIT: u32 = RECEIVER_CREDIT - skep_base::codec::frame::INITIAL_CREDIT;
 
 /// A snapshot fetch in progress.
 pub(super) struct Fetching {
@@ -94,6 +95,7 @@ impl NodeHandler {
             Reply::Answer { body, end } => {
                 fetching.received += body.len() as u64;
                 fetching.attempts = 0;
+                self.raft.link(raft::Event::SnapshotServing { node: fetching.fetch.from });
                 if !body.is_empty() {
                     self.transfer(Transfer::Part(body));
                 }
