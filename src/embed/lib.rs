@@ -46,8 +46,8 @@
 #![warn(missing_docs)]
 
 pub use skep_node::{
-    Builder, Canceller, Config, End, Entry, Error, Event, Lead, Map, Node, Options, StartError, StartFailure, Stopped,
-    TaskContext, Transaction, Watch, testing,
+    Builder, Canceller, Config, End, Entry, Error, Event, Lead, Map, MapUsage, Node, Options, StartError, StartFailure,
+    Stopped, TaskContext, Transaction, Watch, testing,
 };
 
 /// A blocking client of the node's whole store, from [`Node::client`].

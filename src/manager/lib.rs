@@ -55,6 +55,7 @@ pub mod encryption;
 pub mod finisher;
 pub mod https;
 pub mod images;
+pub mod lag;
 pub mod logbroker;
 pub mod maps;
 pub mod notify;

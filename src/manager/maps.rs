@@ -75,19 +75,43 @@ pub fn deposed() -> Status {
     Status::new(map::DEPOSED, "another node leads now, so the fenced write was refused")
 }
 
-fn check_room(state: &State, growth: u64) -> Result<(), Status> {
+/// The most bytes that all maps together may take.
+pub fn limit_bytes(state: &State) -> u64 {
     let is_sdcard = state.cluster().is_some_and(|cluster| cluster.spec.raft.profile == Profile::Sdcard);
-    let limit = if is_sdcard { map::MAX_TOTAL_BYTES_SDCARD } else { map::MAX_TOTAL_BYTES };
-    // The store counts the bytes of all resources together. The others are few, and matter only near the limit.
-    let mut total = state.bytes(Kind::Resource) + growth;
-    if total > limit {
-        let below = ObjectId(0)..=ObjectId(map::ALL_IDS.start().0 - 1);
-        let above = ObjectId(map::ALL_IDS.end().0 + 1)..=ObjectId(u128::MAX);
-        for others in [below, above] {
-            visit_resources(state, &others, |stored| total -= u64::from(stored.bytes));
-        }
+    if is_sdcard { map::MAX_TOTAL_BYTES_SDCARD } else { map::MAX_TOTAL_BYTES }
+}
+
+/// The bytes that all maps together take. This reads all other resources, which the store counts with them.
+pub fn used_bytes(state: &State) -> u64 {
+    let mut total = state.bytes(Kind::Resource);
+    let below = ObjectId(0)..=ObjectId(map::ALL_IDS.start().0 - 1);
+    let above = ObjectId(map::ALL_IDS.end().0 + 1)..=ObjectId(u128::MAX);
+    for others in [below, above] {
+        visit_resources(state, &others, |stored| total -= u64::from(stored.bytes));
     }
-    if total <= limit {
+    total
+}
+
+pub fn is_nearly_full(state: &State) -> bool {
+    uses_more_than(state, nearly_full_bytes(state))
+}
+
+/// False if the maps are certainly not nearly full. It reads no resource.
+pub fn may_be_nearly_full(state: &State) -> bool {
+    state.bytes(Kind::Resource) > nearly_full_bytes(state)
+}
+
+fn nearly_full_bytes(state: &State) -> u64 {
+    limit_bytes(state) * NEARLY_FULL_PERCENT / 100
+}
+
+fn uses_more_than(state: &State, bytes: u64) -> bool {
+    state.bytes(Kind::Resource) > bytes && used_bytes(state) > bytes
+}
+
+fn check_room(state: &State, growth: u64) -> Result<(), Status> {
+    let limit = limit_bytes(state);
+    if !uses_more_than(state, limit.saturating_sub(growth)) {
         return Ok(());
     }
     let message = format!("the maps are full: all together hold at most {} MiB", limit >> 20);
@@ -104,6 +128,8 @@ fn visit_resources(state: &State, ids: &RangeInclusive<ObjectId>, mut each: impl
     }
 }
 
+/// Maps that are fuller than this are a finding.
+pub const NEARLY_FULL_PERCENT: u64 = 80;
 /// About what the store adds to an entry's name, key and value.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 

@@ -11,12 +11,15 @@ mod command;
 mod frame;
 #[path = "../process/needs.rs"]
 mod needs;
+#[path = "../process/isolation.rs"]
+mod private_thread;
 
 mod absent_daemons;
 mod alerts;
 mod applications;
 mod audit;
 mod backups;
+mod behind;
 mod board;
 mod boards_guide;
 mod boot_alone;

@@ -76,6 +76,10 @@ pub enum FindingKey {
     Checkup(NodeId),
     /// The grace period of a node that is down.
     Grace(NodeId),
+    /// Whether a manager keeps up with the leader.
+    Lag(NodeId),
+    /// The room in all maps together.
+    Maps,
     /// The keys of all users.
     UserKeys,
     /// The schedule of a job.
@@ -186,6 +190,8 @@ pub enum Cause {
     NodeDown,
     /// A manager has become a worker, because its disk went back in time.
     ManagerRolledBack,
+    /// A manager is connected, and does not keep up with the leader.
+    ManagerBehind,
     /// An entry node fails while another one serves.
     EntryFault,
     ReplicasMissing,
@@ -229,6 +235,7 @@ pub enum Cause {
     GraceEnds,
     DiskFull,
     DiskNearlyFull,
+    MapsNearlyFull,
     /// A volume has lost data, and nobody has confirmed that.
     DataLoss,
     Backup,
@@ -388,6 +395,7 @@ impl FindingKey {
                 Self::AllSites,
                 Self::EntryNodes,
                 Self::Repository,
+                Self::Maps,
                 Self::UserKeys,
                 Self::SpareImages,
                 Self::OutdatedImages,
@@ -401,6 +409,7 @@ impl FindingKey {
             "role" => Self::Role(rest.parse().ok()?),
             "disk" => Self::Disk(rest.parse().ok()?),
             "grace" => Self::Grace(rest.parse().ok()?),
+            "lag" => Self::Lag(rest.parse().ok()?),
             "checkup" => Self::Checkup(rest.parse().ok()?),
             "schedule" => Self::Schedule(rest.parse().ok()?),
             "service" => Self::Service(rest.parse().ok()?),
@@ -438,6 +447,8 @@ impl fmt::Display for FindingKey {
             Self::Disk(node) => write!(f, "disk/{node}"),
             Self::Checkup(node) => write!(f, "checkup/{node}"),
             Self::Grace(node) => write!(f, "grace/{node}"),
+            Self::Lag(node) => write!(f, "lag/{node}"),
+            Self::Maps => f.write_str("maps"),
             Self::UserKeys => f.write_str("user-keys"),
             Self::Schedule(job) => write!(f, "schedule/{job}"),
             Self::Service(service) => write!(f, "service/{service}"),
@@ -502,7 +513,7 @@ impl Cause {
             | Self::RouteClosed
             | Self::LoginDown => AlertKind::SiteDown,
             Self::MajorityLost => AlertKind::MajorityLost,
-            Self::NodeDown | Self::ManagerRolledBack => AlertKind::NodeDown,
+            Self::NodeDown | Self::ManagerRolledBack | Self::ManagerBehind => AlertKind::NodeDown,
             Self::EntryFault | Self::PortUnavailable | Self::NoAddress | Self::TunnelFault => AlertKind::Network,
             Self::ProxyStuck | Self::GuardIgnored | Self::LoginOpen | Self::SitePaused => AlertKind::Network,
             Self::ReplicasMissing => AlertKind::ReplicasMissing,
@@ -513,7 +524,7 @@ impl Cause {
             }
             Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
             Self::NodeCheck | Self::KeyExpires | Self::GraceEnds => AlertKind::Maintenance,
-            Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
+            Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull | Self::MapsNearlyFull => AlertKind::DiskFull,
             Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => {
                 AlertKind::Backup
             }
@@ -597,6 +608,8 @@ mod tests {
             (FindingKey::Node(node), "node/ID"),
             (FindingKey::Disk(node), "disk/ID"),
             (FindingKey::Checkup(node), "checkup/ID"),
+            (FindingKey::Lag(node), "lag/ID"),
+            (FindingKey::Maps, "maps"),
             (FindingKey::UserKeys, "user-keys"),
             (FindingKey::Schedule(id), "schedule/ID"),
             (FindingKey::Service(id), "service/ID"),

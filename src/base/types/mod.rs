@@ -20,6 +20,7 @@ pub mod flaps;
 pub mod founding;
 pub mod ids;
 pub mod labels;
+pub mod lag;
 pub mod limits;
 pub mod log;
 #[cfg(test)]

@@ -196,11 +196,18 @@ fn remove_all(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
 }
 
 fn commit(context: &mut CommandContext, write: MapWrite) -> Result<Revision, Failure> {
+    // A read proves nothing, because the write may take effect after it.
+    let hint = if write.conditions.is_empty() {
+        "the write may still take effect, even if `skep map get` does not show it yet; only a write with \
+         `--if-version` can be repeated without taking effect twice"
+    } else {
+        "repeat the command with the same `--if-version`, so that at most one attempt takes effect; if that is \
+         refused, `skep map get` shows whose value was written"
+    };
     context.client.write_map(write, context.timeout).map_err(|error| match error {
         skep_transport::client::ClientError::OutcomeUnknown { status, .. } => {
             let why = status.message.trim_start_matches("the outcome is not known: ");
-            Failure::refused(Code::Unknown, format!("the outcome is not known: {why}"))
-                .with_hint("`skep map get` shows whether the key was written")
+            Failure::refused(Code::Unknown, format!("the outcome is not known: {why}")).with_hint(hint)
         }
         error => error.into(),
     })
@@ -262,7 +269,7 @@ fn print_exactly(out: &mut Output, template: &RowTemplate, entries: &[StoredEntr
     DONE
 }
 
-/// Reports what the library's watch reports: all entries, each change, and the loss of the leader. It ends at a gap, because a
+/// Reports what the library's watch reports: all entries, each change, and that its manager is cut off. It ends at a gap, because a
 /// script could not tell a second list of all keys from their changes.
 fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
     let deadline = context.is_limited.then(|| monotonic() + context.timeout);
@@ -292,14 +299,14 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
     DONE
 }
 
-/// Whether a watch's manager reaches the majority. One that does not is as quiet as a map without changes.
+/// Whether a watch's manager reaches the majority and keeps up with it. One that does not is as quiet as a map without changes.
 struct Contact {
     confirmed_at: Instant,
     is_cut_off: bool,
 }
 
 impl Contact {
-    /// Makes a read that needs the majority, if one is due. Returns the mark to print if the state has changed.
+    /// Makes a read that needs the majority and all its changes, if one is due. Returns the mark to print if the state has changed.
     fn probe(&mut self, client: &mut Client) -> Option<&'static str> {
         if monotonic().since(self.confirmed_at) < PROBE_PERIOD {
             return None;

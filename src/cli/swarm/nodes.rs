@@ -455,16 +455,17 @@ const WAIT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Below a table for people: how many managers may fail.
 fn show_tolerance(context: &mut CommandContext, members: &[MemberReport]) -> Result<(), Failure> {
-    let voters: Vec<_> = members.iter().filter(|member| member.role == MemberRole::Voter).collect();
-    if context.out.json || voters.is_empty() {
+    if context.out.json || !members.iter().any(|member| member.role == MemberRole::Voter) {
         return Ok(());
     }
-    let reachable = voters.iter().filter(|member| member.reachable).count();
-    let mut line = status::tolerance(voters.len() as u32, reachable as u32);
-    if reachable < voters.len() {
-        line += &format!(" ({reachable} reachable)");
+    // The table is worth showing even if the findings cannot be read.
+    let found = context.client.findings(context.timeout).ok().flatten().unwrap_or_default();
+    let voters = status::Voters::of(members, &found);
+    let mut line = voters.tolerance();
+    if !voters.is_complete() {
+        line += &format!(" ({})", voters.counts());
     }
-    if let Some(why) = even_managers(voters.len()) {
+    if let Some(why) = even_managers(voters.all as usize) {
         line += &format!("; {why}");
     }
     context.out.line(&format!("\n{line}"))?;

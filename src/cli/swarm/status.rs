@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use skep_base::sys::time::wall_ms;
-use skep_base::types::Code;
-use skep_base::types::api::{Answer, CertificateReport, QueryKind, RaftState, ReportedState, StatusReport};
+use skep_base::types::api::{
+    Answer, CertificateReport, MemberReport, QueryKind, RaftState, ReportedState, StatusReport,
+};
 use skep_base::types::duration::short_duration;
-use skep_base::types::finding::{Judgement, SiteState};
+use skep_base::types::finding::{Cause, FindingKey, Judgement, SiteState};
+use skep_base::types::{Code, MemberRole};
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit};
@@ -30,9 +32,16 @@ pub fn status(context: &mut CommandContext) -> Ended {
         }
         other => other.and_then(Result::ok),
     };
+    let mut voters = Voters { all: report.voters, reachable: report.reachable, behind: 0 };
+    if let Some(found) = found.as_ref().filter(|found| found.findings.iter().any(|it| it.cause == Cause::ManagerBehind))
+        && let Ok(Answer::Members(members)) = context.query(QueryKind::Members)
+    {
+        voters = Voters::of(&members, found);
+    }
     if context.out.json {
         let mut document = json!(report);
-        document["tolerates_now"] = json!(tolerates_now(report.voters, report.reachable));
+        document["tolerates_now"] = json!(voters.tolerates_now());
+        document["behind"] = json!(voters.behind);
         if report.voters > 0
             && let Ok(alerts) = open_alerts(&mut context.client, &report, context.timeout)
         {
@@ -45,7 +54,7 @@ pub fn status(context: &mut CommandContext) -> Ended {
         context.out.document(&document)?;
     } else {
         let is_judged = found.is_some() && report.is_in(ReportedState::Ready);
-        context.out.text(&(judgement_text(&found.unwrap_or_default(), wall_ms()) + &status_text(&report)))?;
+        context.out.text(&(judgement_text(&found.unwrap_or_default(), wall_ms()) + &status_text(&report, voters)))?;
         if is_judged && let Some(line) = backups_line(context) {
             context.out.text(&line)?;
         }
@@ -71,7 +80,7 @@ pub fn status_exit(state: &str) -> Exit {
     if ReportedState::from_name(state) == Some(ReportedState::Ready) { Exit::Done } else { Exit::Unavailable }
 }
 
-fn status_text(report: &StatusReport) -> String {
+fn status_text(report: &StatusReport, voters: Voters) -> String {
     let named = |id: String, name: &str| if name.is_empty() { id } else { format!("{id} ({})", clean(name)) };
     if report.role == RaftState::Worker {
         return worker_text(report, &named(report.node_id.to_string(), &report.name));
@@ -80,7 +89,6 @@ fn status_text(report: &StatusReport) -> String {
         Some(leader) => named(leader.to_string(), &report.leader_name),
         None => format!("none for {}", short_duration(report.leaderless_ms)),
     };
-    let voters = voters_text(report.voters, report.reachable);
     // Before there is a certificate there are neither of these.
     let known = |id: u128, text: String| if id == 0 { "none yet".to_owned() } else { text };
     let mut rows = vec![
@@ -97,7 +105,7 @@ fn status_text(report: &StatusReport) -> String {
             ("commit", report.commit.to_string()),
             ("applied", report.applied.to_string()),
             ("revision", report.revision.to_string()),
-            ("voters", voters),
+            ("voters", format!("{} ({})", voters.tolerance(), voters.counts())),
         ]);
     }
     rows.push(("version", clean(&report.version)));
@@ -165,24 +173,54 @@ fn judgement_text(found: &Judgement, now_ms: u64) -> String {
     if text.is_empty() { text } else { format!("{text}\n") }
 }
 
-/// How many more voters may fail before the majority is lost. The report's `tolerates` assumes that all are up.
-const fn tolerates_now(voters: u32, reachable: u32) -> u32 {
-    reachable.saturating_sub(voters / 2 + 1)
+/// The numbers of voters.
+#[derive(Clone, Copy)]
+pub(super) struct Voters {
+    pub all: u32,
+    reachable: u32,
+    /// They are reachable, but confirm no write.
+    behind: u32,
 }
 
-fn voters_text(voters: u32, reachable: u32) -> String {
-    format!("{} ({reachable} reachable)", tolerance(voters, reachable))
-}
+impl Voters {
+    pub fn of(members: &[MemberReport], found: &Judgement) -> Self {
+        let mut voters = Self { all: 0, reachable: 0, behind: 0 };
+        for member in members.iter().filter(|member| member.role == MemberRole::Voter) {
+            let key = FindingKey::Lag(member.node_id).to_string();
+            voters.all += 1;
+            voters.reachable += u32::from(member.reachable);
+            voters.behind += u32::from(member.reachable && found.findings.iter().any(|finding| finding.key == key));
+        }
+        voters
+    }
 
-/// Says how many more voters may fail, or that the majority is lost.
-pub(super) fn tolerance(voters: u32, reachable: u32) -> String {
-    let s = if voters == 1 { "" } else { "s" };
-    let margin = match tolerates_now(voters, reachable) {
-        _ if reachable <= voters / 2 => "no majority".to_owned(),
-        more if reachable < voters => format!("tolerates {more} more"),
-        failures => format!("tolerates {failures}"),
-    };
-    format!("{voters} voter{s}, {margin}")
+    /// Whether all voters take part.
+    pub const fn is_complete(self) -> bool {
+        self.reachable >= self.all && self.behind == 0
+    }
+
+    /// How many more voters may fail before the majority is lost. The report's `tolerates` assumes that all take part.
+    const fn tolerates_now(self) -> u32 {
+        self.reachable.saturating_sub(self.behind + self.all / 2 + 1)
+    }
+
+    /// Says how many more voters may fail, or that the majority is lost.
+    pub fn tolerance(self) -> String {
+        let s = if self.all == 1 { "" } else { "s" };
+        let margin = match self.tolerates_now() {
+            _ if self.reachable <= self.all / 2 + self.behind => "no majority".to_owned(),
+            more if !self.is_complete() => format!("tolerates {more} more"),
+            failures => format!("tolerates {failures}"),
+        };
+        format!("{} voter{s}, {margin}", self.all)
+    }
+
+    pub fn counts(self) -> String {
+        match self.behind {
+            0 => format!("{} reachable", self.reachable),
+            behind => format!("{} reachable, {behind} behind", self.reachable),
+        }
+    }
 }
 
 /// A worker has no log to speak of.
@@ -234,15 +272,18 @@ mod tests {
     }
 
     #[test]
-    fn voters_that_are_down_count_against_the_failures_that_are_tolerated() {
-        for (voters, reachable, expected) in [
-            (1, 1, "1 voter, tolerates 0 (1 reachable)"),
-            (3, 3, "3 voters, tolerates 1 (3 reachable)"),
-            (3, 2, "3 voters, tolerates 0 more (2 reachable)"),
-            (5, 4, "5 voters, tolerates 1 more (4 reachable)"),
-            (4, 2, "4 voters, no majority (2 reachable)"),
+    fn voters_that_are_down_or_behind_count_against_the_failures_that_are_tolerated() {
+        for (all, reachable, behind, expected) in [
+            (1, 1, 0, "1 voter, tolerates 0 (1 reachable)"),
+            (3, 3, 0, "3 voters, tolerates 1 (3 reachable)"),
+            (3, 2, 0, "3 voters, tolerates 0 more (2 reachable)"),
+            (5, 4, 0, "5 voters, tolerates 1 more (4 reachable)"),
+            (4, 2, 0, "4 voters, no majority (2 reachable)"),
+            (3, 3, 1, "3 voters, tolerates 0 more (3 reachable, 1 behind)"),
+            (3, 2, 1, "3 voters, no majority (2 reachable, 1 behind)"),
         ] {
-            assert_eq!(voters_text(voters, reachable), expected);
+            let voters = Voters { all, reachable, behind };
+            assert_eq!(format!("{} ({})", voters.tolerance(), voters.counts()), expected);
         }
     }
 }

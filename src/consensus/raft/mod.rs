@@ -33,6 +33,7 @@
 //!   the log is unreadable ([`Event::Unreadable`]).
 //! - A comparison of state hashes, in which a majority fences a replica that has diverged (`fence` in the machine). A
 //!   diverged leader hands over first.
+//! - A test of whether a member is behind (`lag`), which only reports.
 //! - A small ring of recent events ([`journal`]).
 //!
 //! Not here: the disk (`wal`), sockets (`net`), and what an entry means (`apply`).
@@ -40,6 +41,7 @@
 pub mod failover;
 mod frames;
 pub mod journal;
+mod lag;
 pub mod logger;
 pub mod machine;
 pub mod orders;
@@ -223,9 +225,9 @@ pub enum Event {
         /// The snapshot's log position.
         position: Position,
     },
-    /// A follower is fetching the snapshot we offered.
+    /// The transfer of a snapshot between this member and a peer has made progress.
     SnapshotServing {
-        /// The follower.
+        /// The follower that fetches the snapshot, or the leader from which this member fetches it.
         node: NodeId,
     },
     /// Connections to a peer came up or are all gone.

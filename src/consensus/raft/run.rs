@@ -36,6 +36,7 @@ use skep_base::sys::stage::Stage;
 use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::RaftEvent;
+use skep_base::types::lag::Lags;
 use skep_base::types::log::StateHash;
 use skep_base::types::{Index, Member, NodeId, Outcome, Position};
 
@@ -53,6 +54,9 @@ pub trait Outlet: Send + Sync + 'static {
     fn departed(&self, nodes: Option<Vec<NodeId>>);
     /// The leadership changed.
     fn leadership(&self, leadership: Leadership);
+    /// [`Handle::lags`] has changed.
+    #[doc(hidden)]
+    fn lags_changed(&self) {}
     /// Keep connections to these members.
     fn peers(&self, members: Vec<Member>);
     /// Fetch this snapshot.
@@ -128,6 +132,7 @@ struct Shared {
     log_waits: AtomicBool,
     log: OnceLock<Waker>,
     report: Mutex<Report>,
+    lags: Mutex<Arc<Lags>>,
     durable: Mutex<Durable>,
     mark: Mutex<Option<StateHash>>,
     journal: Mutex<Journal>,
@@ -227,6 +232,12 @@ impl Handle {
         lock(&self.shared.report).clone()
     }
 
+    /// Who is behind, as of the last tick.
+    #[doc(hidden)]
+    pub fn lags(&self) -> Arc<Lags> {
+        lock(&self.shared.lags).clone()
+    }
+
     /// The Raft state that is synced to disk.
     pub fn durable(&self) -> Durable {
         *lock(&self.shared.durable)
@@ -286,6 +297,7 @@ pub fn queues(report: Report, metrics: &Metrics) -> (Handle, Inbox) {
     let (bell, waiter) = queue::bell();
     let shared = Arc::new(Shared {
         report: Mutex::new(report),
+        lags: Mutex::default(),
         durable: Mutex::default(),
         mark: Mutex::default(),
         journal: Mutex::default(),
@@ -501,6 +513,11 @@ impl Raft {
         let report = self.machine.report(now);
         self.elections.set(report.elections);
         *lock(&self.inbox.shared.report) = report;
+        let lags = self.machine.lags();
+        if **lock(&self.inbox.shared.lags) != lags {
+            *lock(&self.inbox.shared.lags) = Arc::new(lags);
+            self.outlet.lags_changed();
+        }
     }
 
     fn carry_out(&mut self, effects: Effects) {

@@ -26,7 +26,7 @@ use crate::control::findings::tracker::ServiceTracker;
 #[cfg(any(test, feature = "testing"))]
 pub use crate::control::findings::tracker::take_reads;
 use crate::controller::{Batch, Changed, Clock, Controller};
-use crate::records;
+use crate::{maps, records};
 use skep_base::types::alert::{self, Alert, AlertSettings, LEVEL};
 use skep_consensus::store::State;
 
@@ -42,6 +42,8 @@ pub struct Alerts {
     last_round_ms: Option<u64>,
     /// The steady time at which the next round is due. `None` means that no round is needed until the store changes.
     round_due_ms: Option<u64>,
+    /// Whether the maps may have been nearly full in the last round.
+    were_maps_large: bool,
 }
 
 impl Controller for Alerts {
@@ -70,6 +72,12 @@ impl Controller for Alerts {
         self.round_due_ms = Some(0);
     }
 
+    fn store_moved(&mut self, state: &State) {
+        if self.were_maps_large || maps::may_be_nearly_full(state) {
+            self.round_due_ms = Some(0);
+        }
+    }
+
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
         let now_ms = clock.now_ms();
         if self.last_round_ms.is_none() {
@@ -95,6 +103,7 @@ impl Controller for Alerts {
             return;
         }
         self.last_round_ms = Some(now_ms);
+        self.were_maps_large = maps::may_be_nearly_full(state);
         findings::judge(&mut round, &mut self.tracker);
         ledger::write(&mut round, batch);
         self.timers = Some(round.timers);

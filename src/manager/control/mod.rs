@@ -173,6 +173,9 @@ pub struct Control {
     store: Arc<Store>,
     /// This manager's local status.
     pub context: Context,
+    /// Whether this manager is behind. [`Context`] is released, and cannot gain a field.
+    #[doc(hidden)]
+    pub is_behind: bool,
     /// Each running backup holds a clone, so the reference count gives their number.
     backups: Arc<()>,
     /// The last revision that was offered to idle streams.
@@ -182,7 +185,7 @@ pub struct Control {
 impl Control {
     /// A service over `store`.
     pub fn new(store: Arc<Store>, context: Context) -> Self {
-        Self { store, context, backups: Arc::new(()), last_offered: Revision(0) }
+        Self { store, context, is_behind: false, backups: Arc::new(()), last_offered: Revision(0) }
     }
 
     /// The store that the service reads.
@@ -234,7 +237,7 @@ impl Control {
                 Err(status) => Step::Refuse(status),
             },
             Call::Query => match decode(request) {
-                Ok(what) => query::decide(&self.store, &what, scope.as_ref(), confirmed, &self.context),
+                Ok(what) => query::decide(self, &what, scope.as_ref(), confirmed),
                 Err(status) => Step::Refuse(status),
             },
             // A joining manager's store is empty, so the watch would show an empty swarm.

@@ -6,15 +6,17 @@ use bytes::Bytes;
 
 use crate::control::scope::Scope;
 use skep_base::codec::envelope;
-use skep_base::types::api::{Answer, ChangeReport, Filter, ObjectAnswer, PAGE_BYTES, PAGE_OBJECTS, Query, QueryKind};
+use skep_base::types::api::{
+    Answer, ChangeReport, Filter, ObjectAnswer, PAGE_BYTES, PAGE_OBJECTS, Query, QueryKind, ReportedState,
+};
 use skep_base::types::error::{Code, Status};
 use skep_base::types::{ChangeId, Kind, ObjectId, Outcome, Refusal, Revision, Role};
-use skep_consensus::store::{State, Store, Stored};
+use skep_consensus::store::{State, Stored};
 use skep_transport::net::requests::Step;
 
 use super::Feed;
 use super::write::attempt_id;
-use super::{Context, encode, filter, redact, refusal, report, rotate};
+use super::{Context, Control, encode, filter, redact, refusal, report, rotate};
 
 /// The maximum number of objects scanned for one page of a list. A filter on a rare label scans every object, and runs
 /// on the thread that serves all sockets. This limit keeps each scan to 1.3 to 3 ms.
@@ -28,13 +30,8 @@ pub(super) fn looks(filter: &Filter) -> usize {
 
 /// Decides how to answer a query. Reports on this manager are answered at once. Other queries wait for a read barrier,
 /// unless the caller accepts stale data.
-pub(super) fn decide(
-    store: &Store,
-    asked: &Query,
-    scope: Option<&Scope>,
-    confirmed: bool,
-    context: &Context,
-) -> Step<Feed> {
+pub(super) fn decide(control: &Control, asked: &Query, scope: Option<&Scope>, confirmed: bool) -> Step<Feed> {
+    let Control { store, context, is_behind, .. } = control;
     let local = matches!(asked.what, QueryKind::Status | QueryKind::Members | QueryKind::Raft);
     if !local && context.joining() {
         return Step::Refuse(not_joined());
@@ -45,11 +42,22 @@ pub(super) fn decide(
     let answered = match scope {
         Some(scope) => {
             let answer = scope.query(&store.snapshot(), &asked.what, context);
-            answer.map(|answer| encode(&answer)).inspect_err(|status| scope.log_denial(status))
+            answer.map(|answer| encode(&with_lag(answer, *is_behind))).inspect_err(|status| scope.log_denial(status))
         }
-        None => answer(store, &asked.what, context),
+        None => answer(control, &asked.what),
     };
     answered.map_or_else(Step::Refuse, Step::Answer)
+}
+
+/// Makes the status of a manager that is behind say so.
+fn with_lag(mut answer: Answer, is_behind: bool) -> Answer {
+    if let Answer::Status(status) = &mut answer
+        && is_behind
+        && status.is_in(ReportedState::Ready)
+    {
+        ReportedState::Behind.name().clone_into(&mut status.state);
+    }
+    answer
 }
 
 /// The error for a manager that has not received the swarm's state yet.
@@ -60,7 +68,8 @@ pub(super) fn not_joined() -> Status {
 
 /// Answers a query from the store. A single object is looked up under the store's lock, because a snapshot costs more
 /// and forces the writer to copy on write. A list uses a snapshot, so that its scan does not block the writer.
-fn answer(store: &Store, what: &QueryKind, context: &Context) -> Result<Bytes, Status> {
+fn answer(control: &Control, what: &QueryKind) -> Result<Bytes, Status> {
+    let Control { store, context, is_behind, .. } = control;
     match what {
         QueryKind::Inspect(kind, reference) => {
             let stored = store.view(|state| find(state, *kind, reference))?;
@@ -70,7 +79,7 @@ fn answer(store: &Store, what: &QueryKind, context: &Context) -> Result<Bytes, S
             store.view(|state| query(state, what, context)).map(|answer| encode(&answer))
         }
         QueryKind::Status | QueryKind::Members | QueryKind::Raft | QueryKind::List(..) | QueryKind::RootCa => {
-            query(&store.snapshot(), what, context).map(|answer| encode(&answer))
+            query(&store.snapshot(), what, context).map(|answer| encode(&with_lag(answer, *is_behind)))
         }
     }
 }

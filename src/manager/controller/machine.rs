@@ -178,6 +178,9 @@ impl Machine {
                     control_loop.controller.changed(state, change);
                 }
             }
+            for control_loop in &mut self.loops {
+                control_loop.controller.store_moved(state);
+            }
         }
         true
     }

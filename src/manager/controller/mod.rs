@@ -50,6 +50,9 @@ pub trait Controller: Send {
     /// Takes one event. `state` includes it, and perhaps later events that follow before the next `reconcile`.
     fn changed(&mut self, state: &State, change: Changed<'_>);
 
+    /// The store has changed, perhaps only in the entries of maps, which [`Self::changed`] does not bring.
+    fn store_moved(&mut self, _state: &State) {}
+
     /// Adds the operations of dirty keys to `batch` until it is full.
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch);
 

@@ -355,6 +355,8 @@ fn describe_end(alert: &Alert) -> String {
         Cause::LoginOpen => format!("{name} asks for a login again"),
         Cause::GuardIgnored => format!("{name} no longer has a guard that skep ignores"),
         Cause::ManagerRolledBack => format!("{name} has been given its role"),
+        Cause::ManagerBehind => format!("{name} is no longer behind"),
+        Cause::MapsNearlyFull => "the maps have room again".to_owned(),
         Cause::MajorityLost => format!("{name} has a leader again"),
         Cause::NoRoom => "the swarm can store changes again".to_owned(),
         Cause::EntryFault => format!("{name} serves its sites again"),

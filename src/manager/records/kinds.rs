@@ -5,6 +5,7 @@ use skep_base::types::access::Permission;
 use skep_base::types::alert::{Alert, AlertSettings};
 use skep_base::types::flaps::Flaps;
 use skep_base::types::founding::{Founding, Vacancy};
+use skep_base::types::lag::LagReport;
 use skep_base::types::preview::Preview;
 use skep_base::types::receiver::{Delivery, Receiver, Silence};
 use skep_base::types::user::{Successions, User};
@@ -63,6 +64,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Founding>(),
     Entry::of::<Vacancy>(),
     Entry::of::<ImageReport>(),
+    Entry::of::<LagReport>(),
     Entry::of::<LeftStopped>(),
     Entry::of::<Pause>(),
     Entry::of::<PoolStart>(),

@@ -29,7 +29,8 @@ use skep_transport::net::{self, Handover, NetHandle, routes};
 /// A message that says what a join is waiting for, shared with the handler of status requests.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    status_text: Arc<Mutex<String>>,
+    /// `None` until the start waits for something.
+    status_text: Arc<Mutex<Option<String>>>,
     /// What needs a person, such as a founder that has another secret.
     warnings: Arc<Mutex<Vec<String>>>,
     cancelled: Arc<AtomicBool>,
@@ -37,11 +38,16 @@ pub struct Progress {
 
 impl Progress {
     pub fn set_status_text(&self, waiting_for: String) {
-        *self.status_text.lock().expect("no code panics while it holds this lock") = waiting_for;
+        *lock(&self.status_text) = Some(waiting_for);
     }
 
     pub fn status_text(&self) -> String {
-        self.status_text.lock().expect("no code panics while it holds this lock").clone()
+        lock(&self.status_text).clone().unwrap_or_default()
+    }
+
+    /// Whether the start has begun to wait for other machines.
+    pub fn has_waited(&self) -> bool {
+        lock(&self.status_text).is_some()
     }
 
     pub fn set_warnings(&self, warnings: Vec<String>) {

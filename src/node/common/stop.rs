@@ -25,7 +25,8 @@ pub enum Stopped {
     Twice(String),
     /// This manager's state differs from that of a majority of the managers.
     Outvoted(String),
-    /// The manager's in-memory state is corrupt.
+    /// The manager's in-memory state is corrupt. A node from the builder also reports any other failure in this way, which
+    /// `Node::wait_for_end` calls `End::Failed`.
     Rotten(String),
 }
 

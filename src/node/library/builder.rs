@@ -225,7 +225,7 @@ impl Builder {
     pub fn start(self) -> Result<Node, Error> {
         let Self { mut config, mut options, is_listen_given, mistake, functions, start_tasks } = self;
         if let Some(mistake) = mistake {
-            return Err(of_start(mistake));
+            return Err(Error::Start(mistake));
         }
         let first_founder = options.founders.as_ref().and_then(|founders| founders.addresses()[0].rsplit_once(':'));
         if let (Some((_, port)), false) = (first_founder, is_listen_given) {
@@ -251,7 +251,7 @@ impl Builder {
 
         let node = Node::of(core.clone());
         let has_begun = || {
-            let waits_for_founders = is_founder && !core.monitors.progress.status_text().is_empty();
+            let waits_for_founders = is_founder && core.monitors.progress.has_waited();
             (core.shared().is_some() || core.end().is_some() || waits_for_founders).then_some(())
         };
         while core.monitors.changes.wait_for(Some(monotonic() + START_POLL_INTERVAL), has_begun).is_none() {}

@@ -2,6 +2,7 @@
 
 use crate::common::StartError;
 use crate::common::stop::Stopped;
+use skep_base::types::start::StartFailure;
 
 /// Why a call has failed. After every error but [`Error::OutcomeUnknown`], a write to a map has not taken effect and never will.
 ///
@@ -11,11 +12,20 @@ use crate::common::stop::Stopped;
 /// # let node = &swarm[0];
 /// use skep_embed::Error;
 ///
-/// match node.map("settings").put("mode", "eco") {
-///     Ok(version) => println!("stored as version {version}"),
-///     Err(Error::OutcomeUnknown(_)) => println!("read the key to see whether it was stored"),
-///     Err(other) => println!("not stored: {other}"),
-/// }
+/// let orders = node.map("orders");
+/// // Only this box writes this value, so it can recognize its own write.
+/// let value = "till 2, receipt 17";
+/// let is_ours = loop {
+///     match orders.swap("next", None, value) {
+///         Ok(Some(_)) => break true,
+///         // The earlier attempt may be the write that has come between.
+///         Ok(None) => break orders.get("next")?.is_some_and(|entry| entry.value == value.as_bytes()),
+///         Err(Error::OutcomeUnknown(_)) => continue,
+///         // After an unknown outcome, the earlier attempt may still succeed.
+///         Err(other) => return Err(other.into()),
+///     }
+/// };
+/// # assert!(is_ours);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,10 +34,12 @@ pub enum Error {
     /// The node could not start.
     #[error("{0}")]
     Start(StartError),
-    /// The node has no majority, or is not a member yet. A later call may succeed.
+    /// The node has no majority, is behind the others, or is not a member yet. A later call may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// The write may have taken effect, or may still do so.
+    /// The write may have taken effect, or may still do so, even after a read has not found it. Repeat it under the same
+    /// version condition, so that at most one attempt succeeds, and with a value that no other write has. If the condition then
+    /// fails, the key's value shows whose write it was.
     #[error("the outcome of the write is not known: {0}")]
     OutcomeUnknown(String),
     /// A fenced write was refused, because its [`Lead`](super::Lead) is over.
@@ -96,10 +108,13 @@ pub(super) fn end_of(stopped: Stopped) -> End {
     }
 }
 
-/// Drops a hint that speaks of skep's command line, which the program lacks.
-pub(super) fn of_start(mut error: StartError) -> Error {
-    if error.hint.contains("--") || error.hint.contains("`skep") {
-        error.hint.clear();
-    }
-    Error::Start(error)
+/// Replaces the hint of a failed start, which is written for the user of `skep run`, with one for its class of failure.
+pub(super) fn of_start(error: StartError) -> Error {
+    let hint = match error.failure {
+        StartFailure::Internal => "",
+        StartFailure::Refused => "another start fails too, until the settings or the data directory change",
+        StartFailure::Unavailable => "check the network and the other nodes, and start again",
+        StartFailure::Damaged => "keep the data directory: `skep doctor` examines it, and says how to repair it",
+    };
+    Error::Start(StartError { hint: hint.to_owned(), ..error })
 }

@@ -8,7 +8,7 @@
 //! | `core` | the state behind all handles, and the node's end |
 //! | `requests` | reads and writes through the manager, with their retries |
 //! | `node`, `builder` | starts and stops |
-//! | `map`, `watch` | shared keys and values |
+//! | `map`, `watch`, `usage` | shared keys and values |
 //! | `lead` | Raft's leadership, with a fence |
 //! | `function` | the executor of a function |
 //! | `testing` | several nodes in one test |
@@ -27,6 +27,7 @@ mod requests;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod watch;
 
 #[cfg(test)]
@@ -37,4 +38,5 @@ pub use function::TaskContext;
 pub use lead::Lead;
 pub use map::{Entry, Map, Transaction};
 pub use node::Node;
+pub use usage::MapUsage;
 pub use watch::{Canceller, Event, Watch};

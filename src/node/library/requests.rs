@@ -22,7 +22,9 @@ use skep_base::types::workload::wire::{
 };
 use skep_base::types::{ChangeId, Code, Revision, Status};
 use skep_consensus::store::State;
-use skep_transport::client::{ClientError, GRACE};
+use skep_transport::client::retry::{FailedAttempt, NextStep, WriteRetries};
+use skep_transport::client::{ClientError, GRACE, WriteId};
+use skep_transport::net::requests::may_overtake_refusal;
 
 impl Core {
     /// A linearizable read. Afterwards this manager's store has every write that was acknowledged before the call.
@@ -55,48 +57,50 @@ impl Core {
         map::check_level(level).map_err(|status| Error::Unavailable(status.message))?;
         let mut request =
             WorkloadWriteRequest { change: ChangeId(0), after: Revision(0), write: WorkloadWrite::Map(write) };
-        // While an attempt may have taken effect, the write keeps its id, and only an answer about that id ends the doubt.
-        let mut doubt: Option<String> = None;
-        let mut pause = Duration::ZERO;
+        let mut retries = WriteRetries::with_own_ids().repeating_conflicts();
+        let mut kept_id = None;
         loop {
-            let manager =
-                self.await_manager(deadline).map_err(|error| doubt.clone().map_or(error, Error::OutcomeUnknown))?;
-            if doubt.is_none() {
-                request.change = self.change_ids.next();
-                request.after = manager.store.revision();
-            }
-            let error = match self.ask(&manager, Call::Write, envelope::encode_v2(&request).into(), deadline) {
+            let manager = self.await_manager(deadline).map_err(|error| unless_in_doubt(&retries, error))?;
+            let id = *kept_id
+                .get_or_insert_with(|| WriteId { change: self.change_ids.next(), after: manager.store.revision() });
+            request.change = id.change;
+            request.after = id.after;
+            let body = Bytes::from(envelope::encode_v2(&request));
+            let error = match self.ask(&manager, Call::Write, body.clone(), deadline) {
                 Ok(answer) => match envelope::decode(&answer, answer.len()) {
                     Ok(Answer::Written { revision, .. }) => return Ok(Some(revision.0)),
                     _ => return Err(Error::OutcomeUnknown(UNREADABLE.to_owned())),
                 },
                 Err(error) => error,
             };
-            let status = error.status();
-            let may_be_overtaken =
-                matches!(&request.write, WorkloadWrite::Map(write) if write.may_overtake_refusal(status.code));
-            let may_repeat = match status.code {
-                _ if doubt.is_some() && may_be_overtaken => false,
-                map::CONDITION_FAILED => return Ok(None),
-                map::FULL => return Err(Error::Full(status.message.clone())),
-                map::DEPOSED if is_fenced && doubt.is_none() => return Err(Error::Deposed),
-                // Other writers have kept overtaking a transaction.
-                Code::Aborted => {
-                    doubt = None;
-                    true
+            // Any other refusal may come from a manager that knows nothing of this id, such as one that is being demoted.
+            let is_about_keys = matches!(error.status().code, map::CONDITION_FAILED | Code::Aborted);
+            let covers_earlier = is_about_keys && !may_overtake_refusal(&body, error.status());
+            let attempt = FailedAttempt { id, error, covers_earlier };
+            let pause = match retries.next(attempt, deadline.since(monotonic()), &mut OsEntropy) {
+                NextStep::Resend(pause) => pause,
+                NextStep::Renew(pause) => {
+                    kept_id = None;
+                    pause
                 }
-                // This manager lags so far that the leader cannot tell whether it has seen the id.
-                _ if status.is_forgotten_write() => doubt.is_none(),
-                _ => {
-                    if error.leaves_doubt() || doubt.is_some() {
-                        doubt = Some(status.message.clone());
-                    }
-                    error.is_transient()
-                }
+                NextStep::Fail(error) => return self.end_of_write(&manager, error, is_fenced),
             };
-            if !(may_repeat && self.pause(&mut pause, deadline)) {
-                return Err(doubt.map_or_else(|| self.error_of(error), Error::OutcomeUnknown));
+            // If the node ends meanwhile, `await_manager` says so.
+            self.monitors.progress.sleep(pause);
+        }
+    }
+
+    /// Converts the last error of a write into its result.
+    fn end_of_write(&self, manager: &Manager, error: ClientError, is_fenced: bool) -> Result<Option<u64>, Error> {
+        let ClientError::Refused(status) = &error else { return Err(self.error_of(error)) };
+        match (status.code, manager.raft.lags().own) {
+            (map::CONDITION_FAILED, _) => Ok(None),
+            (map::FULL, _) => Err(Error::Full(error.into_status().message)),
+            (map::DEPOSED, _) if is_fenced => Err(Error::Deposed),
+            (Code::Unavailable, Some(cause)) => {
+                Err(Error::Unavailable(format!("{}; {}", status.message, cause.summary("this node"))))
             }
+            _ => Err(self.error_of(error)),
         }
     }
 
@@ -127,11 +131,16 @@ impl Core {
         Err(ClientError::Lost(Status::new(Code::Unavailable, "the node has stopped, or has not answered in time")))
     }
 
-    /// Sleeps before a retry. Returns false if the deadline would pass, or the node has ended.
+    /// Sleeps before the retry of a read. Returns false if the deadline would pass, or the node has ended.
     fn pause(&self, pause: &mut Duration, deadline: Instant) -> bool {
         *pause = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).after(*pause);
         monotonic() + *pause < deadline && self.monitors.progress.sleep(*pause)
     }
+}
+
+/// Returns the error of a write that cannot be attempted again.
+fn unless_in_doubt(retries: &WriteRetries, error: Error) -> Error {
+    if retries.is_in_doubt() { Error::OutcomeUnknown(error.to_string()) } else { error }
 }
 
 /// Makes the ids of a node's writes, which nobody can guess, without a system call for each.

@@ -55,13 +55,14 @@ pub struct Watch {
 #[non_exhaustive]
 pub enum Event {
     /// All entries, which replace what the watcher knows. It comes first, when the watcher has fallen too far behind, and when the
-    /// node has a leader again after [`Event::CutOff`].
+    /// node gets changes again after [`Event::CutOff`].
     All(BTreeMap<String, Entry>),
     /// The key has a new value.
     Set(String, Entry),
     /// The key is gone.
     Removed(String),
-    /// The node has had no leader for some seconds, so it may miss changes.
+    /// The node may miss changes. For some seconds it has had no leader, or has been unable to store the leader's changes, as
+    /// when its disk is full or hangs. The error of [`Map::get`](super::Map::get) then names the cause.
     CutOff,
 }
 
@@ -124,7 +125,9 @@ impl Watch {
     fn poll(&mut self) -> Option<Event> {
         let manager = self.core.manager().ok();
         let cut_off_at = self.cut_off_at();
-        if self.is_cut_off && manager.is_some() && cut_off_at.is_none() {
+        // A node that has become a worker has no store to follow.
+        let gets_changes = manager.as_ref().is_some_and(|manager| manager.raft.lags().own.is_none());
+        if self.is_cut_off && gets_changes && cut_off_at.is_none() {
             self.is_cut_off = false;
             self.position = None;
         }
@@ -134,8 +137,7 @@ impl Watch {
         if let Some(event) = self.queued.pop_front() {
             return Some(event);
         }
-        // A node that has become a worker has no store to follow.
-        let is_cut_off = manager.is_none() || cut_off_at.is_some_and(|at| at <= monotonic());
+        let is_cut_off = !gets_changes || cut_off_at.is_some_and(|at| at <= monotonic());
         if is_cut_off && !self.is_cut_off && self.position.is_some() && !self.has_ended() {
             self.is_cut_off = true;
             return Some(Event::CutOff);

@@ -161,6 +161,11 @@ impl Outlet for EventSink {
         self.changes.set_leadership(leadership);
     }
 
+    fn lags_changed(&self) {
+        self.controllers.wake();
+        self.changes.notify();
+    }
+
     fn peers(&self, members: Vec<Member>) {
         self.send(Completion::Peers(members));
     }

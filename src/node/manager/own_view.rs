@@ -7,7 +7,7 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
 use skep_base::types::api::DiskLevel;
-use skep_base::types::finding::Judgement;
+use skep_base::types::finding::{Finding, FindingKey, Judgement};
 use skep_consensus::raft::run::Handle;
 use skep_consensus::store::State;
 use skep_manager::control::findings;
@@ -57,7 +57,8 @@ impl OwnView {
         let lacks_room = leads && (noticed.is_some() || raft.disk.level != DiskLevel::Ok);
         let lacks_leader = raft.leader.is_none() && raft.leaderless_ms >= ELECTION_MS;
         // A follower with a full disk takes no entries.
-        let is_stale = lacks_room || lacks_leader || raft.disk.level == DiskLevel::Full;
+        let lag = if raft.leader.is_some() { self.raft.lags().own } else { None };
+        let is_stale = lacks_room || lacks_leader || raft.disk.level == DiskLevel::Full || lag.is_some();
         if !is_stale {
             return findings::read(state, now.0);
         }
@@ -65,6 +66,12 @@ impl OwnView {
         let state = facts.applied_to(state.clone(), now);
         let mut judgement = findings::read(&state, now.0);
         facts.doubt_sites(&state, &mut judgement);
+        if let Some(cause) = lag {
+            // The leader's record cannot reach a manager that is behind.
+            let key = FindingKey::Lag(facts.node).to_string();
+            judgement.findings.retain(|finding| finding.key != key);
+            judgement.findings.insert(0, Finding { key, ..findings::of_lag(&self.hostname, cause) });
+        }
         if lacks_room {
             let mut alert = alert_of_no_room(&state, facts.node, &self.hostname, noticed.unwrap_or(now));
             if let Some((detail, hint)) = raft.disk.log_loss() {

@@ -25,7 +25,7 @@ use skep_base::types::workload::{
     backup, checkup, defaults, disk, failover, https, left_stopped, network, node_list, outdated, path_test, protected,
     pushed, readiness, revision, stream, survey, trend, variables, volumes,
 };
-use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, founding, preview, receiver, user};
+use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, founding, lag, preview, receiver, user};
 use skep_deploy::command::remote::Context;
 use skep_worker::https::protocol;
 use skep_worker::network::node_list::SavedList;
@@ -84,6 +84,7 @@ fn formats() -> Vec<Format> {
         record::<founding::Founding>(),
         record::<https::HttpsSettings>(),
         record::<https::maintenance::Pause>(),
+        record::<lag::LagReport>(),
         record::<left_stopped::LeftStopped>(),
         record::<network::PoolStart>(),
         record::<outdated::ImageReport>(),

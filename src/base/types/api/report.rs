@@ -292,7 +292,7 @@ pub struct StatusReport {
     pub name: String,
     /// The swarm.
     pub cluster_id: ClusterId,
-    /// `ready`, `no leader`, `log lost`, `joining` or `locked`; of a worker `ready`, `no manager` or `duplicate`.
+    /// `ready`, `behind`, `no leader`, `log lost`, `joining` or `locked`; of a worker `ready`, `no manager` or `duplicate`.
     pub state: String,
     /// What this member does.
     pub role: RaftState,
@@ -348,6 +348,8 @@ impl StatusReport {
 pub enum ReportedState {
     /// A manager knows a leader, or a worker has a session with a manager.
     Ready,
+    /// A manager knows a leader, and does not keep up with it.
+    Behind,
     /// A manager knows no leader, or leads and does not serve yet.
     NoLeader,
     /// The log of a running manager was removed or replaced.
@@ -363,13 +365,22 @@ pub enum ReportedState {
 }
 
 impl ReportedState {
-    const ALL: [Self; 7] =
-        [Self::Ready, Self::NoLeader, Self::LogLost, Self::Joining, Self::Locked, Self::NoManager, Self::Duplicate];
+    const ALL: [Self; 8] = [
+        Self::Ready,
+        Self::Behind,
+        Self::NoLeader,
+        Self::LogLost,
+        Self::Joining,
+        Self::Locked,
+        Self::NoManager,
+        Self::Duplicate,
+    ];
 
     /// The name on the wire, in JSON and in messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ready => "ready",
+            Self::Behind => "behind",
             Self::NoLeader => "no leader",
             Self::LogLost => "log lost",
             Self::Joining => "joining",

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, DiskLevel, Filter, QueryKind, RaftState};
+use skep_base::types::finding::Cause;
 use skep_base::types::object::{Cluster, Node, NodeState, TaskState};
 use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
@@ -73,6 +74,11 @@ impl Swarm {
             false => status.links.iter().any(|link| link.node_id == id && link.alive && link.disk_low),
         };
         let managers = member_reports(context)?;
+        let findings = context.client.findings(context.timeout)?.unwrap_or_default().findings;
+        // Such a manager is reachable too, and of no use to a majority.
+        for finding in findings.iter().filter(|finding| finding.cause == Cause::ManagerBehind) {
+            activities.push(activity(finding.summary.clone(), "see `skep status`"));
+        }
         let mut members = Vec::new();
         for object in list(context, Kind::Node)? {
             let Object::Node(node) = object else { continue };

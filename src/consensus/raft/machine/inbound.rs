@@ -66,6 +66,7 @@ impl Machine {
             }
             peer.heard = Some(now);
         }
+        self.lag.hear(&message);
         self.note_refusal(now, &message);
         match message.msg_type {
             _ if is_vote && self.replicated.members.is_empty() && !planted(Fault::EmptyLogVotes) => {

@@ -8,6 +8,7 @@ impl Machine {
         if self.is_sole_voter() && !self.is_leader() && !self.in_flight.is_empty() {
             return;
         }
+        self.test_lag(now);
         self.sync_commit_after_pause(now);
         if !self.is_installing() {
             for _ in 0..self.ticks_at_once() {

@@ -9,6 +9,7 @@ mod applying;
 mod disk;
 mod fence;
 mod inbound;
+mod lag;
 mod leadership;
 mod links;
 mod membership;
@@ -230,6 +231,7 @@ pub struct Machine {
     peers: BTreeMap<NodeId, Peer>,
     /// Senders that are not yet known as members, by Raft id.
     non_members: BTreeMap<u64, NodeId>,
+    lag: lag::LagTests,
 
     leadership: Leadership,
     term_began: Index,
@@ -357,6 +359,7 @@ impl Machine {
             failover: Failover::default(),
             peers: BTreeMap::new(),
             non_members: BTreeMap::new(),
+            lag: lag::LagTests::default(),
             leadership: Leadership::default(),
             term_began: Index(0),
             last_leader: None,
@@ -451,6 +454,7 @@ impl Machine {
                 if let Some(peer) = self.peers.get_mut(&node) {
                     peer.snapshot = Some(now);
                 }
+                self.lag.snapshot_moved(node);
             }
             Event::Link { node, up, refused } => self.on_link(now, node, up, refused),
             Event::Unreachable { node } => {

@@ -148,6 +148,9 @@ pub(super) fn state(facts: &Facts) -> Vec<Found> {
                 false => "see the check `quorum`; until then reads work with --stale",
             },
         ),
+        Some(ReportedState::Behind) => {
+            fail(format!("behind: it hears {leader}, and does not keep up"), "`skep status` here names the cause")
+        }
         Some(ReportedState::LogLost) => {
             fail("its log was removed or replaced", "do not stop it yet: see warnings below")
         }

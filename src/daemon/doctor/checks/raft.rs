@@ -4,7 +4,7 @@ use super::{Found, damage, fail, manager, ok, recent_events, status, warn};
 use crate::doctor::facts::Facts;
 use skep_base::types::MemberRole;
 use skep_base::types::api::MemberReport;
-use skep_base::types::finding::SiteState;
+use skep_base::types::finding::{Cause, SiteState};
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::legacy::reports::is_outlived_notice;
 
@@ -31,6 +31,8 @@ pub(super) fn voters(facts: &Facts) -> Vec<Found> {
         }
         // The check `quorum` says what the loss of a manager means.
         _ if status.reachable < voters => Vec::new(),
+        // The finding is shown with the alerts.
+        _ if facts.alerts.iter().flat_map(|it| &it.findings).any(|it| it.cause == Cause::ManagerBehind) => Vec::new(),
         _ => ok(format!("{voters} managers vote, and the swarm tolerates the loss of {tolerates}")),
     }
 }

@@ -31,8 +31,10 @@ mod flapping;
 mod grace;
 mod images;
 mod keys;
+mod lag;
 mod left_stopped;
 mod losses;
+mod maps;
 mod mounted;
 mod network;
 mod nodes;
@@ -45,6 +47,7 @@ pub mod tracker;
 
 use std::cmp::Reverse;
 
+pub use self::lag::of_lag;
 use self::round::{LastingFailure, Round, Verdict, in_key_order};
 use self::tracker::ServiceTracker;
 use crate::controller::Clock;
@@ -76,6 +79,10 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
         checkups::judge(round);
         keys::judge(round);
         schedules::judge(round, &troubles);
+    }
+    if round.state.feature_level() >= skep_base::types::lag::LEVEL {
+        lag::judge(round);
+        maps::judge(round);
     }
     images::judge_spares(round);
     judge_receivers(round);

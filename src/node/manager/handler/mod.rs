@@ -408,6 +408,7 @@ impl NodeHandler {
         if let Some(member) = &mut self.member {
             member.skew.store(control::clock_skew_ms(&context), Relaxed);
             member.requests.service_mut().control.context = context;
+            member.requests.service_mut().control.is_behind = self.raft.lags().own.is_some();
         }
     }
 

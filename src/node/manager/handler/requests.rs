@@ -141,7 +141,7 @@ impl NodeHandler {
         match effect {
             Effect::Answer { stream, body } if stream.connection == IN_PROCESS => self.answer_own(stream, Ok(body)),
             Effect::Refuse { stream, status } if stream.connection == IN_PROCESS => {
-                self.answer_own(stream, Err(status))
+                self.answer_own(stream, Err(self.blame_lag(status)))
             }
             Effect::Answer { stream, body } => {
                 if self.leaving.remove(&stream) {
@@ -160,7 +160,7 @@ impl NodeHandler {
                 if self.leaving.remove(&stream) && self.leaving.is_empty() {
                     self.stop.ask_to_leave(false);
                 }
-                out.refuse(stream, status);
+                out.refuse(stream, self.blame_lag(status));
             }
             Effect::Propose { token, command } => {
                 if !self.ask_raft(raft::Event::Propose { token, command }) {
@@ -196,6 +196,19 @@ impl NodeHandler {
             Effect::Elsewhere(request) if request.call != Call::Snapshot => self.serve_workload(&request, out),
             Effect::Elsewhere(request) => self.serve_snapshot(&request, out),
         }
+    }
+
+    /// Gives the cause of a timeout on a manager that is behind. Its reads wait for entries that do not come.
+    fn blame_lag(&self, status: Status) -> Status {
+        if status.code == Code::DeadlineExceeded
+            && self.leadership.leader.is_some()
+            && let Some(cause) = self.raft.lags().own
+        {
+            let manager = format!("manager {}", self.identity.hostname);
+            let message = format!("the request timed out: {}", cause.summary(&manager));
+            return Status { message, hint: cause.hint().to_owned(), ..status };
+        }
+        status
     }
 
     /// Queues a request for raft. Returns false if the queue is full.

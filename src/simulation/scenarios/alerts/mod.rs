@@ -11,6 +11,7 @@ use skep_manager::{alerts, records};
 mod due;
 mod flapping;
 mod images;
+mod maps;
 mod nodes;
 mod services;
 mod sites;
