@@ -36,7 +36,10 @@ up() {
     # The directories above the cluster's belong to the user, also under sudo.
     as_caller mkdir -p "$(dirname "$base")" 2>/dev/null || true
     mkdir -p "$base"
+    # Another user may have made the directory just now.
+    check_directory
     lock_cluster
+    mkdir -p "$own"
     end_orphans
     choose_kind "$machines"
     remember_flags "${flags[@]}"
@@ -49,7 +52,10 @@ up() {
 
     first=$(manager_name) || die "no manager has a leader" "\`$self status\` shows which nodes run"
     # Only root can make a key, so the caller of sudo could not get one later.
-    if [[ -n ${SUDO_UID:-} || -f $base/context ]]; then renew_context "$first"; fi
+    if [[ -n ${SUDO_UID:-} || -f $own/context ]]; then
+        # An old release has no users.
+        if [ "$is_checkout" = yes ]; then (renew_context "$first") 2>/dev/null || true; else renew_context "$first"; fi
+    fi
     ! has_machines || serve_sites "$first"
     if [ -n "$(names w)" ]; then skep "$first" node ls; else skep "$first" members; fi
     [ "$example" = no ] || start_example "$first"
@@ -65,22 +71,24 @@ choose_kind() {
         fi
         return
     fi
-    rm -f "$base/subnet"
+    forget_settings
     # An engine's containers are in the host's network, where a machine cannot connect them.
     if [ "$asked" = yes ]; then
         [ "$EUID" = 0 ] || die "machines need root" "run \`$as_root up --machines\`"
         [ "$SKEP_ENGINE_SOCKET" = none ] || die "machines cannot use the host's engine" "unset SKEP_ENGINE_SOCKET"
-    elif [[ $prefers_loopback = yes || $EUID != 0 || $SKEP_ENGINE_SOCKET != none ]]; then
+    elif [[ $is_checkout = yes || $EUID != 0 || $SKEP_ENGINE_SOCKET != none ]]; then
         return
     elif ! unshare --net --mount true 2>/dev/null; then
-        note "$speaker: warning: root may not create namespaces here, so the nodes get loopback addresses"
+        warn "root may not create namespaces here, so the nodes get loopback addresses"
         return
     fi
     need ip:iproute2 nft:nftables
     subnet=$(free_subnet)
-    echo "$subnet" >"$base/subnet"
-    sync "$base/subnet"
+    echo "$subnet" >"$own/subnet"
+    sync "$own/subnet"
 }
+
+forget_settings() { rm -f -- "$own"/{subnet,flags,context,context.flags,https,resolv.conf,path/skep}; }
 
 remember_flags() {
     local name
@@ -89,7 +97,7 @@ remember_flags() {
     for name in $(names); do
         ! is_running "$name" || die "$name runs with other flags" "stop the cluster with \`$self down\`, and repeat this command"
     done
-    printf '%s\0' "$@" >"$base/flags"
+    printf '%s\0' "$@" >"$own/flags"
     run_flags=("$@")
 }
 
@@ -138,24 +146,25 @@ start_all() {
 renew_context() {
     local name flags=(--ttl 3650d) line
     for name in $(names m | sed -n 1,32p); do flags+=(--manager "$(endpoint "$name")"); done
-    if [ "$(cat "$base/context.flags" 2>/dev/null)" = "${flags[*]}" ] &&
-        SKEP_CONTEXT=$(cat "$base/context") "$bin" members --timeout 3s >/dev/null 2>&1; then
+    if [ "$(cat "$own/context.flags" 2>/dev/null)" = "${flags[*]}" ] &&
+        SKEP_CONTEXT=$(cat "$own/context") "$bin" members --timeout 3s >/dev/null 2>&1; then
         return
     fi
     # Terminals that have the former key go on working for a week.
     line=$(skep "$1" user add local --role admin "${flags[@]}" 2>/dev/null ||
         skep "$1" user renew local --overlap 7d "${flags[@]}" 2>/dev/null) ||
         die "cannot make a key for the user local" "\`$self status\` shows whether the swarm has a leader"
-    rm -f "$base/context"
-    (umask 077 && echo "$line" >"$base/context")
-    echo "${flags[*]}" >"$base/context.flags"
-    [ -z "${SUDO_UID:-}" ] || chown "$SUDO_UID" "$base/context"
+    mkdir -p "$own"
+    rm -f "$own/context"
+    (umask 077 && echo "$line" >"$own/context")
+    echo "${flags[*]}" >"$own/context.flags"
+    [ -z "${SUDO_UID:-}" ] || chown "$SUDO_UID" "$own/context"
 }
 
 # Turns on HTTPS once, so that it stays off after `skep https disable`.
 serve_sites() {
     type -P haproxy >/dev/null || return 0
-    if [ ! -f "$base/https" ] && skep "$1" https enable --detach >/dev/null 2>&1; then touch "$base/https"; fi
+    if [ ! -f "$own/https" ] && skep "$1" https enable --detach >/dev/null 2>&1; then touch "$own/https"; fi
     serve_localhost
 }
 
@@ -178,7 +187,7 @@ start_example() {
 next_steps() {
     local control=$self
     [ -z "${SUDO_UID:-}" ] || control=$as_root
-    printf '\nEach node serves the published ports at its own address, such as http://%s:PORT.\n' "$(host "$1")"
+    printf '\nPublished ports are at the addresses of the nodes, such as http://%s:PORT.\n' "$(host "$1")"
     if ! has_machines; then
         echo "These nodes share one network. A Compose project needs the machines of \`sudo skep local up\`."
     else
@@ -211,6 +220,10 @@ END
 END
     fi
     echo "  $control down"
+    if [ "$is_checkout" = yes ] && ! has_machines; then
+        printf '\nIn place of the first line, these point skep at %s alone:\n' "$1"
+        printf '  export SKEP_SOCKET=%q\n  export PATH=%q:%s\n' "$(socket "$1")" "${bin%/*}" "\$PATH"
+    fi
 }
 
 ## The other commands
@@ -235,10 +248,9 @@ down() {
         rm -f -- "$name"/{host,port}
         rmdir -- "$name" 2>/dev/null || true
     done
-    rm -f -- "$base"/{token,founders,founder-secret,flags,context,context.flags,https,resolv.conf,subnet,localhost.{cfg,lock,log}}
-    [ ! -L "$base/path/skep" ] || rm -- "$base/path/skep"
-    rmdir -- "$base/path" 2>/dev/null || true
-    rmdir -- "$base" 2>/dev/null || true
+    forget_settings
+    rm -f -- "$base"/{token,founders,founder-secret} "$own"/localhost.{cfg,lock,log}
+    rmdir -- "$own/path" "$own" "$base" 2>/dev/null || true
 }
 
 start() {
@@ -269,27 +281,27 @@ remove() {
     fi
     stop_nodes "$name"
     delete_node "$name"
-    [ ! -f "$base/context" ] || renew_context "$manager"
+    [ ! -f "$own/context" ] || renew_context "$manager"
     ! has_machines || serve_localhost
 }
 
 print_env() {
     local manager line='unset SKEP_SOCKET SKEP_DATA_DIR; export'
     need_cluster
-    if [ ! -s "$base/context" ] && may_control; then
+    if [ ! -s "$own/context" ] && may_control; then
         manager=$(manager_name) || die "no manager has a leader" "start the cluster with \`$self up\`"
         renew_context "$manager"
     fi
-    [ -r "$base/context" ] || die "the cluster belongs to another user" "run \`$as_root env\`"
+    [ -r "$own/context" ] || die "the cluster belongs to another user" "run \`$as_root env\`"
     # The binary may be outside of the PATH, or have another name.
     if [ ! "$(PATH=$callers_path type -P skep)" -ef "$bin" ]; then
         if [ "${bin##*/}" = skep ]; then
             line+=" PATH=$(printf %q "$(realpath -s "${bin%/*}")"):\"\$PATH\""
-        elif mkdir -p "$base/path" 2>/dev/null && ln -sf "$(realpath -s "$bin")" "$base/path/skep"; then
-            line+=" PATH=$(printf %q "$base/path"):\"\$PATH\""
+        elif mkdir -p "$own/path" 2>/dev/null && ln -sf "$(realpath -s "$bin")" "$own/path/skep"; then
+            line+=" PATH=$(printf %q "$own/path"):\"\$PATH\""
         fi
     fi
-    echo "$line SKEP_CONTEXT=$(cat "$base/context")"
+    echo "$line SKEP_CONTEXT=$(cat "$own/context")"
 }
 
 status() {
@@ -308,7 +320,7 @@ status() {
         if ! pid=$(pid "$name"); then state=stopped; elif is_cut "$name"; then state='cut'; else state=running; fi
         printf '%-6s %-8s %-8s %-20s %s\n' "$name" "$state" "${pid:--}" "$(endpoint "$name")" "$(socket "$name")"
     done
-    may_control || [ -r "$base/context" ] || return 0
+    may_control || [ -r "$own/context" ] || return 0
     for manager in $(manager_name) $(names); do
         is_running "$manager" || continue
         echo
@@ -342,6 +354,7 @@ main() {
         shift
     fi
     set_up
+    check_directory
     case "$command" in
         up | down | start | stop | kill | crash | rm | cut | heal | faults)
             may_control || die "the cluster in $base belongs to another user" "run \`$as_root $command${*:+ $*}\`"

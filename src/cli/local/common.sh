@@ -5,8 +5,8 @@
 #
 #   NAME/data, log, host, port   a node's data directory, its log and its address
 #   NAME/machine, cut            the lock of its machine's first process, and a mark while it is cut off
-#   subnet                       the first three numbers of the machines' addresses; only a cluster of machines has it
-#   flags, context               the flags of `skep run` for all nodes, and the key of the user `local`
+#   cluster.d/subnet             the first three numbers of the machines' addresses; only a cluster of machines has it
+#   cluster.d/flags, context     the flags of `skep run` for all nodes, and the key of the user `local`
 #
 # Nothing here records what runs. The kernel says that: a process is known by the lock that it holds, and links and rules by
 # names that follow from the directory's path. So a reboot, an interrupt or a deleted directory leaves no wrong record.
@@ -17,8 +17,8 @@ self='skep local'
 speaker=skep
 bin=${SKEP_BIN:-skep}
 base=${SKEP_CLUSTER_DIR:-}
-# Whether a new cluster has the addresses 127.0.*.* unless `--machines` is given.
-prefers_loopback=no
+# Scripts rely on a checkout's cluster. It has the addresses 127.0.*.* unless `--machines` is given, and may run an old release.
+is_checkout=no
 
 json=no
 
@@ -27,11 +27,14 @@ prepare_binary() { :; }
 
 # Completes the settings. The default directory is the same with and without sudo, so it cannot follow XDG_STATE_HOME.
 set_up() {
-    local home=${HOME:-}
+    home=${HOME:-}
     [ "$EUID" = 0 ] || unset SUDO_UID
     [ -z "${SUDO_UID:-}" ] || home=$(getent passwd "$SUDO_UID" | cut -d : -f 6) || true
     [ -n "$base$home" ] || die "there is no home directory for the cluster" "name a directory in SKEP_CLUSTER_DIR"
-    base=$(realpath -m -- "${base:-$home/.local/state/skep-local}")
+    given_base=$(realpath -ms -- "${base:-$home/.local/state/skep-local}")
+    base=$(realpath -m -- "${base:-$given_base}")
+    # SKEP_CLUSTER_DIR may hold the user's files, also one named `flags` or `resolv.conf`.
+    own=$base/cluster.d
     as_root="sudo ${SKEP_CLUSTER_DIR:+SKEP_CLUSTER_DIR=$(printf %q "$base") }$self"
     cluster_id=$(printf %s "$base" | sha256sum | cut -c 1-6)
     callers_path=$PATH
@@ -49,6 +52,11 @@ set_up() {
 
 # Progress and notes are for people, and go to standard error.
 note() { [ "$json" = yes ] || printf '%s\n' "$*" >&2; }
+
+warn() {
+    note "$speaker: warning: $1"
+    [ "$json" = no ] || printf '{"warning":%s}\n' "$(json_text "$1")" >&2
+}
 
 # die MESSAGE [HINT [EXIT-CODE]]
 die() {
@@ -102,7 +110,7 @@ socket() { echo "$base/$1/data/skep.sock"; }
 # A node without a `host` file listens on 127.0.0.1.
 host() { cat "$base/$1/host" 2>/dev/null || echo 127.0.0.1; }
 endpoint() { echo "$(host "$1"):$(cat "$base/$1/port")"; }
-has_machines() { [ -s "$base/subnet" ]; }
+has_machines() { [ -s "$own/subnet" ]; }
 
 # Whether the caller's own user has made the nodes.
 is_owner() {
@@ -113,19 +121,37 @@ is_owner() {
 
 may_control() { [ "$EUID" = 0 ] || is_owner; }
 
+# Exits if a third user could replace the cluster's files, and so make root run or overwrite whatever they like.
+check_directory() {
+    local path paths=("$own" "$base"/[mw][0-9]*) user strangers=()
+    [[ $EUID = 0 && $is_checkout = no ]] || return 0
+    for path in "$given_base" "$base"; do
+        while [ -n "$path" ]; do
+            paths+=("$path")
+            path=${path%/*}
+        done
+    done
+    # In a container, root's home or the root directory may belong to the user who has started it.
+    for user in 0 "${SUDO_UID:-0}" $(stat -Lc %u / "$home" 2>/dev/null); do strangers+=(! -uid "$user"); done
+    path=$(find "${paths[@]}" -maxdepth 0 \( "${strangers[@]}" -o -type d -perm -o+w ! -perm -1000 \) -print -quit 2>/dev/null) || true
+    [ -z "$path" ] || die "root keeps no cluster in $given_base, because another user can change $path" \
+        "name another directory in SKEP_CLUSTER_DIR, or run the command as that user"
+}
+
 # skep NODE ARGUMENT...: runs a command on a node. Whoever may not use the node's socket asks the swarm instead.
 skep() {
     if may_control; then
         "$bin" "${@:2}" --socket "$(socket "$1")"
     else
-        SKEP_CONTEXT=$(cat "$base/context") "$bin" "${@:2}"
+        SKEP_CONTEXT=$(cat "$own/context") "$bin" "${@:2}"
     fi
 }
 
 # Runs a command as the user who has typed sudo.
 as_caller() {
     if [ -n "${SUDO_UID:-}" ]; then
-        setpriv --reuid "$SUDO_UID" --regid "${SUDO_GID:-$SUDO_UID}" --init-groups "$@"
+        HOME=$home USER=${SUDO_USER:-} LOGNAME=${SUDO_USER:-} \
+            setpriv --reuid "$SUDO_UID" --regid "${SUDO_GID:-$SUDO_UID}" --init-groups "$@"
     else
         "$@"
     fi
@@ -184,10 +210,11 @@ detach() {
     disown
 }
 
-# await COMMAND...: waits until the command succeeds. Fails if the process of the last `detach` ends before that.
+# await COMMAND...: waits until the command succeeds. Fails if the process of the last `detach` ends first, or after a minute.
 await() {
+    local deadline=$((SECONDS + 60))
     until "$@" >/dev/null; do
-        ! is_dead $! || return 1
+        if is_dead $! || ((SECONDS >= deadline)); then return 1; fi
         sleep 0.01
     done
 }

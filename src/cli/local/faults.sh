@@ -9,6 +9,8 @@
 
 # All targets must work for this long, since a proxy's first requests after a fault may be lucky.
 steady_ms=4000
+# A task that has moved runs before it serves. It gets this long, or its outage would be blamed on a service that cannot move.
+warm_up_ms=30000
 # The longest time that a fault lasts, and that a target then gets to come back.
 hold_ms=75000
 return_ms=90000
@@ -62,7 +64,9 @@ faults() {
 # Leaves a whole cluster, however the command ends.
 end_faults() {
     local name
-    trap '' INT PIPE
+    trap '' INT HUP PIPE
+    # The daemons would inherit an ignored SIGTERM.
+    trap : TERM
     trap - EXIT
     set +e
     end_visits
@@ -90,23 +94,27 @@ add_target() {
 }
 
 find_targets() {
-    local url service mode ports port target
+    local url service mode ports port tried=' '
     if ((${#check[@]} > 0)); then
-        add_target command 'your command' ''
+        add_vital_target command 'your command' ''
     else
         while read -r url service; do
-            [[ -z $url || $url = *'*'* ]] || add_target site "$url" "$service"
+            [[ -z $url || $url = *'*'* ]] || add_vital_target site "$url" "$service"
         done <<<"$(skep "$observer" route ls --format '{{if not .Redirect}}{{.URL}} {{.Service}}{{end}}')"
         while read -r service ports; do
             for port in $(grep -oE ':[0-9]+(-[0-9]+)?->[0-9-]+/tcp' <<<"$ports" | grep -oE '^:[0-9]+' | tr -d :); do
-                [[ " ${labels[*]} " = *" port $port "* ]] || add_target http "port $port" "$service"
+                [[ $tried = *" $port "* ]] || add_port "$port" "$service"
+                tried+="$port "
             done
         done <<<"$(published_ports)"
     fi
-    for target in "${!kinds[@]}"; do locate "$target"; done
     look_at_services
     while read -r service mode; do
-        [[ $mode =~ ^(replicated|global)$ && -n ${tasks_now[$service]:-} ]] || continue
+        [[ $mode =~ ^(replicated|global)$ ]] || continue
+        if [ -z "${tasks_now[$service]:-}" ]; then
+            warn "$service is left out, because no task of it runs"
+            continue
+        fi
         add_target service "$service" "$service"
         tasks_before[$service]=${tasks_now[$service]}
         nodes_before[$service]=${nodes_now[$service]}
@@ -121,23 +129,38 @@ published_ports() {
     skep "$observer" task ls --filter state=running --format '{{.Name}} {{.Ports}}' | sed 's/\.[^. ]* / /'
 }
 
-# Finds the nodes at which a target answers, and whether a port speaks HTTP.
+# Finds the nodes at which the last target answers. Fails if there is none.
 locate() {
-    local target=$1 name deadline=$((SECONDS + 15))
+    local target=$((${#kinds[@]} - 1)) name
     places[target]=''
-    while :; do
-        for name in $(names); do
-            if visit "$target" "$(host "$name")"; then places[target]+=" $name"; fi
-        done
-        [ -z "${places[target]}" ] || return 0
-        if [ "${kinds[target]}" = http ]; then
-            kinds[target]=tcp
-        elif ((SECONDS >= deadline)); then
-            die "${labels[target]} fails before any fault" "\`skep status\` says what is wrong; \`faults -- COMMAND\` runs a check of your own" 4
-        else
-            sleep 1
-        fi
+    for name in $(names); do
+        if visit "$target" "$(host "$name")"; then places[target]+=" $name"; fi
     done
+    [ -n "${places[target]}" ]
+}
+
+# Adds a target without which the result would mean nothing.
+add_vital_target() {
+    local deadline=$((SECONDS + 15))
+    add_target "$@"
+    until locate; do
+        if ((SECONDS >= deadline)); then
+            [ ! -s "$work/output" ] || note "$(tail -n 5 "$work/output")"
+            die "$2 fails before any fault" "\`skep status\` says what is wrong; \`faults -- COMMAND\` runs a check of your own" 4
+        fi
+        sleep 1
+    done
+}
+
+# add_port PORT SERVICE: finds out whether the port speaks HTTP. Projects also publish ports that are mostly closed, as a debugger's.
+add_port() {
+    local has_error_page=no
+    add_target http "port $1" "$2"
+    ! locate || return 0
+    kinds[-1]=tcp
+    if [ "$has_error_page" = no ] && locate; then return; fi
+    warn "port $1 of $2 is left out, because it is silent or fails before any fault"
+    unset 'kinds[-1]' 'labels[-1]' 'owners[-1]'
 }
 
 # visit TARGET IP: a page works if its status is below 500.
@@ -147,17 +170,22 @@ visit() {
         site) url=$label ;;
         http) url=http://$2:${label#port }/ ;;
         tcp)
-            # The node's proxy accepts every connection, and closes it if no task answers. A server speaks first, or waits.
-            timeout 2 bash -c 'exec 3<>"/dev/tcp/$0/$1" && { read -r -N 1 -t 1.5 -u 3 || (($? > 128)); }' "$2" "${label#port }" 2>/dev/null
+            # An open connection proves nothing: the node's proxy accepts it, and then seeks a task in silence for 5 s. A server
+            # answers a line that it does not understand, or hangs up.
+            timeout 2 bash -c 'exec 3<>"/dev/tcp/$0/$1" || exit; printf "skep-local-faults\r\n\r\n" >&3; read -r -N 1 -u 3; exit 0' \
+                "$2" "${label#port }" 2>/dev/null
             return
             ;;
         command)
-            SKEP_ADDRESS=$2 SKEP_CONTEXT=$(cat "$base/context") as_caller timeout -k 1 10 "${check[@]}" >/dev/null 2>&1 </dev/null 8<&-
+            SKEP_ADDRESS=$2 SKEP_CONTEXT=$(cat "$own/context") as_caller timeout -k 1 10 "${check[@]}" \
+                >"$work/output" 2>&1 </dev/null 8<&-
             return
             ;;
     esac
     code=$(curl -qsk --noproxy '*' --max-time 2 --connect-to "::$2:" -o /dev/null -w '%{http_code}' "$url") || return 1
-    ((code < 500))
+    ((code >= 500)) || return 0
+    has_error_page=yes
+    return 1
 }
 
 # Visits a target until it is told to end. It uses the first spared node at which the target has answered. If there is none, the
@@ -258,6 +286,14 @@ unsteady() {
 
 is_failing() { [[ $(tail -n 1 "$work/$1") = *' 0' ]]; }
 
+is_a_visit_failing() {
+    local target
+    for target in "${!kinds[@]}"; do
+        if [ "${kinds[target]}" != service ] && is_failing "$target"; then return 0; fi
+    done
+    return 1
+}
+
 ## One fault
 
 # try_fault cut|crash NODE|all
@@ -295,7 +331,8 @@ try_fault() {
 
 # Waits until the result of the fault is known.
 hold() {
-    local settled_at=0 told=0 target is_missing
+    local settled_at=0 told=0 service is_missing
+    local -A missed_at=()
     read_clock
     began=$now
     while sleep 0.4; do
@@ -306,8 +343,13 @@ hold() {
         tell_waiting "$victim is away"
         # A service without a task stays so once the node counts as down and no task is starting.
         is_missing=no
-        for target in "${!tasks_before[@]}"; do
-            [ -n "${tasks_now[$target]:-}" ] || is_missing=yes
+        for service in "${!tasks_before[@]}"; do
+            if [ -z "${tasks_now[$service]:-}" ]; then
+                is_missing=yes
+                missed_at[$service]=$now
+            elif ((now - ${missed_at[$service]:--$warm_up_ms} < warm_up_ms)) && is_a_visit_failing; then
+                is_starting=yes
+            fi
         done
         if [[ $is_missing = no || $is_starting = yes ]] || ! is_down "$victim"; then
             settled_at=$now

@@ -38,7 +38,7 @@ free_subnet() {
 # Creates what is missing of the host's side, and renews the rules, which a firewall's restart may have removed.
 connect_host() {
     local subnet bridge
-    subnet=$(cat "$base/subnet")
+    subnet=$(cat "$own/subnet")
     bridge=$(bridge)
     need ip:iproute2 nft:nftables
     lock_host
@@ -54,13 +54,14 @@ connect_host() {
     forward "$subnet"
     pass_iptables
     exec 7<&-
-    name_servers >"$base/resolv.conf"
+    name_servers >"$own/resolv.conf"
 }
 
 # Takes back all that `connect_host` and `cut_off` have done, or any part of it.
 disconnect_host() {
     local family
-    [[ $EUID = 0 && -n $(type -P ip) && -n $(type -P nft) ]] && has_link "$(bridge)" || return 0
+    has_link "$(bridge)" || return 0
+    [ "$EUID" = 0 ] || die "only root can remove the machines of this cluster" "run \`$as_root down\`"
     lock_host
     each_iptables_rule remove_iptables_rule
     # The last cluster ends the forwarding.
@@ -77,7 +78,8 @@ lock_host() {
     flock 7
 }
 
-# This file lists the host's links on which a cluster has turned on forwarding. A reboot removes it with those settings.
+# This file lists the host's links on which a cluster has turned on forwarding, each with the value that `ip_forward` had then.
+# A reboot removes it with those settings.
 forwarding_file=/run/skep-local.forwarding
 
 # forward SUBNET: lets the machines reach whatever the host reaches. Replies need forwarding on the host's own links. A link that
@@ -87,12 +89,12 @@ forward() {
     for link in $(ip -4 route show table all | awk '{ for (i = 1; i < NF; i++) if ($i == "dev") print $(i + 1) }' | sort -u); do
         setting=/proc/sys/net/ipv4/conf/$link/forwarding
         if [[ $link != lo && $(cat "$setting") = 0 ]]; then
-            echo "$link" >>"$forwarding_file"
+            echo "$link $(cat /proc/sys/net/ipv4/ip_forward)" >>"$forwarding_file"
             closed+=("$setting")
         fi
     done
     if [ -s "$forwarding_file" ]; then
-        guard="iifname { $(sed 's/.*/"&"/' "$forwarding_file" | sort -u | paste -s -d ,) }"
+        guard="iifname { $(sed 's/\(.*\) .*/"\1"/' "$forwarding_file" | sort -u | paste -s -d ,) }"
         guard+=" ct state != { established, related } ct status & dnat == 0 drop"
     fi
     nft -f - <<END
@@ -113,14 +115,13 @@ END
 }
 
 end_forwarding() {
-    local link
+    local link before
     [ -f "$forwarding_file" ] || return 0
-    # If forwarding is now on for the whole host, another program relies on it, such as a Docker that has started since.
-    if [ "$(cat /proc/sys/net/ipv4/ip_forward)" = 0 ]; then
-        while read -r link; do
-            [ ! -d "/proc/sys/net/ipv4/conf/$link" ] || echo 0 >"/proc/sys/net/ipv4/conf/$link/forwarding"
-        done <"$forwarding_file"
-    fi
+    while read -r link before; do
+        # A program that has since turned on forwarding for the whole host relies on it, as Docker does.
+        (($(cat /proc/sys/net/ipv4/ip_forward) <= before)) || continue
+        [ ! -d "/proc/sys/net/ipv4/conf/$link" ] || echo 0 >"/proc/sys/net/ipv4/conf/$link/forwarding"
+    done <"$forwarding_file"
     rm "$forwarding_file"
 }
 
@@ -128,19 +129,23 @@ end_forwarding() {
 pass_iptables() { each_iptables_rule insert_iptables_rule; }
 
 each_iptables_rule() {
-    type -P iptables >/dev/null || return 0
-    "$1" INPUT -i "$(bridge)" -j ACCEPT
-    "$1" FORWARD -i "$(bridge)" -j ACCEPT
-    "$1" FORWARD -o "$(bridge)" -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+    local iptables
+    # Both kinds of iptables filter, whichever the host prefers. A look at the legacy table would create it.
+    for iptables in $(type -P iptables-nft || type -P iptables) \
+        $(! grep -qsx filter /proc/net/ip_tables_names || type -P iptables-legacy); do
+        "$1" INPUT -i "$(bridge)" -j ACCEPT
+        "$1" FORWARD -i "$(bridge)" -j ACCEPT
+        "$1" FORWARD -o "$(bridge)" -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+    done
 }
 
 # A chain that nobody uses is left alone, because a rule would create a table that stays.
 insert_iptables_rule() {
-    iptables -w -S "$1" 2>/dev/null | grep -vx -- "-P $1 ACCEPT" >/dev/null || return 0
-    iptables -w -C "$@" 2>/dev/null || iptables -w -I "$@"
+    "$iptables" -w -S "$1" 2>/dev/null | grep -vx -- "-P $1 ACCEPT" >/dev/null || return 0
+    "$iptables" -w -C "$@" 2>/dev/null || "$iptables" -w -I "$@"
 }
 
-remove_iptables_rule() { iptables -w -D "$@" 2>/dev/null || true; }
+remove_iptables_rule() { "$iptables" -w -D "$@" 2>/dev/null || true; }
 
 # Prints the machines' resolv.conf. They cannot reach a resolver on the host's loopback, so they ask the servers behind it.
 name_servers() {
@@ -151,7 +156,7 @@ name_servers() {
             return
         fi
     done
-    note "$speaker: warning: this machine has no name server that the nodes can reach, so they cannot pull images by name"
+    warn "this machine has no name server that the nodes can reach, so they cannot pull images by name"
 }
 
 ## Partitions
@@ -223,7 +228,7 @@ furnish() {
     mount -n --move "$1/$2/run" /run
     # The host's resolv.conf may be a link into /run.
     if [ ! -e /etc/resolv.conf ]; then install -D /dev/null "$(realpath -m /etc/resolv.conf)"; fi
-    mount -n --bind "$1/resolv.conf" /etc/resolv.conf
+    mount -n --bind "$1/cluster.d/resolv.conf" /etc/resolv.conf
     # A node learns from this id that its machine has booted.
     cat /proc/sys/kernel/random/uuid >/run/boot_id
     mount -n --bind /run/boot_id /proc/sys/kernel/random/boot_id
@@ -253,7 +258,7 @@ power_off() {
 serve_localhost() {
     local port name ports=() config
     type -P haproxy >/dev/null || return 0
-    if holder localhost.lock >/dev/null && grep -qxF "# $(names m | xargs)" "$base/localhost.cfg"; then return; fi
+    if holder cluster.d/localhost.lock >/dev/null && grep -qxF "# $(names m | xargs)" "$own/localhost.cfg"; then return; fi
     end_localhost
     config="# $(names m | xargs)
 global
@@ -274,14 +279,14 @@ defaults
         for name in $(names m); do config+=$'\n'"    server $name $(host "$name"):$port"; done
     done
     ((${#ports[@]} > 0)) || return 0
-    echo "$config" >"$base/localhost.cfg"
-    detach "$base/localhost.log" env -C / flock --no-fork "$base/localhost.lock" haproxy -db -f "$base/localhost.cfg"
-    await is_listening 127.0.0.1 "${ports[0]}" || note "$speaker: warning: HAProxy has ended; see $base/localhost.log"
+    echo "$config" >"$own/localhost.cfg"
+    detach "$own/localhost.log" env -C / flock --no-fork "$own/localhost.lock" haproxy -db -f "$own/localhost.cfg"
+    await is_listening 127.0.0.1 "${ports[0]}" || warn "HAProxy has ended; see $own/localhost.log"
 }
 
-serves_localhost() { holder localhost.lock >/dev/null && grep -q ':443$' "$base/localhost.cfg"; }
+serves_localhost() { holder cluster.d/localhost.lock >/dev/null && grep -q ':443$' "$own/localhost.cfg"; }
 
 end_localhost() {
     local pid
-    if pid=$(holder localhost.lock); then kill_and_wait "$pid"; fi
+    if pid=$(holder cluster.d/localhost.lock); then kill_and_wait "$pid"; fi
 }

@@ -73,7 +73,7 @@ loopback_network() {
         return
     fi
     # The kernel lists 127.N.10.1 with its bytes reversed.
-    while [ "$prefers_loopback" = no ] && grep -qE "^ *[0-9]+: 010A$(printf %02X "$second")7F:.* 0A " /proc/net/tcp; do
+    while [ "$is_checkout" = no ] && grep -qE "^ *[0-9]+: 010A$(printf %02X "$second")7F:.* 0A " /proc/net/tcp; do
         second=$((second + 1))
     done
     echo "127.$second"
@@ -97,7 +97,7 @@ make_node() {
     local name=$1 number=${1#?} host port=4242
     if has_machines; then
         [[ $name = m* ]] || number=$((100 + number))
-        host=$(cat "$base/subnet").$number
+        host=$(cat "$own/subnet").$number
     else
         if [[ $name = m* ]]; then host=$(loopback_network).10.$number; else host=$(loopback_network).20.$number; fi
         port=$(free_port "$host")
@@ -125,7 +125,7 @@ name_founders() {
 # The flags of `skep run` that `launch` gives to every node.
 run_flags=()
 
-recall_flags() { [ ! -f "$base/flags" ] || mapfile -t -d '' run_flags <"$base/flags"; }
+recall_flags() { [ ! -f "$own/flags" ] || mapfile -t -d '' run_flags <"$own/flags"; }
 
 # launch NODE FLAG...: starts a daemon, unless it runs, and waits until it has its lock or has ended.
 launch() {
@@ -214,6 +214,7 @@ stop_daemons() {
 stop_nodes() {
     local name pid stopping=()
     stop_daemons "$@"
+    for name in "$@"; do need_unlocked "$name" data/LOCK; done
     for name in "$@"; do
         [ -d "$(data "$name")/shim" ] || continue
         [ -x "$bin" ] || prepare_binary
@@ -232,6 +233,18 @@ stop_nodes() {
     if has_machines; then
         for name in "$@"; do power_off "$name"; done
     fi
+    for name in "$@"; do need_unlocked "$name" machine data/shim/lock; done
+}
+
+# need_unlocked NODE FILE...: `holder` misses a process of another container, or one that has come through a bind mount. So a
+# node counts as stopped only once its locks can be taken. That can fail a daemon that is starting, which is right here.
+need_unlocked() {
+    local file
+    for file in "${@:2}"; do
+        [ ! -f "$base/$1/$file" ] || flock -w 3 "$base/$1/$file" true ||
+            die "$1 still runs, and this command cannot find its processes" \
+                "stop it from where it was started, with the same SKEP_CLUSTER_DIR"
+    done
 }
 
 # A process and its descendants.
