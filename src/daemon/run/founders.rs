@@ -30,6 +30,11 @@ pub fn needs_secret() -> Failure {
 
 pub fn check(addresses: &[String], secret: &Sensitive, json: bool) -> Result<Founders, Failure> {
     let complete = |text: &String| address::complete("--founders", text.trim(), Some(address::DEFAULT_PORT), json);
+    // A script that builds the list often leaves a comma at its end.
+    let addresses = match addresses {
+        [others @ .., last] if last.trim().is_empty() => others,
+        all => all,
+    };
     let addresses = addresses.iter().map(complete).collect::<Result<_, _>>()?;
     Founders::new(addresses, &secret.0).map_err(|error| Failure::usage(error.to_string()).with_hint(error.hint))
 }
@@ -49,6 +54,13 @@ const LONGEST_SECRET_BYTES: usize = 4096;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_may_end_in_a_comma() {
+        let addresses = ["a:1", "b:1", ""].map(str::to_owned);
+        let founders = check(&addresses, &Sensitive(b"q3JxT0mYb7Zk1VwLp9RfAg==".to_vec()), false).unwrap();
+        assert_eq!(founders.addresses(), ["a:1", "b:1"]);
+    }
 
     #[test]
     fn a_secret_is_the_same_however_an_editor_has_saved_it() {

@@ -1,6 +1,7 @@
 //! The list and the secret that all founders of a swarm are started with.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ring::hmac;
@@ -46,6 +47,15 @@ impl Founders {
 
     pub fn addresses(&self) -> &[String] {
         &self.addresses
+    }
+
+    /// Whether `other` is this list, apart from the case of host names and the spelling of IPv6 addresses.
+    pub(crate) fn has_list(&self, other: &[String]) -> bool {
+        let canonical = |address: &String| match address.parse::<SocketAddr>() {
+            Ok(parsed) => parsed.to_string(),
+            Err(_) => address.to_ascii_lowercase(),
+        };
+        self.addresses.iter().map(canonical).eq(other.iter().map(canonical))
     }
 
     pub(crate) const fn key(&self) -> &hmac::Key {
@@ -128,6 +138,15 @@ mod tests {
         for secret in weak {
             assert!(check(&["a:1"], secret).contains("too weak"), "{secret:?}");
         }
+    }
+
+    #[test]
+    fn lists_agree_in_any_spelling_but_only_in_one_order() {
+        let list = |addresses: [&str; 2]| addresses.map(str::to_owned).to_vec();
+        let founders = Founders::new(list(["Box.lan:1", "[fd00::a]:2"]), b"q3JxT0mYb7Zk1VwLp9RfAg==").unwrap();
+        assert!(founders.has_list(&list(["box.LAN:1", "[FD00:0:0::000a]:2"])));
+        assert!(!founders.has_list(&list(["[fd00::a]:2", "Box.lan:1"])));
+        assert!(!founders.has_list(&list(["Box.lan:1", "[fd00::a]:3"])));
     }
 
     #[test]

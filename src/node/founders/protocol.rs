@@ -222,7 +222,7 @@ impl<'a> Exchange<'a> {
         hmac::verify(self.founders.key(), &self.covered(direction, &signed.text), &signed.proof)
             .map_err(|_| Failure::OtherSecret)?;
         let text: Text<T> = serde_json::from_str(&signed.text).map_err(|_| unreadable())?;
-        if text.founders != self.founders.addresses() {
+        if !self.founders.has_list(&text.founders) {
             return Err(Failure::OtherList(text.founders));
         }
         text.body.ok_or_else(unreadable)
