@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{FlockOperation, flock};
 use serde_json::Value;
 
 use super::command::Ended;
@@ -71,6 +72,26 @@ fn down_ends_the_daemons_through_a_link_and_after_their_directory_is_deleted() {
 }
 
 #[test]
+fn a_wipe_spares_the_users_files_and_a_node_whose_process_it_cannot_see() {
+    let cluster = Cluster::up("1");
+    cluster.local("down").ok();
+    for name in ["flags", "resolv.conf"] {
+        fs::write(cluster.dir.join(name), "mine").unwrap();
+    }
+    // Through another name, the lock's holder is as hidden as through a bind mount.
+    let alias = cluster.dir.with_file_name("alias");
+    fs::hard_link(cluster.dir.join("m1/data/LOCK"), &alias).unwrap();
+    let lock = fs::File::open(&alias).unwrap();
+    flock(&lock, FlockOperation::LockExclusive).unwrap();
+    cluster.local("down --wipe").refused_with_hint(1, &["m1 still runs"]);
+    assert!(cluster.dir.join("m1/data/node.json").exists());
+
+    drop(lock);
+    cluster.local("down --wipe").ok();
+    assert_eq!(fs::read_dir(&cluster.dir).unwrap().count(), 2);
+}
+
+#[test]
 fn up_starts_the_nodes_that_exist() {
     let cluster = Cluster::up("1 --workers 3");
     cluster.local("rm w1").ok();
@@ -83,7 +104,7 @@ fn up_starts_the_nodes_that_exist() {
     assert!(up.stderr.contains("w2 was removed from the swarm") && up.code == Some(0), "{up:?}");
     assert_eq!(cluster.running("name"), ["m1", "w3"]);
     assert!(cluster.local("up --no-example --workers 1").stderr.contains("keeps its 2 workers"));
-    cluster.local("rm m1").refused(1, &["the only manager"]);
+    cluster.local("rm m1").refused(3, &["the only manager"]);
 }
 
 #[test]
@@ -104,8 +125,8 @@ fn the_line_of_env_follows_each_change_of_the_managers() {
 #[test]
 fn flags_reach_the_nodes_or_are_refused() {
     let cluster = Cluster::up("1 -- --log debug");
-    cluster.local("start m1 --log warn").refused_with_hint(1, &["cannot take these flags"]);
-    cluster.local("up -- --log warn").refused_with_hint(1, &["other flags"]);
+    cluster.local("start m1 --log warn").refused_with_hint(3, &["cannot take these flags"]);
+    cluster.local("up -- --log warn").refused_with_hint(3, &["other flags"]);
     cluster.local("kill m1").ok();
     cluster.local("start m1").ok();
     let arguments = fs::read_to_string(format!("/proc/{}/cmdline", cluster.running("pid")[0])).unwrap();
@@ -116,7 +137,7 @@ fn flags_reach_the_nodes_or_are_refused() {
 fn what_needs_machines_names_the_command_that_starts_them() {
     let cluster = Cluster::up("1");
     for line in ["cut m1", "faults"] {
-        cluster.local(line).refused_with_hint(1, &["sudo skep local up"]);
+        cluster.local(line).refused_with_hint(3, &["sudo skep local up"]);
     }
     cluster.on_m1("service create --detach --no-resolve-image --name web nginx").ok();
     super::swarm::eventually("the reason names the command", || {

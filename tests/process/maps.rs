@@ -90,4 +90,6 @@ fn a_prefix_lists_and_removes_more_keys_than_one_transaction_holds() {
     assert_eq!(manager.json(&["map", "rm", "m", "--prefix", "old/"])["removed"], 130);
     assert_eq!(piped(manager, &["map", "ls", "--format", "{{.Map}} {{.Keys}}"]), b"m 1\nother 1\n");
     manager.skep(&["map", "rm", "m"]).refused(2, &["<KEY>"]);
+    manager.skep(&["map", "rm", "m", "--prefix", ""]).refused(2, &["--all"]);
+    assert_eq!(manager.json(&["map", "rm", "m", "--all"])["removed"], 1);
 }

@@ -169,6 +169,7 @@ fn the_readmes_first_ten_minutes() {
     let _down = Down(&cluster);
     let said = cluster(&["up", "3"]);
     assert!(said.contains("m1") && said.contains("m3") && said.contains("scripts/cluster env"), "{said}");
+    assert!(said.contains("export SKEP_SOCKET="), "{said}");
     assert_eq!(cluster(&["address", "m2"]), "127.0.10.2\n");
     let on = |name: &str, arguments: &[&str]| {
         let socket = dir.join(name).join("data/skep.sock");

@@ -65,6 +65,9 @@ fn faults_end_with_a_whole_cluster_and_with_7_if_a_service_is_lost() {
     let create = "service create -q --name once --restart-condition none --constraint node.hostname==m1";
     host.sh(&format!("eval \"$(skep local env)\"; skep {create} --stop-signal KILL {IMAGE} sleep 1000")).ok();
 
+    let without_env = host.skep("service ls");
+    assert!(without_env.code == Some(4) && without_env.stderr.contains("skep local env"), "{without_env:?}");
+
     let interrupted = host.sh("timeout --preserve-status -s INT 4 skep local faults");
     assert!(interrupted.code == Some(130) && interrupted.stderr.contains("cut m1"), "{interrupted:?}");
     assert_eq!(host.skep("local status").ok().matches(" running ").count(), 3);
@@ -77,6 +80,42 @@ fn faults_end_with_a_whole_cluster_and_with_7_if_a_service_is_lost() {
     assert!(rows[0]["fault"] == "cut" && rows[0]["lasted"] == true && rows[0]["came_back"] == true, "{rows}");
     assert!(rows[1]["fault"] == "crash" && rows[1]["target"] == "once" && rows[1]["came_back"] == false, "{rows}");
     assert_eq!(host.skep("local status").ok().matches(" running ").count(), 3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn faults_see_the_outage_of_a_port_without_http_behind_the_proxy() {
+    let Some(lan) = Lan::start_with(PROGRAMS) else { return };
+    let Some(postgres) = Image::postgres() else { return };
+    let postgres = postgres.push(&lan, "postgres:17");
+    let host = laptop(&lan);
+    host.sh("skep local up 1 --workers 1 --no-example").ok();
+    host.sh(&format!(
+        "eval \"$(skep local env)\"; skep cluster update --heartbeat 1s
+         skep service create -q --name db --constraint node.hostname==w1 -p 5432:5432 -p 9229:9229 {postgres}"
+    ))
+    .ok();
+    host.until("bash -c 'exec 3<>/dev/tcp/$0/5432; echo anything >&3; timeout 2 cat <&3' $(skep local address m1)");
+
+    let faults = host.skep("local faults --json");
+    assert!(faults.code == Some(0) && faults.stderr.contains("port 9229 of db is left out"), "{faults:?}");
+    let rows: Vec<serde_json::Value> = serde_json::from_str(&faults.stdout).unwrap();
+    let lasting =
+        rows.iter().filter(|row| row["node"] == "w1" && row["target"] == "port 5432" && row["lasted"] == true);
+    assert_eq!(lasting.count(), 2, "{rows:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn root_keeps_no_cluster_where_another_user_can_change_it() {
+    let Some(lan) = Lan::start_with(PROGRAMS) else { return };
+    let host = laptop(&lan);
+    host.sh("mkdir theirs open; chown 4711 theirs; chmod 777 open; ln -s . link; chown -h 4711 link").ok();
+    for dir in ["theirs", "theirs/cluster", "open/cluster", "link/cluster"] {
+        let up = host.sh(&format!("SKEP_CLUSTER_DIR={dir} skep local up"));
+        assert!(up.code == Some(3) && up.stderr.contains("another user can change"), "{up:?}");
+    }
+    assert_eq!(host.sh("find theirs open -mindepth 1").ok(), "");
 }
 
 #[test]

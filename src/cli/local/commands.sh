@@ -9,7 +9,7 @@ up() {
     while [ $# -gt 0 ]; do
         case "$1" in
             --workers)
-                [ $# -gt 1 ] || die "--workers takes a number"
+                [ $# -gt 1 ] || misuse "--workers takes a number"
                 workers=$2
                 shift
                 ;;
@@ -20,18 +20,18 @@ up() {
                 flags=("${@:2}")
                 break
                 ;;
-            -*) die "up does not know $1" "$self up [N] [--workers W] [--founders] [--machines] [--no-example] [-- FLAGS]" ;;
+            -*) misuse "up does not know $1" "$self up [N] [--workers W] [--founders] [--machines] [--no-example] [-- FLAGS]" ;;
             *)
-                [ -z "$managers" ] || die "up takes one number of managers" "$self up [N] [--workers W]"
+                [ -z "$managers" ] || misuse "up takes one number of managers" "$self up [N] [--workers W]"
                 managers=$1
                 ;;
         esac
         shift
     done
     for name in $managers $workers; do
-        [[ $name =~ ^[0-9]{1,2}$ ]] || die "$name is not a number from 0 to 99"
+        [[ $name =~ ^[0-9]{1,2}$ ]] || misuse "$name is not a number from 0 to 99"
     done
-    [[ ! $managers =~ ^0+$ ]] || die "a swarm has at least one manager"
+    [[ ! $managers =~ ^0+$ ]] || misuse "a swarm has at least one manager"
     prepare_binary
     # The directories above the cluster's belong to the user, also under sudo.
     as_caller mkdir -p "$(dirname "$base")" 2>/dev/null || true
@@ -67,15 +67,15 @@ choose_kind() {
     local asked=$1 subnet
     if [ -n "$(names)" ]; then
         if ! has_machines && { [ "$asked" = yes ] || ! is_owner; }; then
-            die "the cluster in $base was made without machines" "delete it with \`$self down --wipe\`, and repeat this command"
+            refuse "the cluster in $base was made without machines" "delete it with \`$self down --wipe\`, and repeat this command"
         fi
         return
     fi
     forget_settings
     # An engine's containers are in the host's network, where a machine cannot connect them.
     if [ "$asked" = yes ]; then
-        [ "$EUID" = 0 ] || die "machines need root" "run \`$as_root up --machines\`"
-        [ "$SKEP_ENGINE_SOCKET" = none ] || die "machines cannot use the host's engine" "unset SKEP_ENGINE_SOCKET"
+        [ "$EUID" = 0 ] || refuse "machines need root" "run \`$as_root up --machines\`"
+        [ "$SKEP_ENGINE_SOCKET" = none ] || refuse "machines cannot use the host's engine" "unset SKEP_ENGINE_SOCKET"
     elif [[ $is_checkout = yes || $EUID != 0 || $SKEP_ENGINE_SOCKET != none ]]; then
         return
     elif ! unshare --net --mount true 2>/dev/null; then
@@ -95,7 +95,7 @@ remember_flags() {
     recall_flags
     [[ $# -gt 0 && $* != "${run_flags[*]}" ]] || return 0
     for name in $(names); do
-        ! is_running "$name" || die "$name runs with other flags" "stop the cluster with \`$self down\`, and repeat this command"
+        ! is_running "$name" || refuse "$name runs with other flags" "stop the cluster with \`$self down\`, and repeat this command"
     done
     printf '%s\0' "$@" >"$own/flags"
     run_flags=("$@")
@@ -232,7 +232,7 @@ down() {
     local all=() name
     case "$*" in
         '' | --wipe) ;;
-        *) die "down takes --wipe only" "one node alone: $self stop NODE" ;;
+        *) misuse "down takes --wipe only" "one node alone: $self stop NODE" ;;
     esac
     lock_cluster
     mapfile -t all < <(names)
@@ -257,9 +257,9 @@ start() {
     local name=$1
     shift
     [ "${1:-}" != -- ] || shift
-    starts_alone "$name" || die "$name is not a member yet" "$self up"
+    starts_alone "$name" || refuse "$name is not a member yet" "$self up"
     if [ $# -gt 0 ] && is_running "$name"; then
-        die "$name is running, so it cannot take these flags" "stop it first with \`$self stop $name\`"
+        refuse "$name is running, so it cannot take these flags" "stop it first with \`$self stop $name\`"
     fi
     prepare_binary
     lock_cluster
@@ -274,7 +274,7 @@ start() {
 remove() {
     local name=$1 manager
     lock_cluster
-    [ "$(names m)" != "$name" ] || die "$name is the only manager" "delete the cluster with \`$self down --wipe\`"
+    [ "$(names m)" != "$name" ] || refuse "$name is the only manager" "delete the cluster with \`$self down --wipe\`"
     manager=$(manager_name "$name") || die "no other manager has a leader" "start the cluster with \`$self up\`"
     if is_member "$name" && is_listed "$name" "$manager"; then
         skep "$manager" node rm --force --wait --timeout 60s "$(node_id "$name")" >/dev/null
@@ -292,7 +292,7 @@ print_env() {
         manager=$(manager_name) || die "no manager has a leader" "start the cluster with \`$self up\`"
         renew_context "$manager"
     fi
-    [ -r "$own/context" ] || die "the cluster belongs to another user" "run \`$as_root env\`"
+    [ -r "$own/context" ] || refuse "the cluster belongs to another user" "run \`$as_root env\`"
     # The binary may be outside of the PATH, or have another name.
     if [ ! "$(PATH=$callers_path type -P skep)" -ef "$bin" ]; then
         if [ "${bin##*/}" = skep ]; then
@@ -320,7 +320,13 @@ status() {
         if ! pid=$(pid "$name"); then state=stopped; elif is_cut "$name"; then state='cut'; else state=running; fi
         printf '%-6s %-8s %-8s %-20s %s\n' "$name" "$state" "${pid:--}" "$(endpoint "$name")" "$(socket "$name")"
     done
-    may_control || [ -r "$own/context" ] || return 0
+    if ! may_control; then
+        [ -r "$own/context" ] && [ -n "$(for name in $(names m); do pid "$name" || true; done)" ] || return 0
+        echo
+        # `members` shows the view of any manager, also of one that is cut off. `node ls` seeks the majority.
+        skep m1 node ls --timeout 5s 2>/dev/null || skep m1 members
+        return
+    fi
     for manager in $(manager_name) $(names); do
         is_running "$manager" || continue
         echo
@@ -335,9 +341,9 @@ status() {
 
 need_machines() {
     need_cluster
-    has_machines || die "the nodes of this cluster share one network, which cannot be cut" \
+    has_machines || refuse "the nodes of this cluster share one network, which cannot be cut" \
         "delete it with \`$self down --wipe\`, and start machines with \`sudo skep local up\`"
-    has_link "$(bridge)" || die "the cluster is stopped" "start it with \`$as_root up\`"
+    has_link "$(bridge)" || refuse "the cluster is stopped" "start it with \`$as_root up\`"
 }
 
 # Only scripts/cluster can pass an unknown command, and it has `usage`.
@@ -357,7 +363,7 @@ main() {
     check_directory
     case "$command" in
         up | down | start | stop | kill | crash | rm | cut | heal | faults)
-            may_control || die "the cluster in $base belongs to another user" "run \`$as_root $command${*:+ $*}\`"
+            may_control || refuse "the cluster in $base belongs to another user" "run \`$as_root $command${*:+ $*}\`"
             ;;&
         start | stop | kill | crash | rm | logs | address | cut) need_node "${1:-}" ;;&
         cut | heal | faults) need_machines ;;&
@@ -366,14 +372,16 @@ main() {
         start) start "$@" ;;
         stop) stop_daemons "$1" ;;
         kill)
-            pid=$(pid "$1") || die "$1 is not running" "start it with \`$self start $1\`"
+            pid=$(pid "$1") || refuse "$1 is not running" "start it with \`$self start $1\`"
             kill_and_wait "$pid"
             rm -f "$base/$1/pid"
             ;;
-        crash) crash "$1" || die "$1 is not running" "start it with \`$self start $1\`" ;;
+        crash) crash "$1" || refuse "$1 is not running" "start it with \`$self start $1\`" ;;
         rm) remove "$1" ;;
         cut)
             for name; do need_node "$name"; done
+            [ "$(printf '%s\n' "$@" | sort -uV)" != "$(names)" ] ||
+                misuse "the named nodes stay together, so this would separate nothing" "name one side of the partition"
             cut_off "$@"
             ;;
         heal) heal ;;
@@ -381,7 +389,7 @@ main() {
         logs) if [ $# -eq 1 ]; then tail -n 100 "$base/$1/log"; else tail "${@:2}" "$base/$1/log"; fi ;;
         address) host "$1" ;;
         env) print_env ;;
-        leader) leader_name || die "no leader" ;;
+        leader) leader_name || die "no leader" "\`$self status\` shows which nodes run" 4 ;;
         status) status ;;
         *) usage "$command" ;;
     esac

@@ -4,7 +4,8 @@
 # This part has the settings, the messages, and the cluster's directory:
 #
 #   NAME/data, log, host, port   a node's data directory, its log and its address
-#   NAME/machine, cut            the lock of its machine's first process, and a mark while it is cut off
+#   NAME/machine, machine.log    the lock and the log of its machine's first process
+#   NAME/cut                     a mark while it is cut off
 #   cluster.d/subnet             the first three numbers of the machines' addresses; only a cluster of machines has it
 #   cluster.d/flags, context     the flags of `skep run` for all nodes, and the key of the user `local`
 #
@@ -60,14 +61,22 @@ warn() {
 
 # die MESSAGE [HINT [EXIT-CODE]]
 die() {
-    local code=${3:-1} codes=([1]=Internal [2]=Usage [4]=Unavailable [7]=Failed)
+    local code=${3:-1} codes=([1]=Internal [2]=InvalidArgument [3]=FailedPrecondition [4]=Unavailable [7]=Failed)
     note "$speaker: $1"
     [ -z "${2:-}" ] || note "hint: $2"
     if [ "$json" = yes ]; then
         printf '{"code":"%s","message":%s,"hint":%s}\n' "${codes[code]}" "$(json_text "$1")" "$(json_text "${2:-}")" >&2
     fi
+    # scripts/cluster has always exited with 1, except for the verdict of `faults`.
+    [[ $is_checkout = no || $code = 7 ]] || code=1
     exit "$code"
 }
+
+# misuse MESSAGE [HINT]: exits because of a wrong argument.
+misuse() { die "$1" "${2:-}" 2; }
+
+# refuse MESSAGE HINT: exits before anything has changed.
+refuse() { die "$1" "$2" 3; }
 
 json_text() {
     local text=${1//\\/\\\\}
@@ -97,12 +106,12 @@ names() {
     done | sort -V
 }
 
-need_cluster() { [ -n "$(names)" ] || die "there is no cluster in $base" "start one with \`$as_root up\`"; }
+need_cluster() { [ -n "$(names)" ] || refuse "there is no cluster in $base" "start one with \`$as_root up\`"; }
 
 need_node() {
-    [ -n "$1" ] || die "name a node" "\`$self status\` lists them" 2
+    [ -n "$1" ] || misuse "name a node" "\`$self status\` lists them"
     need_cluster
-    [[ $1 != */* && -s $base/$1/port ]] || die "there is no node $1" "the nodes are $(names | xargs)"
+    [[ $1 != */* && -s $base/$1/port ]] || refuse "there is no node $1" "the nodes are $(names | xargs)"
 }
 
 data() { echo "$base/$1/data"; }
@@ -134,7 +143,7 @@ check_directory() {
     # In a container, root's home or the root directory may belong to the user who has started it.
     for user in 0 "${SUDO_UID:-0}" $(stat -Lc %u / "$home" 2>/dev/null); do strangers+=(! -uid "$user"); done
     path=$(find "${paths[@]}" -maxdepth 0 \( "${strangers[@]}" -o -type d -perm -o+w ! -perm -1000 \) -print -quit 2>/dev/null) || true
-    [ -z "$path" ] || die "root keeps no cluster in $given_base, because another user can change $path" \
+    [ -z "$path" ] || refuse "root keeps no cluster in $given_base, because another user can change $path" \
         "name another directory in SKEP_CLUSTER_DIR, or run the command as that user"
 }
 

@@ -146,7 +146,7 @@ add_vital_target() {
     until locate; do
         if ((SECONDS >= deadline)); then
             [ ! -s "$work/output" ] || note "$(tail -n 5 "$work/output")"
-            die "$2 fails before any fault" "\`skep status\` says what is wrong; \`faults -- COMMAND\` runs a check of your own" 4
+            die "$2 fails before any fault" "\`skep status\` says what is wrong; a check of your own follows \`faults --\`" 4
         fi
         sleep 1
     done

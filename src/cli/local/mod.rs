@@ -111,7 +111,9 @@ impl LocalCommand {
                 if *no_example {
                     words.push("--no-example".to_owned());
                 }
-                words.extend(line(&["--"], flags));
+                if !flags.is_empty() {
+                    words.extend(line(&["--"], flags));
+                }
                 words
             }
             Self::Down { wipe: true } => line(&["down", "--wipe"], &[]),
@@ -128,6 +130,7 @@ impl LocalCommand {
             Self::Rm(NodeArg { node }) => line(&["rm", node], &[]),
             Self::Cut { nodes } => line(&["cut"], nodes),
             Self::Heal => line(&["heal"], &[]),
+            Self::Faults { command } if command.is_empty() => line(&["faults"], &[]),
             Self::Faults { command } => line(&["faults", "--"], command),
         }
     }
@@ -139,6 +142,10 @@ pub fn run(command: &LocalCommand, json: bool) -> Failure {
         Ok(binary) => binary,
         Err(error) => return Failure::internal(format!("cannot find skep's own binary: {error}")),
     };
+    #[cfg(node)]
+    if matches!(command, LocalCommand::Up { .. }) && !json {
+        skep_daemon::install::offer_haproxy();
+    }
     // As an argument, the script would fill the output of `ps`.
     let mut bash = Command::new("bash");
     bash.args(["-c", "eval \"unset SKEP_SCRIPT; $SKEP_SCRIPT\"", "skep-local"]).env("SKEP_SCRIPT", SCRIPT);

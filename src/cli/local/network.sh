@@ -205,9 +205,9 @@ power_on() {
     if machine_pid "$name" >/dev/null && [ -n "$(ip link show dev "$link" up 2>/dev/null)" ]; then return; fi
     power_off "$name"
     # As process 1, the shell also reaps the machine's orphans.
-    detach "$base/$name/log" env -C / unshare --net --mount --uts --ipc --pid --fork --mount-proc --propagation slave \
+    detach "$base/$name/machine.log" env -C / unshare --net --mount --uts --ipc --pid --fork --mount-proc --propagation slave \
         flock --no-fork "$base/$name/machine" bash -c 'while :; do sleep 1d; done' "machine-$name"
-    await machine_pid "$name" || die "cannot create the machine $name" "see its log: $self logs $name"
+    await machine_pid "$name" || die "cannot create the machine $name: $(tail -n 1 "$base/$name/machine.log")"
     ip link add "$link" master "$(bridge)" type veth peer name eth0 address "$(mac "$address")" netns "$(machine_pid "$name")"
     in_machine "$name" bash -euc "$(declare -f furnish); furnish \"\$@\"" furnish "$base" "$name" "$address"
     ip link set "$link" up

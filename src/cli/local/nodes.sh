@@ -51,7 +51,7 @@ leader_name() {
     local name leader
     if ! may_control; then
         # This read goes on to a manager that has the majority.
-        skep m1 members --timeout 5s --format '{{if .Leader}}{{.Name}}{{end}}' 2>/dev/null | grep .
+        skep m1 node ls --timeout 5s --format '{{.Hostname}} {{.ManagerStatus}}' 2>/dev/null | sed -n 's/ Leader$//p' | grep .
         return
     fi
     for name in $(names); do
@@ -113,9 +113,9 @@ make_node() {
 name_founders() {
     local name
     for name in $(names); do
-        ! is_member "$name" || die "the swarm exists, and has no founders" "begin a new one after \`$self down --wipe\`"
+        ! is_member "$name" || refuse "the swarm exists, and has no founders" "begin a new one after \`$self down --wipe\`"
     done
-    (($# <= 7)) || die "a swarm has at most 7 founders"
+    (($# <= 7)) || misuse "a swarm has at most 7 founders"
     (umask 077 && head -c 32 /dev/urandom | base64 >"$base/founder-secret")
     for name in "$@"; do endpoint "$name"; done | paste -s -d , - >"$base/founders"
 }

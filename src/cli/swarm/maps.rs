@@ -65,11 +65,14 @@ pub enum MapCommand {
         /// The map
         map: String,
         /// The key
-        #[arg(required_unless_present = "prefix")]
+        #[arg(required_unless_present_any = ["prefix", "all"])]
         key: Option<String>,
         /// Remove all keys that begin with this text
-        #[arg(long, conflicts_with_all = ["key", "if_version"])]
+        #[arg(long, conflicts_with_all = ["key", "if_version"], value_parser = prefix_to_remove)]
         prefix: Option<String>,
+        /// Remove all keys of the map
+        #[arg(long, conflicts_with_all = ["key", "if_version", "prefix"])]
+        all: bool,
         /// Only if the key has this version
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
@@ -108,8 +111,17 @@ pub fn run(context: &mut CommandContext, command: &MapCommand, input: Option<Sen
         MapCommand::Put { map, key, if_version, .. } | MapCommand::Rm { map, key: Some(key), if_version, .. } => {
             write(context, map, key, input, *if_version)
         }
+        MapCommand::Rm { map, all: true, .. } => remove_all(context, Keys { map, prefix: "" }),
         MapCommand::Rm { map, key: None, prefix, .. } => remove_all(context, Keys::new(map, prefix)),
         MapCommand::Watch { map, prefix } => watch(context, Keys::new(map, prefix)),
+    }
+}
+
+/// Refuses the empty prefix, which an unset variable leaves, and which every key has.
+fn prefix_to_remove(text: &str) -> Result<String, &'static str> {
+    match text {
+        "" => Err("it is empty, as if a variable were not set; --all removes every key"),
+        _ => Ok(text.to_owned()),
     }
 }
 

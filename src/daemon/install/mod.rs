@@ -37,6 +37,7 @@ mod uninstall;
 mod units;
 
 pub use apply::install;
+pub use packages::offer_haproxy;
 pub use uninstall::uninstall;
 
 const CONFIG_DIR: &str = "/etc/skep";

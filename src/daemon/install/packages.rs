@@ -68,6 +68,17 @@ pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<boo
     Ok(true)
 }
 
+/// Asks root at a terminal whether to install HAProxy, if it is missing. A local cluster works without it, but has no sites.
+pub fn offer_haproxy() {
+    let can_ask = rustix::process::geteuid().is_root() && io::stdin().is_terminal() && io::stderr().is_terminal();
+    if can_ask
+        && find_program("haproxy").is_err()
+        && let Err(failure) = offer(&[Package::Haproxy], false, false)
+    {
+        warn(false, &failure.message);
+    }
+}
+
 /// Some distributions have no restic, or one that is too old, and a file in `/usr/local/bin` takes its place. The node works
 /// without it.
 pub fn add_restic(json: bool) {

@@ -59,7 +59,9 @@ impl CommandContext {
             (None, Some(target)) => {
                 Client::ssh(target.map_err(|it| Failure::usage(it.message).with_hint(it.hint))?, common.timeout)?
             }
-            (None, None) => Client::local(&socket, common.timeout)?,
+            (None, None) => {
+                Client::local(&socket, common.timeout).map_err(|error| suggest_local_cluster(common, &socket, error))?
+            }
         };
         let mut context = Self {
             client,
@@ -169,6 +171,18 @@ impl CommandContext {
         let clusters = self.client.list_as(Kind::Cluster, &Filter::default(), self.stale, self.timeout, has_level)?;
         Ok(clusters.contains(&true))
     }
+}
+
+/// Names the cluster of `skep local`, if the user has one and no node at the default place. Each new terminal lacks its context.
+fn suggest_local_cluster(common: &Common, socket: &Path, error: ClientError) -> Failure {
+    let is_default = common.socket.is_empty() && common.data_dir.is_none();
+    let has_node = socket.parent().is_some_and(Path::exists);
+    let cluster = std::env::var_os("HOME").map(|home| Path::new(&home).join(".local/state/skep-local"));
+    let failure = Failure::from(error);
+    if is_default && !has_node && cluster.is_some_and(|dir| dir.exists()) {
+        return failure.with_hint("to use your local cluster in this terminal, run `eval \"$(skep local env)\"`");
+    }
+    failure
 }
 
 /// The socket that the flags name, or the default one.
