@@ -21,6 +21,8 @@ labels=()
 owners=()
 # The nodes at which a target answered before the first fault.
 places=()
+# How long the user's command took then.
+check_ms=0
 # For each service, its running tasks and their nodes before the first fault, and at the last look.
 declare -A tasks_before=() nodes_before=() tasks_now=() nodes_now=()
 
@@ -95,20 +97,22 @@ add_target() {
 
 find_targets() {
     local url service mode ports port tried=' '
+    look_at_services
     if ((${#check[@]} > 0)); then
         add_vital_target command 'your command' ''
     else
         while read -r url service; do
-            [[ -z $url || $url = *'*'* ]] || add_vital_target site "$url" "$service"
+            [[ -n $service && -n ${tasks_now[$service]:-} && $url != *'*'* ]] || continue
+            add_vital_target site "$url" "$service"
         done <<<"$(skep "$observer" route ls --format '{{if not .Redirect}}{{.URL}} {{.Service}}{{end}}')"
         while read -r service ports; do
+            [[ -n $service && -n ${tasks_now[$service]:-} ]] || continue
             for port in $(grep -oE ':[0-9]+(-[0-9]+)?->[0-9-]+/tcp' <<<"$ports" | grep -oE '^:[0-9]+' | tr -d :); do
                 [[ $tried = *" $port "* ]] || add_port "$port" "$service"
                 tried+="$port "
             done
         done <<<"$(published_ports)"
     fi
-    look_at_services
     while read -r service mode; do
         [[ $mode =~ ^(replicated|global)$ ]] || continue
         if [ -z "${tasks_now[$service]:-}" ]; then
@@ -146,7 +150,8 @@ add_vital_target() {
     until locate; do
         if ((SECONDS >= deadline)); then
             [ ! -s "$work/output" ] || note "$(tail -n 5 "$work/output")"
-            die "$2 fails before any fault" "\`skep status\` says what is wrong; a check of your own follows \`faults --\`" 4
+            [ "$1" = site ] || die "your command fails before any fault" "it must exit with 0 within 10 s" 4
+            die "$2 fails before any fault" "\`skep status\` says what is wrong; \`faults -- COMMAND\` runs a check of your own" 4
         fi
         sleep 1
     done
@@ -177,8 +182,7 @@ visit() {
             return
             ;;
         command)
-            SKEP_ADDRESS=$2 SKEP_CONTEXT=$(cat "$own/context") as_caller timeout -k 1 10 "${check[@]}" \
-                >"$work/output" 2>&1 </dev/null 8<&-
+            run_check "$2"
             return
             ;;
     esac
@@ -186,6 +190,22 @@ visit() {
     ((code >= 500)) || return 0
     has_error_page=yes
     return 1
+}
+
+# run_check IP: runs the user's command. Many clients wait out a fault and then succeed, so a run also fails if it takes 2 s
+# longer than the slowest one before the first fault.
+run_check() {
+    local began now
+    read_clock
+    began=$now
+    SKEP_ADDRESS=$1 SKEP_CONTEXT=$(cat "$own/context") as_caller timeout -k 1 10 "${check[@]}" \
+        >"$work/output" 2>&1 </dev/null 8<&- || {
+        echo "(exit code $?)" >>"$work/output"
+        return 1
+    }
+    read_clock
+    if [ -z "$victim" ] && ((now - began > check_ms)); then check_ms=$((now - began)); fi
+    ((now - began <= check_ms + 2000))
 }
 
 # Visits a target until it is told to end. It uses the first spared node at which the target has answered. If there is none, the
