@@ -89,6 +89,11 @@ fn a_wipe_spares_the_users_files_and_a_node_whose_process_it_cannot_see() {
     drop(lock);
     cluster.local("down --wipe").ok();
     assert_eq!(fs::read_dir(&cluster.dir).unwrap().count(), 2);
+
+    fs::write(cluster.dir.join("token"), "mine").unwrap();
+    cluster.local("up").refused_with_hint(3, &["holds other files"]);
+    cluster.local("down --wipe").ok();
+    assert!(cluster.dir.join("token").exists());
 }
 
 #[test]

@@ -84,18 +84,21 @@ fn faults_end_with_a_whole_cluster_and_with_7_if_a_service_is_lost() {
 
 #[test]
 #[ignore = "slow"]
-fn faults_see_the_outage_of_a_port_without_http_behind_the_proxy() {
+fn faults_see_a_dead_port_behind_the_proxy_and_follow_one_that_moves() {
     let Some(lan) = Lan::start_with(PROGRAMS) else { return };
     let Some(postgres) = Image::postgres() else { return };
     let postgres = postgres.push(&lan, "postgres:17");
     let host = laptop(&lan);
-    host.sh("skep local up 1 --workers 1 --no-example").ok();
+    host.sh("skep local up 1 --workers 2 --no-example").ok();
     host.sh(&format!(
         "eval \"$(skep local env)\"; skep cluster update --heartbeat 1s
-         skep service create -q --name db --constraint node.hostname==w1 -p 5432:5432 -p 9229:9229 {postgres}"
+         skep service create -q --name db --constraint node.hostname==w1 -p 5432:5432 -p 9229:9229 {postgres}
+         skep service create -q --name moving -p mode=host,published=5433,target=5432 {postgres}"
     ))
     .ok();
-    host.until("bash -c 'exec 3<>/dev/tcp/$0/5432; echo anything >&3; timeout 2 cat <&3' $(skep local address m1)");
+    for service in ["db", "moving"] {
+        host.until(&format!("eval \"$(skep local env)\"; skep exec {service}.1 pg_isready -h 127.0.0.1"));
+    }
 
     let faults = host.skep("local faults --json");
     assert!(faults.code == Some(0) && faults.stderr.contains("port 9229 of db is left out"), "{faults:?}");
@@ -134,6 +137,10 @@ fn down_takes_back_what_its_own_up_has_changed() {
     host.sh("SKEP_CLUSTER_DIR=other skep local up 1; skep local up 1").ok();
     assert_ne!(host.sh("SKEP_CLUSTER_DIR=other skep local address m1").ok(), host.skep("local address m1").ok());
     host.sh("SKEP_CLUSTER_DIR=other skep local down --wipe").ok();
+    // The shell stands for sudo, which has the variable and does not pass it on.
+    let dropped =
+        host.sh("SKEP_CLUSTER_DIR=other sh -c 'env -u SKEP_CLUSTER_DIR SUDO_UID=0 skep local down --wipe; exit $?'");
+    assert!(dropped.code == Some(3) && dropped.stderr.contains("sudo SKEP_CLUSTER_DIR=other"), "{dropped:?}");
     let reach_out = "eval \"$(skep local env)\"; skep exec hello.1 curl -fsS -m 5 outside.test:5000/v2/";
     host.sh(reach_out).ok();
 

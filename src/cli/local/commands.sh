@@ -32,6 +32,8 @@ up() {
         [[ $name =~ ^[0-9]{1,2}$ ]] || misuse "$name is not a number from 0 to 99"
     done
     [[ ! $managers =~ ^0+$ ]] || misuse "a swarm has at least one manager"
+    # Without a trap, bash goes on if Ctrl-C meets a command that is just ending by itself.
+    trap 'exit 130' INT
     prepare_binary
     # The directories above the cluster's belong to the user, also under sudo.
     as_caller mkdir -p "$(dirname "$base")" 2>/dev/null || true
@@ -39,6 +41,10 @@ up() {
     # Another user may have made the directory just now.
     check_directory
     lock_cluster
+    # A wipe would take the user's own `m1` or `token` for the cluster's.
+    if [[ $is_checkout = no && -n $(find "$base" -mindepth 1 -maxdepth 1 ! -name lost+found) ]] && ! is_cluster; then
+        refuse "$base holds other files" "name a new or empty directory in SKEP_CLUSTER_DIR"
+    fi
     mkdir -p "$own"
     end_orphans
     choose_kind "$machines"
@@ -241,6 +247,10 @@ down() {
     stop_nodes "${all[@]}"
     disconnect_host
     [ "$*" = --wipe ] || return 0
+    if ! is_cluster; then
+        rmdir -- "$base" 2>/dev/null || true
+        return
+    fi
     # Remove only the cluster's files: SKEP_CLUSTER_DIR may hold others. An interrupted `up` can leave a node without a port.
     for name in "${all[@]}"; do delete_node "$name"; done
     for name in "$base"/[mw]{[0-9],[0-9][0-9]}; do
@@ -251,6 +261,7 @@ down() {
     forget_settings
     rm -f -- "$base"/{token,founders,founder-secret} "$own"/localhost.{cfg,lock,log}
     rmdir -- "$own/path" "$own" "$base" 2>/dev/null || true
+    [ "$is_checkout" = yes ] || note "deleted the cluster in $base"
 }
 
 start() {
@@ -360,6 +371,7 @@ main() {
         shift
     fi
     set_up
+    check_sudo "$command" "$@"
     check_directory
     case "$command" in
         up | down | start | stop | kill | crash | rm | cut | heal | faults)

@@ -34,7 +34,7 @@ set_up() {
     [ -n "$base$home" ] || die "there is no home directory for the cluster" "name a directory in SKEP_CLUSTER_DIR"
     given_base=$(realpath -ms -- "${base:-$home/.local/state/skep-local}")
     base=$(realpath -m -- "${base:-$given_base}")
-    # SKEP_CLUSTER_DIR may hold the user's files, also one named `flags` or `resolv.conf`.
+    # The user may keep files beside the nodes, also one named `flags` or `resolv.conf`.
     own=$base/cluster.d
     as_root="sudo ${SKEP_CLUSTER_DIR:+SKEP_CLUSTER_DIR=$(printf %q "$base") }$self"
     cluster_id=$(printf %s "$base" | sha256sum | cut -c 1-6)
@@ -146,6 +146,17 @@ check_directory() {
     [ -z "$path" ] || refuse "root keeps no cluster in $given_base, because another user can change $path" \
         "name another directory in SKEP_CLUSTER_DIR, or run the command as that user"
 }
+
+# Exits if sudo has dropped the caller's SKEP_CLUSTER_DIR. The command would act on another cluster, and might wipe it.
+check_sudo() {
+    local meant
+    [[ -n ${SUDO_UID:-} && -z ${SKEP_CLUSTER_DIR:-} && $is_checkout = no ]] || return 0
+    meant=$(grep -zs -m 1 '^SKEP_CLUSTER_DIR=.' "/proc/$PPID/environ" | tr -d '\0') || return 0
+    refuse "sudo has not passed on SKEP_CLUSTER_DIR" "run \`sudo SKEP_CLUSTER_DIR=$(printf %q "${meant#*=}") $self $*\`"
+}
+
+# Whether the directory holds a cluster, or what an interrupt has left of one.
+is_cluster() { [[ -d $own || -n $(names) ]]; }
 
 # skep NODE ARGUMENT...: runs a command on a node. Whoever may not use the node's socket asks the swarm instead.
 skep() {

@@ -208,19 +208,21 @@ run_check() {
     ((now - began <= check_ms + 2000))
 }
 
-# Visits a target until it is told to end. It uses the first spared node at which the target has answered. If there is none, the
-# task may move, so any spared node will do.
+# Visits a target until it is told to end, at the first spared node at which it has answered. A port that only some nodes have
+# moves with its task, so any node will do for it.
 keep_visiting() {
     local target=$1 name addresses=() address began now works
     trap - INT TERM HUP PIPE EXIT
-    for name in ${places[target]}; do
-        if [[ $name != "$victim" && ${#addresses[@]} = 0 ]]; then addresses=("$(host "$name")"); fi
-    done
+    if [[ ${kinds[target]} = site || ${places[target]} = " $(names | xargs)" ]]; then
+        for name in ${places[target]}; do
+            if [[ $name != "$victim" && ${#addresses[@]} = 0 ]]; then addresses=("$(host "$name")"); fi
+        done
+    fi
     if ((${#addresses[@]} == 0)); then
         for name in $(names); do
             [ "$name" = "$victim" ] || addresses+=("$(host "$name")")
         done
-        addresses+=(returned)
+        [ "$victim" = all ] || addresses+=(returned)
     fi
     while [ -f "$work/visiting" ] && kill -0 $$; do
         read_clock

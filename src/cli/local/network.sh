@@ -18,10 +18,11 @@ mac() {
 
 ## The host's network
 
-# Whether another link has a route into a subnet. Default routes, and the halves of one that a VPN sets, do not count.
-is_routed() {
-    { ip -4 route show table all match "$1.0/24" && ip -4 route show table all root "$1.0/24"; } 2>/dev/null |
-        grep -vE "^([a-z]+ )?(default|[0-9.]+/[0-7]) | dev $(bridge) " | grep . >/dev/null
+# other_route root|match SUBNET: prints another link's route that lies within the subnet, or that includes it. Default routes, and the
+# halves of one that a VPN sets, do not count.
+other_route() {
+    ip -4 route show table all "$1" "$2.0/24" 2>/dev/null |
+        grep -vE "^([a-z]+ )?(default|[0-9.]+/[0-7]) | dev $(bridge) " | sed -n '1s/ *$//p' || true
 }
 
 # Prints a free subnet. The search starts at a place that follows from the directory, so that it also avoids a stopped cluster.
@@ -30,21 +31,27 @@ free_subnet() {
     for step in $(seq 0 39); do
         candidate=10.$((200 + number % 50)).$(((number / 50 + step) % 256))
         ((step < 20)) || candidate=192.168.$((128 + (number + step) % 120))
-        is_routed "$candidate" || { echo "$candidate" && return; }
+        if [ -z "$(other_route root "$candidate")$(other_route match "$candidate")" ]; then
+            echo "$candidate"
+            return
+        fi
     done
     die "this machine has routes to all subnets that were tried" "a VPN may claim them; see \`ip route\`"
 }
 
 # Creates what is missing of the host's side, and renews the rules, which a firewall's restart may have removed.
 connect_host() {
-    local subnet bridge
+    local subnet bridge other
     subnet=$(cat "$own/subnet")
     bridge=$(bridge)
     need ip:iproute2 nft:nftables
     lock_host
     if ! has_link "$bridge"; then
-        ! is_routed "$subnet" || die "the cluster's subnet $subnet.0/24 is now in use on this machine" \
+        other=$(other_route root "$subnet")
+        [ -z "$other" ] || refuse "the cluster's subnet $subnet.0/24 is now in use by the route \`$other\`" \
             "free it, or begin a new cluster after \`$as_root down --wipe\`"
+        other=$(other_route match "$subnet")
+        [ -z "$other" ] || warn "the cluster's subnet $subnet.0/24 hides a part of the route \`$other\`"
         rm -f -- "$base"/[mw]*/cut
         ip link add "$bridge" address "$(mac "$subnet.254")" type bridge
     fi

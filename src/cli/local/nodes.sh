@@ -167,7 +167,8 @@ wait_ready() {
         sleep 0.05
     done
     skep "$name" status >&2 || true
-    die "$name is not ready after $patience s" "see its log: $self logs $name"
+    die "$name is not ready after $patience s" \
+        "it needs most managers, which \`$as_root up\` starts; \`$self logs $name\` shows its log"
 }
 
 die_of_end() {
