@@ -32,8 +32,6 @@ up() {
         [[ $name =~ ^[0-9]{1,2}$ ]] || misuse "$name is not a number from 0 to 99"
     done
     [[ ! $managers =~ ^0+$ ]] || misuse "a swarm has at least one manager"
-    # Without a trap, bash goes on if Ctrl-C meets a command that is just ending by itself.
-    trap 'exit 130' INT
     prepare_binary
     # The directories above the cluster's belong to the user, also under sudo.
     as_caller mkdir -p "$(dirname "$base")" 2>/dev/null || true
@@ -360,6 +358,8 @@ need_machines() {
 # Only scripts/cluster can pass an unknown command, and it has `usage`.
 main() {
     local command name pid
+    # Without a trap, bash goes on if Ctrl-C meets a command that is just ending by itself.
+    trap 'exit 130' INT
     if [ "${1:-}" = --json ]; then
         json=yes
         shift

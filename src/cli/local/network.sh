@@ -61,7 +61,7 @@ connect_host() {
     forward "$subnet"
     pass_iptables
     exec 7<&-
-    name_servers >"$own/resolv.conf"
+    copy_name_servers
 }
 
 # Takes back all that `connect_host` and `cut_off` have done, or any part of it.
@@ -154,16 +154,20 @@ insert_iptables_rule() {
 
 remove_iptables_rule() { "$iptables" -w -D "$@" 2>/dev/null || true; }
 
-# Prints the machines' resolv.conf. They cannot reach a resolver on the host's loopback, so they ask the servers behind it.
-name_servers() {
-    local file
+# Writes the machines' resolv.conf. They cannot reach a resolver on the host's loopback, so they ask the servers behind it.
+copy_name_servers() {
+    local file servers
     for file in /etc/resolv.conf /run/systemd/resolve/resolv.conf /run/NetworkManager/no-stub-resolv.conf; do
-        if grep -sE '^nameserver[[:space:]]+[0-9.]+[[:space:]]*$' "$file" | grep -v '[[:space:]]127\.'; then
-            grep -E '^(search|options)' "$file" || true
+        if servers=$(grep -sE '^nameserver[[:space:]]+[0-9.]+[[:space:]]*$' "$file" | grep -v '[[:space:]]127\.'); then
+            echo "$servers" >"$own/resolv.conf"
+            grep -E '^(search|options)' "$file" >>"$own/resolv.conf" || true
             return
         fi
     done
-    warn "this machine has no name server that the nodes can reach, so they cannot pull images by name"
+    # The former servers stay, or those that the user has written.
+    touch "$own/resolv.conf"
+    [ -s "$own/resolv.conf" ] ||
+        warn "the nodes reach no name server of this machine; to pull images, put \`nameserver IP\` into $own/resolv.conf"
 }
 
 ## Partitions
@@ -204,19 +208,26 @@ in_machine() {
     "${enter[@]}" "${@:2}"
 }
 
+# call_in_machine NODE FUNCTION ARGUMENT...
+call_in_machine() { in_machine "$1" bash -euc "$(declare -f "$2"); $2 \"\$@\"" "${@:2}"; }
+
 # Starts a node's machine, unless it runs. Its link comes up last, so a machine without that is left from an interrupted start.
 power_on() {
     local name=$1 link address
     link=$(link "$name")
     address=$(host "$name")
-    if machine_pid "$name" >/dev/null && [ -n "$(ip link show dev "$link" up 2>/dev/null)" ]; then return; fi
+    if machine_pid "$name" >/dev/null && [ -n "$(ip link show dev "$link" up 2>/dev/null)" ]; then
+        call_in_machine "$name" mount_resolv_conf "$own/resolv.conf"
+        return
+    fi
     power_off "$name"
     # As process 1, the shell also reaps the machine's orphans.
     detach "$base/$name/machine.log" env -C / unshare --net --mount --uts --ipc --pid --fork --mount-proc --propagation slave \
         flock --no-fork "$base/$name/machine" bash -c 'while :; do sleep 1d; done' "machine-$name"
     await machine_pid "$name" || die "cannot create the machine $name: $(tail -n 1 "$base/$name/machine.log")"
     ip link add "$link" master "$(bridge)" type veth peer name eth0 address "$(mac "$address")" netns "$(machine_pid "$name")"
-    in_machine "$name" bash -euc "$(declare -f furnish); furnish \"\$@\"" furnish "$base" "$name" "$address"
+    call_in_machine "$name" furnish "$base" "$name" "$address"
+    call_in_machine "$name" mount_resolv_conf "$own/resolv.conf"
     ip link set "$link" up
 }
 
@@ -233,9 +244,6 @@ furnish() {
         mount -n --rbind "$kept" "$1/$2$kept"
     done
     mount -n --move "$1/$2/run" /run
-    # The host's resolv.conf may be a link into /run.
-    if [ ! -e /etc/resolv.conf ]; then install -D /dev/null "$(realpath -m /etc/resolv.conf)"; fi
-    mount -n --bind "$1/cluster.d/resolv.conf" /etc/resolv.conf
     # A node learns from this id that its machine has booted.
     cat /proc/sys/kernel/random/uuid >/run/boot_id
     mount -n --bind /run/boot_id /proc/sys/kernel/random/boot_id
@@ -243,6 +251,14 @@ furnish() {
     ip address add "$3/24" dev eth0
     ip link set eth0 up
     ip route add default via "${3%.*}.254"
+}
+
+# mount_resolv_conf FILE: runs in a machine. The mount is lost whenever the host replaces its own file, as VPN clients do.
+mount_resolv_conf() {
+    [ ! /etc/resolv.conf -ef "$1" ] || return 0
+    # The host's resolv.conf may be a link into /run.
+    if [ ! -e /etc/resolv.conf ]; then install -D /dev/null "$(realpath -m /etc/resolv.conf)"; fi
+    mount -n --bind "$1" /etc/resolv.conf
 }
 
 # The link goes first, or the kernel would close the machine's connections, which a power cut does not.
