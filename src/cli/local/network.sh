@@ -199,12 +199,13 @@ heal() {
 
 machine_pid() { holder "$1/machine"; }
 
-# Prints the words that run a command in a node's machine, one to a line.
-entering() { printf '%s\n' nsenter --target "$(machine_pid "$1")" --net --mount --uts --ipc --pid; }
+# Sets the caller's `enter` to the words that run a command in a node's machine. A subshell must not print them: if it were
+# interrupted, the command would run on the host.
+entering() { enter=(nsenter --target "$(machine_pid "$1")" --net --mount --uts --ipc --pid); }
 
 in_machine() {
     local enter
-    mapfile -t enter < <(entering "$1")
+    entering "$1"
     "${enter[@]}" "${@:2}"
 }
 

@@ -138,7 +138,7 @@ launch() {
         set -- --founders "$(cat "$base/founders")" --founder-secret-file "$base/founder-secret" "$@"
     fi
     if has_machines; then
-        mapfile -t enter < <(entering "$name")
+        entering "$name"
         # nsenter would stop for good together with a daemon that somebody freezes, and setsid does not.
         enter+=(setsid --fork --wait)
         [ ! -d "$PWD" ] || [[ $PWD = /run/* ]] || enter+=(env -C "$PWD")
