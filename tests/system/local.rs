@@ -72,6 +72,7 @@ fn faults_end_with_a_whole_cluster_and_with_7_if_a_service_is_lost() {
     assert!(interrupted.code == Some(130) && interrupted.stderr.contains("cut m1"), "{interrupted:?}");
     assert_eq!(host.skep("local status").ok().matches(" running ").count(), 3);
     assert!(!host.sh("nft list tables").ok().contains("bridge"));
+    host.sh("! grep 'another skep process' .local/state/skep-local/m?/log").ok();
 
     let lost = host.skep("local faults --json");
     assert!(lost.code == Some(7) && lost.stderr.contains("did not come back"), "{lost:?}");

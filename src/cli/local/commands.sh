@@ -281,11 +281,14 @@ start() {
 }
 
 remove() {
-    local name=$1 manager
+    local name=$1 manager volumes
     lock_cluster
     [ "$(names m)" != "$name" ] || refuse "$name is the only manager" "delete the cluster with \`$self down --wipe\`"
     manager=$(manager_name "$name") || die "no other manager has a leader" "start the cluster with \`$self up\`"
     if is_member "$name" && is_listed "$name" "$manager"; then
+        volumes=$(skep "$manager" volume ls --format '{{.Node}} {{.Name}}' | sed -n "s/^$name //p" | xargs)
+        [ -z "$volumes" ] || refuse "$name has the only copy of these volumes: $volumes" \
+            "move them with \`skep volume move\`, or give them up with \`skep node rm --force $name\`, and repeat this command"
         skep "$manager" node rm --force --wait --timeout 60s "$(node_id "$name")" >/dev/null
     fi
     stop_nodes "$name"

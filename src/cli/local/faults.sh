@@ -63,7 +63,8 @@ faults() {
         "all nodes run again; \`skep service why SERVICE\` says more" 7
 }
 
-# Leaves a whole cluster, however the command ends.
+# Leaves a whole cluster, however the command ends. What it calls must give `return` a number: within a trap, bash returns the
+# status of the interrupted command otherwise.
 end_faults() {
     local name
     trap '' INT HUP PIPE

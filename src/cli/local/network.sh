@@ -219,7 +219,7 @@ power_on() {
     address=$(host "$name")
     if machine_pid "$name" >/dev/null && [ -n "$(ip link show dev "$link" up 2>/dev/null)" ]; then
         call_in_machine "$name" mount_resolv_conf "$own/resolv.conf"
-        return
+        return 0
     fi
     power_off "$name"
     # As process 1, the shell also reaps the machine's orphans.

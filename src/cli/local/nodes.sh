@@ -9,12 +9,12 @@ has_argument() { grep -qszxF -- "$2" "/proc/$1/cmdline"; }
 # Prints the pid of a node's daemon, which is the holder of the data directory's lock.
 pid() {
     local pid
-    holder "$1/data/LOCK" && return
+    holder "$1/data/LOCK" && return 0
     # The open files of another user's process are hidden, but its arguments are not.
     for pid in $(lock_holders); do
         if [ ! -r "/proc/$pid/fd" ] && has_argument "$pid" run && has_argument "$pid" "$(data "$1")"; then
             echo "$pid"
-            return
+            return 0
         fi
     done
     return 1
