@@ -15,7 +15,7 @@ pub use skep_consensus::raft;
 pub use skep_daemon::{Server, ServerOptions, run_helper_if_asked};
 #[cfg(node)]
 pub use skep_embed::{
-    Builder, Canceller, End, Entry, Error, Event, Lead, Map, MapUsage, TaskContext, Transaction, Watch, testing,
+    Builder, Canceller, End, Entry, Error, Event, Lead, Map, MapUsage, Peer, TaskContext, Transaction, Watch, testing,
 };
 #[doc(hidden)]
 pub use skep_manager::ca;

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use skep_embed::types::object::{ServiceMode, ServiceSpec};
-use skep_embed::{End, Error, Event, Node, TaskContext};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use skep_embed::{End, Event, Node, Watch};
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -15,57 +16,53 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let [dir, secret_file, listen, founders @ ..] = &arguments[..] else {
         return Err("usage: boxes DIR SECRET_FILE LISTEN FOUNDER...".into());
     };
-    let node = Node::builder(dir)
-        .listen(listen)
-        .founders(founders, std::fs::read(secret_file)?)
-        .boot_alone()
-        .function("fan", drive_fan)
-        .start()?;
-
-    let watch = node.map("settings").watch()?;
+    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    let node =
+        Node::builder(dir).listen(listen).founders(founders, std::fs::read(secret_file)?).boot_alone().start()?;
+    let stopping = node.clone();
     std::thread::spawn(move || {
-        for event in watch {
-            match event {
-                Event::All(all) => {
-                    println!("settings as of version {}", all.values().map(|it| it.version).max().unwrap_or(0))
-                }
-                Event::Set(key, entry) => println!("{key} has changed in version {}", entry.version),
-                Event::CutOff => println!("cut off: the settings may be old"),
-                _ => {}
-            }
-        }
+        signals.forever().next();
+        stopping.stop(Duration::from_secs(4));
     });
 
-    // Without a majority the box goes on: its fan resumes by itself.
-    if let Err(why) = node.wait_until_ready(Duration::from_secs(60)) {
-        println!("going on alone: {why}");
-    }
-    while let Some(lead) = node.lead() {
-        let fans = ServiceSpec { mode: ServiceMode::Global, ..ServiceSpec::function("fans", "fan", "/dev/fan0") };
-        if let Err(why) = node.ensure_service(fans) {
-            println!("{why}");
-        }
-        while lead.sleep(PERIOD) {
-            match node.map("meter").fenced(&lead).put("last", lead.fence().to_string()) {
-                Ok(version) => println!("meter read in version {version} with the fence {}", lead.fence()),
-                Err(Error::Deposed) => break,
-                Err(other) => println!("{other}"),
+    let watch = node.map("settings").watch()?;
+    let end = std::thread::scope(|threads| {
+        threads.spawn(|| print_changes(watch));
+        threads.spawn(|| drive_fan(&node));
+        node.while_leading(|lead| {
+            while lead.sleep(PERIOD) {
+                let version = node.map("meter").fenced(lead).put("last", lead.fence().to_string())?;
+                println!("meter read in version {version} with the fence {}", lead.fence());
             }
-        }
-    }
-    match node.wait_for_end() {
+            Ok(())
+        })
+    });
+    match end {
         End::Stopped => Ok(()),
         end => Err(end.to_string().into()),
     }
 }
 
-fn drive_fan(task: &TaskContext) -> Result<(), Box<dyn std::error::Error>> {
-    let device = std::str::from_utf8(task.payload())?;
-    loop {
-        let mode = task.map("settings").get_local("mode")?.map_or(b"normal".to_vec(), |entry| entry.value);
-        println!("{device} runs in the mode {}", String::from_utf8_lossy(&mode));
-        if !task.sleep(PERIOD) {
-            return Ok(());
+/// Reads this box's own copy of the settings, so the fan also runs without a majority.
+fn drive_fan(node: &Node) {
+    while node.sleep(PERIOD) {
+        match node.map("settings").get_local("mode") {
+            Ok(Some(mode)) => println!("the fan runs in the mode {}", String::from_utf8_lossy(&mode.value)),
+            Ok(None) => println!("the fan runs in the mode normal"),
+            Err(why) => println!("the fan runs without settings: {why}"),
+        }
+    }
+}
+
+fn print_changes(watch: Watch) {
+    for event in watch {
+        match event {
+            Event::All(all) => {
+                println!("settings as of version {}", all.values().map(|it| it.version).max().unwrap_or(0))
+            }
+            Event::Set(key, entry) => println!("{key} has changed in version {}", entry.version),
+            Event::CutOff => println!("cut off: the settings may be old"),
+            _ => {}
         }
     }
 }

@@ -3,7 +3,7 @@
 //! ```no_run
 //! use std::time::Duration;
 //!
-//! use skep_embed::{Error, Node};
+//! use skep_embed::Node;
 //!
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let node = Node::builder("/data/skep")
@@ -16,16 +16,14 @@
 //!     let settings = node.map("settings");
 //!     println!("the mode is {:?}", settings.get_local("mode"));
 //!
-//!     while let Some(lead) = node.lead() {
+//!     let end = node.while_leading(|lead| {
 //!         while lead.sleep(Duration::from_secs(1)) {
-//!             match settings.fenced(&lead).put("last", "42") {
-//!                 Ok(_) => {}
-//!                 Err(Error::Deposed) => break,
-//!                 Err(other) => eprintln!("{other}"),
-//!             }
+//!             // An error hands the lead to another box.
+//!             settings.fenced(lead).put("last", std::fs::read("/dev/meter")?)?;
 //!         }
-//!     }
-//!     Err(node.wait_for_end().to_string().into())
+//!         Ok(())
+//!     });
+//!     Err(end.to_string().into())
 //! }
 //! ```
 //!
@@ -33,9 +31,10 @@
 //! |---|---|
 //! | form a swarm, and learn why a node has ended | [`Node::builder`], [`Node::wait_for_end`] |
 //! | share keys and values | [`Map`], [`Transaction`], [`Watch`] |
-//! | let one box act | [`Node::lead`], [`Lead`] |
+//! | let one box act | [`Node::while_leading`], [`Lead`] |
+//! | work on every box, and see who is up | [`Node::sleep`], [`Node::members`] |
 //! | run functions with restarts, updates and placement | [`Builder::function`], [`Node::ensure_service`] |
-//! | test with several nodes | [`testing::Swarm`] |
+//! | test with several nodes, crashes and partitions | [`testing::Swarm`] |
 //! | manage nodes, secrets and services | [`client::Client`], with [`types`] |
 //! | run tasks in another way | [`executor::Executor`] |
 //!
@@ -46,8 +45,8 @@
 #![warn(missing_docs)]
 
 pub use skep_node::{
-    Builder, Canceller, Config, End, Entry, Error, Event, Lead, Map, MapUsage, Node, Options, StartError, StartFailure,
-    Stopped, TaskContext, Transaction, Watch, testing,
+    Builder, Canceller, Config, End, Entry, Error, Event, Lead, Map, MapUsage, Node, Options, Peer, StartError,
+    StartFailure, Stopped, TaskContext, Transaction, Watch, testing,
 };
 
 /// A blocking client of the node's whole store, from [`Node::client`].

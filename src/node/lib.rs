@@ -68,7 +68,8 @@ pub use datadir::{
     lock_data_dir, phase, retired_logs,
 };
 pub use library::{
-    Builder, Canceller, End, Entry, Error, Event, Lead, Map, MapUsage, Node, TaskContext, Transaction, Watch, testing,
+    Builder, Canceller, End, Entry, Error, Event, Lead, Map, MapUsage, Node, Peer, TaskContext, Transaction, Watch,
+    testing,
 };
 pub use lifecycle::{is_locked, refuse_in_helper};
 pub use manager::greeting;

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use super::error::{End, Error, end_of};
 use super::function::{Tasks, end_tasks};
+use super::leading::Stopping;
+use super::pages::Pages;
 use super::requests::ChangeIds;
 use crate::common::error::internal;
 use crate::common::stop::Stopped;
@@ -24,6 +26,8 @@ pub struct Core {
     pub socket: PathBuf,
     pub functions: OnceLock<Vec<Arc<Tasks>>>,
     pub change_ids: ChangeIds,
+    pub stopping: Stopping,
+    pub pages: Mutex<Pages>,
     /// Empty while a founder waits.
     shared: OnceLock<Arc<Shared>>,
     /// The failed start, or the first fatal error of a thread.
@@ -41,6 +45,8 @@ impl Core {
             socket: std::path::absolute(config.control_socket()).map_err(internal)?,
             functions: OnceLock::new(),
             change_ids: ChangeIds::new(),
+            stopping: Stopping::default(),
+            pages: Mutex::default(),
             shared: OnceLock::new(),
             failure: OnceLock::new(),
             starter: Mutex::default(),
@@ -100,6 +106,11 @@ impl Core {
         })
     }
 
+    /// Whether the program's work should return, because the node is stopping or has ended.
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.has_begun() || self.monitors.progress.is_cancelled()
+    }
+
     /// The error of every call once the node has ended.
     pub fn check_running(&self) -> Result<(), Error> {
         match self.end() {
@@ -144,13 +155,17 @@ impl Core {
         read(&self.manager()?.store, Store::snapshot)
     }
 
-    /// Hands over leadership, and stops the threads.
+    /// Lets the program's work return, hands over leadership, and stops the threads.
     pub fn stop(&self, deadline: Duration) {
         let until = monotonic() + deadline;
-        // The functions can still use the maps. The last quarter of the time is for the handover.
+        // The functions and the leader's work can still use the maps. The last quarter of the time is for the handover.
+        let work_until = monotonic() + (deadline - deadline / 4);
+        self.stopping.begin();
+        self.monitors.changes.notify();
         if let Some(functions) = self.functions.get() {
-            end_tasks(functions, monotonic() + (deadline - deadline / 4));
+            end_tasks(functions, work_until);
         }
+        self.stopping.await_work(work_until);
         // A lead must be over before another node's can begin.
         self.begin_ending();
         join(&self.starter, until.since(monotonic()));

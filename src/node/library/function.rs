@@ -5,6 +5,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use super::Map;
@@ -23,7 +24,7 @@ pub type Function = Arc<dyn Fn(&TaskContext) -> Result<(), Box<dyn std::error::E
 /// What a function knows of its task.
 ///
 /// A task may run beside its successor while its node is cut off. For work that must happen once, use
-/// [`Node::lead`](super::Node::lead).
+/// [`Node::while_leading`](super::Node::while_leading).
 ///
 /// ```
 /// # use skep_node as skep_embed;
@@ -78,6 +79,8 @@ impl TaskContext {
 struct StopRequest {
     is_made: Mutex<bool>,
     made: Condvar,
+    /// The thread that runs the function. It may stop the node, and must not wait for itself then.
+    thread: OnceLock<ThreadId>,
 }
 
 impl StopRequest {
@@ -129,7 +132,9 @@ pub fn end_tasks(functions: &[Arc<Tasks>], deadline: Instant) {
         tasks.is_closed.store(true, Relaxed);
         for run in std::mem::take(&mut *runs).into_values() {
             run.stop.make();
-            threads.extend(run.thread);
+            if run.stop.thread.get() != Some(&std::thread::current().id()) {
+                threads.extend(run.thread);
+            }
         }
     }
     for thread in threads {
@@ -155,6 +160,7 @@ impl Tasks {
     }
 
     fn call(&self, id: ObjectId, function: &Function, context: &TaskContext) {
+        context.stop.thread.get_or_init(|| std::thread::current().id());
         let result = catch_unwind(AssertUnwindSafe(|| function(context).map_err(|error| error.to_string())));
         let result = result.unwrap_or_else(|panic| Err(format!("the function panicked: {}", panic_message(&*panic))));
         let was_stopped = *lock(&context.stop.is_made);

@@ -37,7 +37,7 @@ pub struct Lead {
 impl Lead {
     pub(super) fn wait(core: &Arc<Core>) -> Option<Self> {
         let look = || match present_term(core) {
-            _ if core.end().is_some() => Some(None),
+            _ if core.is_stopping() => Some(None),
             Some((term, fence)) => Some(Some(Self { core: core.clone(), term, fence })),
             None => None,
         };
@@ -56,19 +56,25 @@ impl Lead {
         present_term(&self.core) == Some((self.term, self.fence))
     }
 
-    /// Sleeps, and returns true if a majority has then confirmed that this node leads. Returns false as soon as the lead is over.
+    /// Sleeps, and returns true if a majority has then confirmed that this node leads. Returns false as soon as the lead is over,
+    /// or the node is stopping. A stop keeps the lead while [`Node::while_leading`](super::Node::while_leading) finishes its work.
     pub fn sleep(&self, duration: Duration) -> bool {
         let changes = &self.core.monitors.changes;
-        let is_over = || (!self.is_held()).then_some(());
+        let is_over = || self.must_end().then_some(());
         let mut wake_at = deadline_after(duration);
         while changes.wait_for(Some(wake_at), is_over).is_none() {
             // A node that was frozen or cut off does not know yet that another leads.
             if self.core.barrier(monotonic() + CONFIRMATION_TIMEOUT).is_ok() {
-                return self.is_held();
+                return !self.must_end();
             }
             wake_at = monotonic() + CONFIRMATION_PAUSE;
         }
         false
+    }
+
+    /// Whether the work of this lead should return.
+    pub(super) fn must_end(&self) -> bool {
+        self.core.is_stopping() || !self.is_held()
     }
 
     pub(super) const fn term(&self) -> Term {

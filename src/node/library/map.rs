@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::core::Core;
+use super::core::{self, Core};
 use super::node::deadline_after;
 use super::{Error, Lead, Watch};
+use skep_base::sys::mutex::lock;
 use skep_base::types::map::{self, MapWrite, StoredEntry};
 use skep_base::types::object::Sensitive;
 use skep_base::types::{Revision, Status};
@@ -124,6 +125,34 @@ impl Map {
         Ok(entries(&self.core.local_state()?, &self.name, prefix))
     }
 
+    /// As [`Self::list`], but reads only the first `limit` keys that follow `after`. Keys are ordered by their bytes.
+    ///
+    /// A page takes time in proportion to its size. Only the first one reads all keys of the map, which this node then keeps in
+    /// memory. They are read again if the swarm has written more than about a megabyte since the last page.
+    ///
+    /// ```
+    /// # use skep_node as skep_embed;
+    /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+    /// # let node = &swarm[0];
+    /// let orders = node.map("orders");
+    /// orders.transaction().put("1", "tea").put("2", "cake").put("3", "soup").commit()?;
+    /// let first = orders.list_after("", None, 2)?;
+    /// let second = orders.list_after("", first.keys().last().map(String::as_str), 2)?;
+    /// assert_eq!((first.len(), second.len()), (2, 1));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn list_after(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<BTreeMap<String, Entry>, Error> {
+        map::check_name(&self.name).map_err(invalid)?;
+        self.core.barrier(deadline_after(self.timeout))?;
+        let manager = self.core.manager()?;
+        core::read(&manager.store, |store| lock(&self.core.pages).read(store, &self.name, prefix, after, limit))
+    }
+
     /// Sets a key, and returns its new version. The write is then on the disks of a majority.
     ///
     /// ```
@@ -146,18 +175,36 @@ impl Map {
     /// # use skep_node as skep_embed;
     /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
     /// # let node = &swarm[0];
-    /// let counters = node.map("counters");
-    /// loop {
-    ///     let old = counters.get("boots")?;
-    ///     let count = old.as_ref().map_or(0, |entry| entry.value[0]);
-    ///     if counters.swap("boots", old.map(|entry| entry.version), [count + 1])?.is_some() {
-    ///         break;
-    ///     }
-    /// }
+    /// let tables = node.map("tables");
+    /// assert!(tables.swap("7", None, "Ada")?.is_some());
+    /// assert!(tables.swap("7", None, "Bob")?.is_none());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn swap(&self, key: &str, version: Option<u64>, value: impl AsRef<[u8]>) -> Result<Option<u64>, Error> {
         self.transaction().require(key, version).put(key, value).commit()
+    }
+
+    /// Sets a key to what `next` makes of its value, and returns the new version. If somebody else writes the key meanwhile, it
+    /// reads again and calls `next` again, until it wins. The timeout applies to each read and write.
+    ///
+    /// # Errors
+    /// After [`Error::OutcomeUnknown`] it does not try again, because the change might then count twice.
+    ///
+    /// ```
+    /// # use skep_node as skep_embed;
+    /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+    /// # let node = &swarm[0];
+    /// node.map("counters").update("boots", |old| [old.map_or(0, |count| count[0]) + 1])?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn update<V: AsRef<[u8]>>(&self, key: &str, mut next: impl FnMut(Option<&[u8]>) -> V) -> Result<u64, Error> {
+        loop {
+            let old = self.get(key)?;
+            let value = next(old.as_ref().map(|entry| &entry.value[..]));
+            if let Some(version) = self.swap(key, old.map(|entry| entry.version), value)? {
+                return Ok(version);
+            }
+        }
     }
 
     /// Removes a key. It is no error if the key is absent.

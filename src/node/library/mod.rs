@@ -9,9 +9,12 @@
 //! | `requests` | reads and writes through the manager, with their retries |
 //! | `node`, `builder` | starts and stops |
 //! | `map`, `watch`, `usage` | shared keys and values |
+//! | `pages` | the keys of a map in their order |
+//! | `members` | who leads, and who is reachable |
 //! | `lead` | Raft's leadership, with a fence |
+//! | `leading` | the leader's work, and the handover when it fails |
 //! | `function` | the executor of a function |
-//! | `testing` | several nodes in one test |
+//! | `testing` | several nodes in one test, with faults |
 //!
 //! Invariants: no code of the program runs on a thread of the node, except a function on its own thread; a node from the builder
 //! never ends the process; every call but the waits for leadership, events and the end has a timeout.
@@ -19,10 +22,15 @@
 mod builder;
 mod core;
 mod error;
+#[cfg(test)]
+mod fault_tests;
 mod function;
 mod lead;
+mod leading;
 mod map;
+mod members;
 mod node;
+mod pages;
 mod requests;
 pub mod testing;
 #[cfg(test)]
@@ -37,6 +45,7 @@ pub use error::{End, Error};
 pub use function::TaskContext;
 pub use lead::Lead;
 pub use map::{Entry, Map, Transaction};
+pub use members::Peer;
 pub use node::Node;
 pub use usage::MapUsage;
 pub use watch::{Canceller, Event, Watch};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::core::{self, Core};
-use super::{Builder, End, Error, Lead, Map};
+use super::{Builder, End, Error, Lead, Map, Peer, leading, members};
 use crate::common::stop::Stopped;
 use crate::common::{Config, Options, StartError};
 use crate::lifecycle::{self, ActiveRole};
@@ -118,7 +118,76 @@ impl Node {
         Map::new(self.core().clone(), name)
     }
 
-    /// Blocks until this node leads the swarm. Returns `None` once the node has ended.
+    /// The swarm's managers, ordered by name, as this node sees them. It needs no majority, and never waits.
+    ///
+    /// ```
+    /// # use skep_node as skep_embed;
+    /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+    /// # let node = &swarm[0];
+    /// for peer in node.members()? {
+    ///     println!("{} is {}", peer.name, if peer.is_reachable { "up" } else { "down" });
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn members(&self) -> Result<Vec<Peer>, Error> {
+        members::members(self.core())
+    }
+
+    /// Sleeps, and returns true. Returns false as soon as the node is stopping or has ended. It needs no majority, so it paces the
+    /// work that every box does by itself.
+    ///
+    /// ```
+    /// # use skep_node as skep_embed;
+    /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+    /// # let node = &swarm[0];
+    /// while node.sleep(std::time::Duration::from_millis(10)) {
+    ///     println!("driving the fan");
+    /// #   node.stop(std::time::Duration::from_secs(5));
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn sleep(&self, duration: Duration) -> bool {
+        let core = self.core();
+        core.monitors.changes.wait_for(Some(deadline_after(duration)), || core.is_stopping().then_some(())).is_none()
+    }
+
+    /// Calls `work` on this thread each time this node gains the lead. Returns once the node has ended, as [`Self::wait_for_end`].
+    ///
+    /// `work` should return soon after [`Lead::sleep`] has returned false. [`Self::stop`] keeps the lead until then.
+    ///
+    /// After `Ok`, the call waits for the next lead. An error or a panic is logged, and hands the lead to a reachable voter. An
+    /// error after the lead is over is no failure.
+    ///
+    /// After a handover, this node makes no other for a minute, and that time doubles up to an hour while its work keeps failing.
+    /// If it leads meanwhile, or has nobody to hand over to, it calls `work` again after a pause of 1 to 10 s.
+    ///
+    /// ```
+    /// # use skep_node as skep_embed;
+    /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+    /// # let node = &swarm[0];
+    /// # let upload = |_: &[u8]| { node.stop(std::time::Duration::from_secs(5)); std::io::Result::Ok(()) };
+    /// # node.map("orders").put("1", "tea")?;
+    /// let end = node.while_leading(|lead| {
+    ///     let orders = node.map("orders").fenced(lead);
+    ///     while lead.sleep(std::time::Duration::from_millis(100)) {
+    ///         for (key, order) in orders.list_after("", None, 100)? {
+    ///             upload(&order.value)?;
+    ///             orders.remove(&key)?;
+    ///         }
+    ///     }
+    ///     Ok(())
+    /// });
+    /// # assert_eq!(end, skep_embed::End::Stopped);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn while_leading(&self, mut work: impl FnMut(&Lead) -> Result<(), Box<dyn std::error::Error>>) -> End {
+        leading::work_while_leading(self.core(), &mut work);
+        self.wait_for_end()
+    }
+
+    /// Blocks until this node leads the swarm. Returns `None` once the node is stopping or has ended.
+    ///
+    /// Prefer [`Self::while_leading`], which also hands the lead over after a failure, and for which a stop waits.
     ///
     /// ```
     /// # use skep_node as skep_embed;
@@ -141,7 +210,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Error::NotRunning`] with the reason, if the service was stored and does not run. The swarm keeps trying. After other
-    /// errors too the service may have been stored; calling again is safe.
+    /// errors too the service may have been stored; calling again is safe. [`Error::Ended`] as soon as the node is stopping.
     ///
     /// ```
     /// # use skep_node as skep_embed;
@@ -160,8 +229,10 @@ impl Node {
     pub fn ensure_service(&self, spec: ServiceSpec) -> Result<(), Error> {
         let deadline = monotonic() + SERVICE_TIMEOUT;
         self.core().await_manager(deadline)?;
-        match self.client().and_then(|mut client| client.ensure_service(spec, deadline.since(monotonic()))) {
+        let client = self.client().map(|client| client.stopping_with(self.core().stopping.flag()));
+        match client.and_then(|mut client| client.ensure_service(spec, deadline.since(monotonic()))) {
             Ok(_) => Ok(()),
+            Err(_) if self.core().is_stopping() => Err(Error::Ended(self.core().end().unwrap_or(End::Stopped))),
             Err(ClientError::Refused(status)) if status.code == Code::FailedPrecondition => {
                 Err(Error::NotRunning(status.message))
             }
@@ -316,7 +387,9 @@ impl Node {
     /// writes are already on disk. Threads that miss the deadline keep the directory locked for a few more seconds, and
     /// a new start is refused meanwhile. [`Self::wait_for_end`] waits for them.
     ///
-    /// Functions are asked to return first, and get three quarters of `deadline` for that. Dropping the node gives them a second.
+    /// Every `sleep` returns false first. Functions and the work of [`Self::while_leading`] then get three quarters of `deadline` to
+    /// return, while the node keeps its lead and its maps. The calling thread is not waited for. Dropping the node gives functions
+    /// a second.
     pub fn stop(&self, deadline: Duration) {
         self.core().stop(deadline);
     }

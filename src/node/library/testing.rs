@@ -1,4 +1,4 @@
-//! Several nodes in one test.
+//! Several nodes in one test, with crashes and partitions. Nothing here needs root.
 
 use std::ops::Index;
 use std::path::PathBuf;
@@ -11,6 +11,7 @@ use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, QueryKind};
 use skep_base::types::{MemberRole, Role};
+use skep_transport::net::isolation::set_isolated;
 
 /// Managers on the loopback, named `node-0` and so on. Their directories are temporary, and are removed with the swarm.
 ///
@@ -56,6 +57,56 @@ impl Swarm {
     /// Stops a node. It hands over its leadership. Its handle stays, and its calls fail with [`Error::Ended`].
     pub fn stop(&mut self, index: usize) {
         self[index].stop(TIMEOUT);
+    }
+
+    /// Waits up to a minute for a leader that a majority confirms, and returns its index.
+    pub fn leader(&self) -> Result<usize, Error> {
+        let leads = |node: &Node| {
+            let core = node.core();
+            let is_serving = || core.monitors.changes.leadership().serving;
+            is_serving() && core.barrier(monotonic() + CONFIRMATION_TIMEOUT).is_ok() && is_serving()
+        };
+        let deadline = monotonic() + TIMEOUT;
+        while monotonic() < deadline {
+            if let Some(index) = self.members.iter().position(|(_, node)| leads(node)) {
+                return Ok(index);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Err(Error::Unavailable("no node leads".to_owned()))
+    }
+
+    /// Ends a node as if its process had died: it hands nothing over, and does not wait for the leader's work. Its calls fail with
+    /// [`Error::Ended`]. Unlike a power cut, this loses nothing that the node has written to its disk.
+    pub fn crash(&mut self, index: usize) {
+        self[index].core().halt();
+    }
+
+    /// Cuts a node off from all others until [`Self::heal`], also across a restart. As with a pulled cable, it takes both sides a few
+    /// seconds to notice.
+    ///
+    /// ```
+    /// # use skep_node as skep_embed;
+    /// use skep_embed::Error;
+    ///
+    /// let mut swarm = skep_embed::testing::Swarm::start(3, |builder| builder)?;
+    /// let old = swarm.leader()?;
+    /// swarm.cut(old);
+    /// let result = swarm[old].map("settings").put("mode", "eco");
+    /// assert!(matches!(result, Err(Error::OutcomeUnknown(_) | Error::Unavailable(_))));
+    /// assert_ne!(swarm.leader()?, old);
+    /// swarm.heal();
+    /// # Ok::<(), Error>(())
+    /// ```
+    pub fn cut(&mut self, index: usize) {
+        set_isolated(self[index].node_id(), true);
+    }
+
+    /// Ends all cuts. It does not wait until the nodes have connected again; [`Node::wait_until_ready`] does.
+    pub fn heal(&mut self) {
+        for (_, node) in &self.members {
+            set_isolated(node.node_id(), false);
+        }
     }
 
     /// Stops a node if it runs, and starts it from its directory. It does not wait for a leader, so a node can start alone.
@@ -108,6 +159,7 @@ impl Drop for Swarm {
         for (_, node) in &self.members {
             node.core().halt();
         }
+        self.heal();
         if let Err(error) = skep_base::sys::tree::remove(&self.dir) {
             warn!("cannot remove {}: {error}", self.dir.display());
         }
@@ -119,4 +171,5 @@ fn query(node: &Node, what: QueryKind) -> Result<Answer, Error> {
 }
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

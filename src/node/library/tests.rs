@@ -13,9 +13,9 @@ use skep_base::types::workload::TaskFilter;
 use skep_base::types::{Code, Kind, ObjectId};
 use skep_worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn eventually<T>(mut look: impl FnMut() -> Option<T>) -> T {
+pub(super) fn eventually<T>(mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = monotonic() + TIMEOUT;
     loop {
         if let Some(found) = look() {

@@ -38,9 +38,9 @@ use self::attempt::Retries;
 use self::target::Target;
 use skep_base::codec::envelope;
 use skep_base::sys::time::{Instant, monotonic};
-use skep_base::types::Revision;
 use skep_base::types::access::Principal;
 use skep_base::types::api::{Answer, Call, Hello, WatchRequest};
+use skep_base::types::{Code, Revision, Status};
 
 mod assignments;
 mod attempt;
@@ -105,6 +105,8 @@ pub struct Client {
     recent_until: Instant,
     /// Is set once the node of this process, from which the client comes, has ended.
     node_end: Option<Arc<AtomicBool>>,
+    /// Is set once that node has begun to stop.
+    node_stop: Option<Arc<AtomicBool>>,
 }
 
 impl Client {
@@ -113,11 +115,18 @@ impl Client {
         Self::connect(Target::Local(path.to_owned()), timeout)
     }
 
-    /// Makes the watches of this client end once `has_ended` is set.
+    /// Makes the watches of this client end once `has_ended` is set. Its calls then no longer wait for a connection.
     #[doc(hidden)]
     #[must_use]
     pub fn ending_with(self, has_ended: Arc<AtomicBool>) -> Self {
         Self { node_end: Some(has_ended), ..self }
+    }
+
+    /// Makes every further attempt fail once `is_stopping` is set or the node has ended, so that none reaches a later node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stopping_with(self, is_stopping: Arc<AtomicBool>) -> Self {
+        Self { node_stop: Some(is_stopping), ..self }
     }
 
     /// As [`Self::local`], with the name and the permissions of `principal`. Only the daemon's own process may do this.
@@ -175,7 +184,7 @@ impl Client {
     fn connected(target: Target, connection: Connection, hello: Hello) -> Self {
         let revision = hello.revision;
         let recent_until = monotonic() + RECENT;
-        Self { target, connection: Some(connection), hello, revision, recent_until, node_end: None }
+        Self { target, connection: Some(connection), hello, revision, recent_until, node_end: None, node_stop: None }
     }
 
     /// Records a new hello and its revision.
@@ -196,10 +205,17 @@ impl Client {
 
     /// Returns the connection, reconnecting if necessary.
     fn connection(&mut self, deadline: Instant) -> Result<&mut Connection, ClientError> {
+        let has_ended = || self.node_end.as_ref().is_some_and(|has_ended| has_ended.load(SeqCst));
+        // This code is not transient, so nothing retries the call.
+        let stopped = || ClientError::Unreachable(Status::new(Code::Aborted, "the node has stopped"));
+        if self.node_stop.as_ref().is_some_and(|is_stopping| is_stopping.load(SeqCst) || has_ended()) {
+            return Err(stopped());
+        }
         let connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                let (connection, hello) = self.target.connect(deadline)?;
+                let connected = self.target.connect(deadline);
+                let (connection, hello) = connected.map_err(|error| if has_ended() { stopped() } else { error })?;
                 self.greeted(hello);
                 connection
             }

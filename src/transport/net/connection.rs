@@ -125,6 +125,8 @@ pub(super) struct Connection {
     pub credentials: u64,
     /// All output was sent, and the socket is shut down for writing.
     pub output_ended: bool,
+    /// A test has cut the other side off, so its input is ignored and is no sign of life.
+    pub has_lost_input: bool,
 }
 
 impl Connection {
@@ -160,6 +162,7 @@ impl Connection {
             expires_ms: u64::MAX,
             credentials: 0,
             output_ended: false,
+            has_lost_input: false,
             heartbeat: Duration::ZERO,
         }
     }

@@ -102,6 +102,7 @@
 //! | `link`, `wire` | the socket with its TLS, and frames |
 //! | `connection` | the table of connections |
 //! | `http`, `meters` | probes and counters |
+//! | `isolation` | partitions between the nodes of one test |
 //! | `requests` | the machine that gives every request exactly one answer |
 
 mod accept;
@@ -112,6 +113,8 @@ mod dial;
 pub mod fuzz;
 pub mod handler;
 mod http;
+#[doc(hidden)]
+pub mod isolation;
 mod link;
 mod meters;
 mod peers;

@@ -1,6 +1,8 @@
-//! Three processes of `docs/examples/boxes.rs`, each on a host of its own.
+//! Three processes of `docs/examples/boxes.rs`, each on a host of its own. Its version of 0.7.0 runs a function as a service.
 
 mod history;
+mod through_map;
+mod tills;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -29,10 +31,22 @@ fn a_map_stays_linearizable_through_ten_minutes_of_faults() {
 }
 
 #[test]
-#[ignore = "slow: a wiped box waits two minutes"]
-fn boxes_outlast_a_boot_alone_a_wiped_disk_and_the_loss_of_all_disks() {
+fn a_box_that_boots_alone_drives_its_fan_by_the_last_settings_and_exits_when_it_is_told_to() {
     let Some(lan) = Lan::start() else { return };
-    let Some(mut boxes) = Boxes::start(&lan) else { return };
+    let Some(mut boxes) = Boxes::start(&lan, "boxes") else { return };
+    boot_one_alone(&lan, &mut boxes);
+    boxes.hosts[1].kill("box", "TERM");
+}
+
+#[test]
+fn the_example_of_0_7_0_runs_its_function_on_each_box_and_on_one_that_boots_alone() {
+    let Some(lan) = Lan::start() else { return };
+    let Some(mut boxes) = Boxes::start(&lan, "boxes_0_7_0") else { return };
+    boot_one_alone(&lan, &mut boxes);
+}
+
+/// Sets the mode `eco`, cuts the power of all boxes, and waits until the second one runs in that mode by itself.
+fn boot_one_alone(lan: &Lan, boxes: &mut Boxes) {
     boxes.hosts[0].skep("map put settings mode eco").ok();
     for host in &boxes.hosts {
         host.until("grep 'runs in the mode eco' box.log");
@@ -49,6 +63,14 @@ fn boxes_outlast_a_boot_alone_a_wiped_disk_and_the_loss_of_all_disks() {
     }
     boxes.run(1);
     boxes.hosts[1].until("grep 'runs in the mode eco' box.log; grep 'cut off' box.log");
+}
+
+#[test]
+#[ignore = "slow: a wiped box waits two minutes"]
+fn boxes_outlast_a_boot_alone_a_wiped_disk_and_the_loss_of_all_disks() {
+    let Some(lan) = Lan::start() else { return };
+    let Some(mut boxes) = Boxes::start(&lan, "boxes_0_7_0") else { return };
+    boot_one_alone(&lan, &mut boxes);
 
     // The first box is the one that could found a second swarm.
     boxes.hosts[0].sh("rm -r $SKEP_DATA_DIR").ok();
@@ -79,23 +101,30 @@ fn boxes_outlast_a_boot_alone_a_wiped_disk_and_the_loss_of_all_disks() {
 struct Boxes {
     hosts: [Host; 3],
     program: PathBuf,
+    /// What the command line has before the addresses.
+    arguments: String,
 }
 
 impl Boxes {
-    fn start(lan: &Lan) -> Option<Self> {
-        let boxes = Self { program: example("boxes")?, hosts: ["a", "b", "c"].map(|name| lan.host(name)) };
+    fn start(lan: &Lan, name: &str) -> Option<Self> {
+        let program = example(name)?;
+        Some(Self::start_with(["a", "b", "c"].map(|name| lan.host(name)), program, "$SKEP_DATA_DIR secret".to_owned()))
+    }
+
+    fn start_with(hosts: [Host; 3], program: PathBuf, arguments: String) -> Self {
+        let boxes = Self { hosts, program, arguments };
         for index in [2, 0, 1] {
             boxes.hosts[index].write("secret", "q3JxT0mYb7Zk1VwLp9RfAg==\n");
             boxes.run(index);
         }
         boxes.await_voters();
-        Some(boxes)
+        boxes
     }
 
     fn run(&self, index: usize) {
         let founders = self.hosts.each_ref().map(|host| format!("{}:4242", host.address)).join(" ");
         let program = quote(self.program.to_str().unwrap());
-        self.hosts[index].spawn("box", &format!("{program} $SKEP_DATA_DIR secret 0.0.0.0:4242 {founders}"));
+        self.hosts[index].spawn("box", &format!("{program} {} 0.0.0.0:4242 {founders}", self.arguments));
     }
 
     fn await_voters(&self) {
@@ -163,7 +192,7 @@ impl Clients {
     }
 
     fn write(&self, client: &mut Client, expected: Option<u64>) -> bool {
-        let value = self.values.fetch_add(1, Relaxed) + 1;
+        let value = self.next_value();
         let condition = expected.map(|version| ("key".to_owned(), (version > 0).then_some(Revision(version))));
         let write = MapWrite {
             map: "settings".to_owned(),
@@ -180,6 +209,15 @@ impl Clients {
             }
             (Err(_), _) => Outcome::Refused { value },
         };
+        self.record_write(began, outcome)
+    }
+
+    fn next_value(&self) -> u64 {
+        self.values.fetch_add(1, Relaxed) + 1
+    }
+
+    /// Returns whether the write was acknowledged.
+    fn record_write(&self, began: Instant, outcome: Outcome) -> bool {
         let is_written = matches!(outcome, Outcome::Written { .. });
         self.acknowledged.fetch_add(is_written.into(), Relaxed);
         self.record(began, outcome);
@@ -216,7 +254,7 @@ impl Drop for StopOnDrop<'_> {
 /// Brings each kind of fault upon the leader, and then random faults upon random boxes until `duration` is over.
 fn endure(duration: Duration) {
     let Some(lan) = Lan::start() else { return };
-    let Some(mut boxes) = Boxes::start(&lan) else { return };
+    let Some(mut boxes) = Boxes::start(&lan, "boxes") else { return };
     let sockets = boxes.hosts.each_ref().map(|host| PathBuf::from(host.sh("echo $SKEP_DATA_DIR/skep.sock").ok()));
     let clients = Clients::default();
     let began = Instant::now();

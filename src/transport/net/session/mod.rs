@@ -74,7 +74,7 @@ impl<H: Handler> Net<H> {
                 Ok(received) => received,
                 Err(broken) => return self.broke(id, &broken),
             };
-            if received.raw > 0 {
+            if received.raw > 0 && !connection.has_lost_input {
                 connection.missed = 0;
                 connection.heard = self.now;
                 self.meters.received_bytes.add(received.raw as u64);
@@ -92,7 +92,7 @@ impl<H: Handler> Net<H> {
                 self.secured(id);
                 self.settle();
             }
-            if received.plain > 0 {
+            if received.plain > 0 && !self.lose_input_if_isolated(id) {
                 self.parse(id, &plain[..received.plain]);
             }
             if received.ended {
