@@ -44,7 +44,7 @@ fn endure(duration: Duration) -> Option<Duration> {
     let program = example("till")?;
     let mut lan = Lan::start()?;
     // A till that has handed over several times keeps the lead for minutes.
-    lan.outside.patience += duration;
+    lan.outside.patience += duration + Duration::from_secs(180);
     let receiver = format!("{}:7000", lan.outside.address);
     lan.outside.spawn("receiver", &format!("{} receive ledger {receiver}", quote(program.to_str().unwrap())));
     let hosts = ["a", "b", "c"].map(|name| lan.host(name));
@@ -61,6 +61,7 @@ fn endure(duration: Duration) -> Option<Duration> {
         tills.hosts[0].address
     );
     lan.outside.sh(&drop_uplink).ok();
+    tills.hosts[0].until("skep raft transfer a");
 
     let faults = std::thread::scope(|scope| {
         let (_running, ended) = channel::<()>();
@@ -70,8 +71,8 @@ fn endure(duration: Duration) -> Option<Duration> {
                 clerks.order_at_each_till(1);
             }
         });
-        tills.hosts[0].until("grep 'cannot deliver' box.log || { skep raft transfer a; false; }");
-        await_deliveries(&lan, 1);
+        tills.hosts[0].until("grep 'cannot deliver' box.log");
+        tills.hosts[0].until_eq(false, || ledger(&lan).is_empty());
         disturb(&lan, &mut tills, duration)
     });
     await_all(&lan, &tills);
