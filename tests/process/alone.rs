@@ -44,6 +44,8 @@ fn a_manager_without_a_majority_and_a_worker_answer_for_their_own_tasks() {
     cluster.run("service create --name everywhere --mode global host sleep 1000").ok();
     check_own_task(cluster.node("w1"), "printer", "this node is a worker, so it answers only for its own tasks");
 
+    assert!(run_on(cluster.node("w1"), "task ls --stale").ok().contains("printer.1"));
+
     cluster.node_mut("m1").kill();
     // The nodes then know their tasks only from their disks and their shims.
     for name in ["m2", "w1"] {

@@ -8,7 +8,7 @@ use super::args::{TaskFilterTerm, TaskListArgs};
 use super::rows;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
-use skep_base::types::api::Filter;
+use skep_base::types::api::{Filter, RaftState};
 use skep_base::types::duration::short_duration;
 use skep_base::types::object::{Node, NodeState, Task, TaskState};
 use skep_base::types::workload::facts::ExecutorState;
@@ -162,6 +162,10 @@ impl LiveTask {
 /// Marks the rows of the tasks whose state may be outdated, because their node cannot report it.
 fn mark_unconfirmed_tasks(context: &mut CommandContext, tasks: &mut [ListedTask]) -> Result<(), Failure> {
     let node_ids = tasks.iter().filter_map(|task| Some(task.live.as_ref()?.node)).collect();
+    // A worker lists only its own tasks, and knows no nodes.
+    if context.stale && context.lone_node().is_some_and(|status| status.role == RaftState::Worker) {
+        return Ok(());
+    }
     let nodes = read_nodes(context, &node_ids).map_err(cannot("list", "tasks"))?;
     let lone_manager = context.manager_without_leader();
     for task in tasks {
