@@ -156,6 +156,7 @@ fn a_mistaken_recovery_beside_a_healthy_majority_stops_no_task() {
     let [mut a, mut b, c] = managers(&lan);
     let before = [&b, &c].map(pids);
     cut_power(&lan, [&mut a]);
+    assert!(a.skep("recover --dry-run").stderr.contains("most managers still take connections"));
     recover(&a);
     for host in [&b, &c] {
         host.until_says("status", "a swarm that was recovered or restored turns this manager away");

@@ -1,16 +1,20 @@
 //! `skep recover`: what a directory holds, the question, and the new swarm.
 
+use std::net::TcpStream;
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::wal::key_for;
 use crate::recovery_args::RecoverArgs;
+use skep_base::sys::lookup;
 use skep_base::types::MemberRole;
 use skep_daemon::run::STOPPED_FILE;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::data_dir;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit};
-use skep_deploy::command::output::Output;
+use skep_deploy::command::output::{Output, warn};
 use skep_deploy::command::{address, question};
 use skep_node::recover::{Basis, Found, Recovered, Recovery};
 
@@ -27,6 +31,7 @@ pub fn run(common: &Common, args: &RecoverArgs, out: &mut Output) -> Ended {
         out.text(&describe(&found, &shown))?;
         out.flush()?;
     }
+    warn_of_listening_managers(&found, out.json);
     if args.dry_run {
         if out.json {
             out.document(&report(&found, None))?;
@@ -49,6 +54,29 @@ pub fn run(common: &Common, args: &RecoverArgs, out: &mut Output) -> Ended {
         out.text(&next(&recovered, is_older, &shown, advertised.as_deref()))?;
     }
     Ok(Exit::Done)
+}
+
+/// Warns if most managers take connections, because the swarm then probably works. An open port proves no manager, so this
+/// refuses nothing.
+fn warn_of_listening_managers(found: &Found, json: bool) {
+    let voters = found.members.iter().map(|(member, _)| member).filter(|member| member.role == MemberRole::Voter);
+    let needed = voters.clone().count() / 2 + 1;
+    let others = voters.filter(|member| member.node_id != found.node_id);
+    let listening: Vec<String> =
+        others.filter(|member| listens(&member.addr)).map(|member| clean(&member.addr)).collect();
+    if listening.len() >= needed {
+        let text = format!(
+            "most managers still take connections ({}), so the swarm may work without this one; see `skep status` there, \
+             because a recovery makes a second swarm",
+            listening.join(", ")
+        );
+        warn(json, &text);
+    }
+}
+
+fn listens(address: &str) -> bool {
+    let addresses = lookup::socket_addresses(address).unwrap_or_default();
+    addresses.iter().any(|address| TcpStream::connect_timeout(address, Duration::from_millis(500)).is_ok())
 }
 
 fn others(found: &Found) -> Vec<String> {
