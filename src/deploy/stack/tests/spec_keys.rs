@@ -5,7 +5,20 @@ use super::load;
 /// Returns what skep makes of `file` in one dialect: the stack and its warnings as text, or the error.
 fn outcome(file: &str, is_compose: bool) -> Result<String, String> {
     let file = format!("{{x-skep: {{compose: {is_compose}}}, {}", &file[1..]);
-    load(&[&file]).map(|loaded| format!("{loaded:?}"))
+    let (stack, warnings) = load(&[&file])?;
+    let mut text = format!("{warnings:?} {:?} {:?} {:?}", stack.inactive, stack.images, stack.image_keys);
+    for network in &stack.networks {
+        text += &format!("{:?}", (&network.name, &network.spec));
+    }
+    for data in &stack.data {
+        let spec = data.spec.as_ref().map(|spec| (&spec.annotations, &spec.templating));
+        text += &format!("{:?}", (&data.name, spec));
+    }
+    for service in &stack.services {
+        let addresses = service.compose_options.as_ref().map(|options| options.addresses.len());
+        text += &format!("{:?}", (&service.spec, &service.networks, &service.after, addresses));
+    }
+    Ok(text)
 }
 
 #[test]
