@@ -65,7 +65,7 @@ fn faults_end_with_a_whole_cluster_and_with_7_if_a_service_is_lost() {
     let create = "service create -q --name once --restart-condition none --constraint node.hostname==m1";
     host.sh(&format!("eval \"$(skep local env)\"; skep {create} --stop-signal KILL {IMAGE} sleep 1000")).ok();
 
-    let without_env = host.skep("service ls");
+    let without_env = host.sh("env -u SKEP_DATA_DIR skep service ls");
     assert!(without_env.code == Some(4) && without_env.stderr.contains("skep local env"), "{without_env:?}");
 
     let interrupted = host.sh("timeout --preserve-status -s INT 4 skep local faults");
@@ -94,7 +94,7 @@ fn faults_see_a_dead_port_behind_the_proxy_and_follow_one_that_moves() {
     host.sh(&format!(
         "eval \"$(skep local env)\"; skep cluster update --heartbeat 1s
          skep service create -q --name db --constraint node.hostname==w1 -p 5432:5432 -p 9229:9229 {postgres}
-         skep service create -q --name moving -p mode=host,published=5433,target=5432 {postgres}"
+         skep service create -q --name moving --constraint node.role==worker -p mode=host,published=5433,target=5432 {postgres}"
     ))
     .ok();
     for service in ["db", "moving"] {
@@ -107,6 +107,8 @@ fn faults_see_a_dead_port_behind_the_proxy_and_follow_one_that_moves() {
     let lasting =
         rows.iter().filter(|row| row["node"] == "w1" && row["target"] == "port 5432" && row["lasted"] == true);
     assert_eq!(lasting.count(), 2, "{rows:?}");
+    // The workers' tasks outlast the only manager.
+    assert!(!rows.iter().any(|row| row["node"] == "m1" && row["lasted"] == true), "{rows:?}");
 }
 
 #[test]

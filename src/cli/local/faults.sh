@@ -260,12 +260,14 @@ end_visits() {
     visitors=()
 }
 
-# Counts the tasks on the spared nodes. If no manager answers, the last listing holds.
+# Counts the tasks on the spared nodes. If no manager answers, the last listing holds. So it does while the only manager is cut
+# off, which gives up the tasks of workers that still run them.
 look_at_services() {
     local fresh name node state target now
     local -A seen=()
-    if fresh=$(skep "$observer" task ls --stale --timeout 1s --filter desired-state=running \
-        --format '{{.Name}} {{or .Node "-"}} {{.CurrentState}}' 2>/dev/null); then
+    if [[ $observer != "$victim" || -f $work/returned ]] &&
+        fresh=$(skep "$observer" task ls --stale --timeout 1s --filter desired-state=running \
+            --format '{{.Name}} {{or .Node "-"}} {{.CurrentState}}' 2>/dev/null); then
         listing=$fresh
     fi
     tasks_now=()
@@ -340,7 +342,11 @@ try_fault() {
         for target in "${!kinds[@]}"; do
             ! is_failing "$target" || lasted[$target]=yes
         done
-        explain "${!lasted[@]}"
+        if [ "$observer" = "$victim" ]; then
+            for target in "${!lasted[@]}"; do reasons[$target]="no task can move while the only manager is away"; done
+        else
+            explain "${!lasted[@]}"
+        fi
     fi
     heal
     for name in $(names); do launch "$name"; done
@@ -364,6 +370,8 @@ hold() {
         read_clock
         ((now - began < hold_ms)) || return 0
         tell_waiting "$victim is away"
+        # Nothing moves while the only manager is away.
+        [[ $observer != "$victim" ]] || ((now - began < 3 * steady_ms)) || return 0
         # A service without a task stays so once the node counts as down and no task is starting.
         is_missing=no
         for service in "${!tasks_before[@]}"; do
