@@ -65,7 +65,7 @@ fn faults_end_with_a_whole_cluster_and_with_7_if_a_service_is_lost() {
     let create = "service create -q --name once --restart-condition none --constraint node.hostname==m1";
     host.sh(&format!("eval \"$(skep local env)\"; skep {create} --stop-signal KILL {IMAGE} sleep 1000")).ok();
 
-    let without_env = host.sh("env -u SKEP_DATA_DIR skep service ls");
+    let without_env = host.sh("unshare -m sh -c 'mount -t tmpfs tmpfs /var/lib; env -u SKEP_DATA_DIR skep service ls'");
     assert!(without_env.code == Some(4) && without_env.stderr.contains("skep local env"), "{without_env:?}");
 
     let interrupted = host.sh("timeout --preserve-status -s INT 4 skep local faults");
