@@ -47,12 +47,15 @@ etcd_has_leader() { [ -n "$(etcd_leader)" ]; }
 etcd_revision() { ETCDCTL_API=3 etcdctl --endpoints=$endpoints get none -w fields | awk '/^"Revision"/ { print $3 }'; }
 
 # etcd_run WHAT CLIENTS TOTAL: appends a line "rate p50 p99" to $work/etcd.<what>.<clients>. It puts, unless WHAT is read or get.
+# Each client has a connection of its own, unless the caller has set `etcd_streams` to the number of clients that share one.
 etcd_run() {
-    local what=$1 clients=$2 total=$3 call=Put before
+    local what=$1 clients=$2 total=$3 call=Put before streams=${etcd_streams:-1}
+    streams=$((clients < streams ? clients : streams))
+    ((clients % streams == 0)) || die "$clients callers do not fill connections of $streams streams"
     rm -f "$work/log" # h2load appends
     [[ $what != read && $what != get ]] || call=Range
     before=$(etcd_revision)
-    h2load -n "$total" -c "$clients" -m 1 -t 1 -d "$work/${call,}" \
+    h2load -n "$total" -c $((clients / streams)) -m "$streams" -t 1 -d "$work/${call,}" \
         -H 'content-type: application/grpc' -H 'te: trailers' --log-file="$work/log" \
         "http://$(etcd_leader)/etcdserverpb.KV/$call" >"$work/out"
     grep -q " 0 failed, 0 errored, 0 timeout" "$work/out" || die "etcd: $(grep '^requests' "$work/out")"
