@@ -39,6 +39,14 @@ pub fn usable_period(period: Duration, manager_level: u32) -> Duration {
     if manager_level >= SLOW_LINKS_LEVEL { period } else { period.min(VOUCH) }
 }
 
+/// Returns the time between two heartbeats of a node.
+///
+/// A manager of any release vouches for a node for one period after its last heartbeat, so the next one leaves a little early.
+/// A late one does no harm, because the leader waits for [`MISSED`] rounds.
+pub fn heartbeat_interval(period: Duration) -> Duration {
+    period - (period / 2).min(Duration::from_millis(500))
+}
+
 /// The longest time for which a connection can be idle before a keepalive probe (`MAX_TCP_KEEPIDLE` in Linux).
 pub const LONGEST_KEEPALIVE_IDLE: Duration = Duration::from_secs(32_767);
 
@@ -48,4 +56,16 @@ pub const FORGOTTEN: &str = "the request is too old to tell whether it was carri
 /// Whether a certificate request is too old for its outcome to be known. Repeating it with the same id cannot succeed.
 pub fn is_forgotten(status: &Status) -> bool {
     RefusalCause::of(status) == Some(RefusalCause::ForgottenRequest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_heartbeat_leaves_before_its_period_is_over() {
+        let intervals =
+            [100, 1000, 2500, 5000, 600_000].map(|ms| heartbeat_interval(Duration::from_millis(ms)).as_millis());
+        assert_eq!(intervals, [50, 500, 2000, 4500, 599_500]);
+    }
 }

@@ -24,7 +24,7 @@ pub struct SessionTable(Arc<Mutex<Lists>>);
 pub(super) struct Lists {
     /// Sessions of each node: while it moves to a new connection it has two.
     here: BTreeMap<NodeId, u32>,
-    /// When the task manager of each node was last heard. It speaks twice in a heartbeat period, so it shows a cut much sooner
+    /// When the task manager of each node was last heard. It speaks once in a heartbeat period, so it shows a cut much sooner
     /// than the end of the session does.
     heard: BTreeMap<NodeId, Instant>,
     /// Since when this manager has had no leader who could hear of anybody.

@@ -8,6 +8,7 @@ use super::fleet::Counts;
 use skep_base::sys::time::{Instant, wall_ms};
 use skep_base::template::NodeFields;
 use skep_base::types::object::{TaskState, TaskStatus};
+use skep_base::types::session::heartbeat_interval;
 use skep_base::types::workload::pull::PullState;
 use skep_base::types::workload::wire::{Assignment, NodeCall};
 use skep_base::types::{Code, ObjectId, Status, Timestamp};
@@ -98,7 +99,7 @@ impl SimulatedNode {
         }
         if now >= self.heartbeat_at {
             link.assignments.call(&NodeCall::Heartbeat)?;
-            self.heartbeat_at = now + self.period / 2;
+            self.heartbeat_at = now + heartbeat_interval(self.period);
         }
         match self.machine.take_lease_request(now) {
             Some(LeaseRequest::Grant(request)) => link.assignments.request_lease(request)?,

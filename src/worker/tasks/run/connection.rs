@@ -10,7 +10,7 @@ use skep_base::sys::backoff::{self, Backoff};
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::time::{Instant, monotonic};
-use skep_base::types::session::usable_period;
+use skep_base::types::session::{heartbeat_interval, usable_period};
 use skep_base::types::workload::wire::{Assignment, NodeCall};
 use skep_base::types::{Code, Status};
 use skep_transport::client::{AssignmentStream, Client, ClientError};
@@ -55,15 +55,15 @@ impl Runner {
         let Some(link) = &mut self.link else { return Ok(()) };
         let now = monotonic();
         if now >= link.heartbeat_at {
-            if now.since(link.stream.heard()) > (3 * self.period).max(SHORTEST_SILENCE) {
-                return Err(unavailable("the manager has stopped responding"));
-            }
-            link.heartbeat_at = now + self.period / 2;
+            link.heartbeat_at = now + heartbeat_interval(self.period);
             link.stream.call(&NodeCall::Heartbeat).map_err(ClientError::into_status)?;
             link.look_at = now;
         }
         if now >= link.look_at {
             link.look_at = now + self.period.min(DEFAULT_PERIOD) / 2;
+            if now.since(link.stream.heard()) > (3 * self.period).max(SHORTEST_SILENCE) {
+                return Err(unavailable("the manager has stopped responding"));
+            }
             if self.connector.target().is_some_and(|target| target != link.target) {
                 return Err(unavailable("the node has another manager or certificate"));
             }
