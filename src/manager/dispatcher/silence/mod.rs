@@ -24,7 +24,7 @@ use crate::orchestrator::early;
 use crate::records;
 use crate::term::{Effect, Event, LeaderLoop};
 use skep_base::codec::digest128;
-use skep_base::types::object::{Node, NodeState};
+use skep_base::types::object::{Node, NodeState, Service};
 use skep_base::types::session::VOUCH;
 use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;
 use skep_base::types::workload::failover::FailoverSettings;
@@ -149,7 +149,7 @@ impl LeaderLoop for SilenceWatch {
 /// Returns the machines that the manager `here` probes. There are none unless a service could get an early successor.
 pub fn targets(state: &State, here: NodeId) -> Targets {
     let mut targets = BTreeMap::new();
-    if state.count(Kind::Node) < 2 || !is_on(state) || !state.services().any(|it| early::qualifies(&it.spec)) {
+    if state.count(Kind::Node) < 2 || !is_needed(state) {
         return targets;
     }
     // A daemon counts as heard for a whole period, and by then its machine's silence no longer counts.
@@ -167,7 +167,8 @@ pub fn targets(state: &State, here: NodeId) -> Targets {
 /// Returns the heartbeat period that a node is told.
 ///
 /// A worker leaves a silent manager after three periods. With the default period that is too late for a successor that the
-/// worker has to run or to route to, so the worker is told a shorter one. The leader's rounds keep the swarm's period.
+/// worker has to run or to route to, so the worker is told a shorter one while a service could get one. The leader's rounds keep
+/// the swarm's period.
 ///
 /// A long period is not for managers.
 pub(super) fn heartbeat_of(state: &State, node: NodeId) -> Duration {
@@ -178,18 +179,25 @@ pub(super) fn heartbeat_of(state: &State, node: NodeId) -> Duration {
     let must_change_managers_early = state.count(Kind::Node) <= MAX_NODES_WITH_SHORT_PERIOD
         && state.node(node).is_some_and(|node| node.role == Role::Worker)
         && state.nodes().filter(|node| node.role == Role::Manager).count() > 1
-        && is_on(state);
+        && is_needed(state);
     if must_change_managers_early { (period / 2).max(period.min(VOUCH / 2)) } else { period }
 }
 
 /// Returns whether the change may alter [`heartbeat_of`] for all workers.
 pub(super) fn changes_heartbeats(change: Changed<'_>) -> bool {
     let is_manager = |node: &Node| node.role == Role::Manager;
+    let qualifies = |service: &Service| early::qualifies(&service.spec);
     match change {
+        Changed::Service { old, new } => old.is_some_and(qualifies) != new.is_some_and(qualifies),
         Changed::Record { old, new } => new.or(old).is_some_and(|record| record.is::<FailoverSettings>()),
         Changed::Node { old, new } => old.is_some_and(is_manager) != new.is_some_and(is_manager),
         _ => false,
     }
+}
+
+/// Returns whether any service could get an early successor.
+fn is_needed(state: &State) -> bool {
+    is_on(state) && state.services().any(|service| early::qualifies(&service.spec))
 }
 
 fn is_on(state: &State) -> bool {

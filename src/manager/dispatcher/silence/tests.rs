@@ -2,7 +2,8 @@ use super::*;
 use crate::dispatcher::presence::Presence;
 use crate::term::Ended;
 use skep_base::sys::entropy::SeededEntropy;
-use skep_base::types::{Lineage, Object, Outcome, Position, Term};
+use skep_base::types::object::{ServiceMode, UpdateConfig, UpdateOrder};
+use skep_base::types::{Lineage, Object, ObjectId, Outcome, Position, Term};
 
 /// A swarm of the nodes 1, 2, … on a virtual clock. Node 1 is the leader, and node N has the address 10.0.0.N.
 struct Bench {
@@ -58,6 +59,16 @@ impl Bench {
 
     fn switch(&mut self, early_successors: bool) {
         self.apply(records::put_admitted(&self.state, &FailoverSettings { early_successors }));
+    }
+
+    fn add_start_first_service(&mut self) {
+        let mut service = Service { id: ObjectId(100), ..Service::default() };
+        service.spec.annotations.name = "web".to_owned();
+        service.spec.mode = ServiceMode::Replicated { replicas: 1 };
+        service.spec.update = Some(UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
+        assert!(changes_heartbeats(Changed::Service { old: None, new: Some(&service) }));
+        assert!(!changes_heartbeats(Changed::Service { old: Some(&service), new: Some(&service) }));
+        self.apply(vec![Operation::Create(service.into())]);
     }
 
     fn apply(&mut self, operations: Vec<Operation>) {
@@ -229,10 +240,13 @@ fn only_a_worker_with_a_choice_of_managers_is_told_a_shorter_period() {
     assert_eq!(periods(&bench), [5000, 5000]);
     let promoted = Node { role: Role::Manager, ..bench.state.node(NodeId(2)).unwrap().clone() };
     bench.apply(vec![Operation::Update(promoted.into())]);
+    assert_eq!(periods(&bench), [5000, 5000], "no service could get an early successor");
+    bench.add_start_first_service();
     assert_eq!(periods(&bench), [5000, 2500]);
     let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
     cluster.spec.heartbeat_period_ms = 600_000;
     let mut slow = Bench::new(3);
+    slow.add_start_first_service();
     let promoted = Node { role: Role::Manager, ..slow.state.node(NodeId(2)).unwrap().clone() };
     slow.apply(vec![Operation::Update(promoted.into()), Operation::Create(Object::Cluster(cluster))]);
     assert_eq!(periods(&slow), [5000, 300_000], "a long period is only for workers");
