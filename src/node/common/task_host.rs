@@ -356,6 +356,12 @@ impl Connector for Uplink {
         }
     }
 
+    fn note_heard(&self, manager: NodeId) {
+        if let Some(Source::Session { link, .. }) = &*self.lock() {
+            link.note_heard(manager);
+        }
+    }
+
     fn manager_access(&self, lineage: Lineage) -> ManagerAccess {
         let node = self.own.node();
         let identity = node.identity();

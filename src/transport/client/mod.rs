@@ -55,6 +55,7 @@ mod logs;
 mod managers;
 mod maps;
 mod networks;
+mod ping_schedule;
 mod read;
 mod records;
 #[doc(hidden)]

@@ -4,6 +4,7 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use super::connection::offset_ms;
+use super::ping_schedule::PingSchedule;
 use super::{Client, ClientError};
 use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use skep_base::codec::request::Ping;
@@ -21,14 +22,10 @@ pub struct Session {
     stream: u32,
     /// Bytes consumed since the manager was last granted flow-control credit.
     ungranted: u32,
-    /// When the last frame arrived from the manager.
-    heard: Instant,
-    ping_at: Instant,
+    pings: PingSchedule,
     clock_offset_ms: Option<i64>,
     /// The manager's clock in its latest pong, until the caller takes it.
     manager_time_ms: Option<u64>,
-    /// The interval between pings.
-    period: Duration,
 }
 
 impl Session {
@@ -37,32 +34,27 @@ impl Session {
         let deadline = monotonic() + timeout;
         let body = request::encode(Call::Session, u32::MAX, None, &envelope::encode(request));
         let stream = client.connection(deadline)?.open(&body, deadline)?;
-        let now = monotonic();
-        Ok(Self {
-            client,
-            stream,
-            ungranted: 0,
-            heard: now,
-            ping_at: now,
-            clock_offset_ms: None,
-            manager_time_ms: None,
-            period: PING_INTERVAL,
-        })
+        let pings = PingSchedule::new(monotonic(), PING_INTERVAL);
+        Ok(Self { client, stream, ungranted: 0, pings, clock_offset_ms: None, manager_time_ms: None })
     }
 
     /// Sets the ping interval to the swarm's heartbeat period, as far as the manager allows.
     #[doc(hidden)]
     pub fn set_heartbeat(&mut self, period: Duration) {
         let period = usable_period(period, self.hello().feature_level);
-        if self.period != period {
+        if self.pings.period() != period {
             // Restart the idle timer: the last ping may have been sent under a longer interval.
-            self.period = period;
-            self.heard = monotonic();
-            self.ping_at = monotonic();
+            self.pings = PingSchedule::new(monotonic(), period);
             if let Some(connection) = &self.client.connection {
                 connection.set_heartbeat(period);
             }
         }
+    }
+
+    /// Notes when the node last heard the same manager on another connection, which saves this one most of its pings.
+    #[doc(hidden)]
+    pub fn set_heard_elsewhere(&mut self, at: Instant) {
+        self.pings.on_heard_elsewhere(at);
     }
 
     /// The hello that the manager sent.
@@ -102,23 +94,18 @@ impl Session {
     pub fn next_until(&mut self, deadline: Instant) -> Result<Option<SessionItem>, ClientError> {
         loop {
             let now = monotonic();
-            if now.since(self.ping_at) > self.period {
-                // The caller has not polled for a while, so frames may be waiting unread. Restart the idle timer.
-                self.heard = now;
-            }
-            if now.since(self.heard) > 3 * self.period {
+            if self.pings.is_manager_lost(now) {
                 return Err(lost("the manager has stopped responding"));
             }
             let stream = self.stream;
             let Some(connection) = self.client.connection.as_mut() else {
                 return Err(lost("the session's connection was closed"));
             };
-            if now >= self.ping_at {
+            if self.pings.take_ping(now) {
                 let ping = Ping { sent_ns: now.as_nanos(), wall_ms: wall_ms(), ..Ping::default() };
                 connection.send(FrameKind::Ping, 0, &ping.encode(), now + SILENCE)?;
-                self.ping_at = now + self.period;
             }
-            let (header, body) = match connection.receive(Some(deadline.min(self.ping_at))) {
+            let (header, body) = match connection.receive(Some(deadline.min(self.pings.deadline()))) {
                 Ok(frame) => frame,
                 Err(ClientError::Lost(status)) if status.code == Code::DeadlineExceeded => {
                     if monotonic() >= deadline {
@@ -128,7 +115,7 @@ impl Session {
                 }
                 Err(error) => return Err(error),
             };
-            self.heard = monotonic();
+            self.pings.on_frame(monotonic());
             match header.kind {
                 FrameKind::Pong => {
                     let pong = Ping::decode(&body).map_err(ClientError::undecodable)?;

@@ -133,8 +133,8 @@ pub struct Limits {
     pub ping: Duration,
     /// Pings without any sign of life before a connection is closed.
     pub missed_pings: u32,
-    /// How long a worker with a session may be silent at least. A worker pings in each heartbeat period, except while it
-    /// waits for a certificate, which may take 40 seconds.
+    /// How long a worker with a session may be silent at least. A worker pings in each heartbeat period or every 9 s,
+    /// except while it waits for a certificate, which may take 40 seconds.
     pub session_silence: Duration,
     /// How long a local client may leave its pending output unread. Local clients are not pinged, so a watch blocked by
     /// a pager would otherwise hold megabytes for ever.

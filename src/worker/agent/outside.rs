@@ -10,6 +10,7 @@ use super::remotes::Remotes;
 use super::run::{Swarm, SwarmEvent};
 use skep_base::pki;
 use skep_base::sys::entropy::{Entropy, OsEntropy, SeededEntropy};
+use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, Receiver};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem, SessionRequest};
@@ -51,7 +52,15 @@ pub type Remember = Box<dyn FnMut(&[(NodeId, String)], Option<Lineage>) + Send>;
 
 /// The status of a worker's connection to a manager. Clones share the status.
 #[derive(Clone, Debug, Default)]
-pub struct Link(Arc<Mutex<LinkState>>, Arc<Mutex<Option<Duration>>>, Arc<OnceLock<Duplicate>>, Arc<AtomicBool>);
+pub struct Link(Arc<Mutex<LinkState>>, Arc<Mutex<Heartbeats>>, Arc<OnceLock<Duplicate>>, Arc<AtomicBool>);
+
+/// What the task manager tells the session about its own connection to the manager.
+#[derive(Debug, Default)]
+struct Heartbeats {
+    period: Option<Duration>,
+    /// The manager that has last sent something, and when.
+    heard: Option<(NodeId, Instant)>,
+}
 
 /// What `skep status` says of a worker's connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,11 +98,22 @@ impl Link {
     /// Pings and the pauses between attempts follow the swarm's heartbeat period from now on.
     #[doc(hidden)]
     pub fn set_heartbeat(&self, period: Duration) {
-        *self.1.lock().expect("no code panics while it holds this lock") = Some(period);
+        lock(&self.1).period = Some(period);
+    }
+
+    /// Notes that the task manager has just heard this manager.
+    #[doc(hidden)]
+    pub fn note_heard(&self, manager: NodeId) {
+        lock(&self.1).heard = Some((manager, monotonic()));
+    }
+
+    fn last_heard(&self, manager: NodeId) -> Option<Instant> {
+        let (heard, at) = lock(&self.1).heard?;
+        (heard == manager).then_some(at)
     }
 
     fn heartbeat(&self) -> Duration {
-        self.1.lock().expect("no code panics while it holds this lock").unwrap_or(VOUCH)
+        lock(&self.1).period.unwrap_or(VOUCH)
     }
 
     fn set(&self, state: LinkState) {
@@ -400,6 +420,9 @@ impl RemoteSwarm {
             return SwarmEvent::Nothing;
         }
         current.session.set_heartbeat(self.link.heartbeat());
+        if let Some(at) = self.link.last_heard(current.session.hello().node_id) {
+            current.session.set_heard_elsewhere(at);
+        }
         let heard = current.session.next_until(deadline.min(monotonic() + STOP_POLL_INTERVAL));
         let (addr, &Hello { node_id: manager, lineage, .. }) = (current.addr.clone(), current.session.hello());
         let clock_offset_ms = current.session.clock_offset_ms();

@@ -19,6 +19,7 @@ impl Runner {
     pub(super) fn receive(&mut self) -> Result<(), Status> {
         let Some(link) = &mut self.link else { return Ok(()) };
         let records = link.stream.receive().map_err(ClientError::into_status)?;
+        self.connector.note_heard(link.manager);
         if let Some((request, is_granted)) = link.stream.take_lease_answer() {
             self.machine.lease_answered(request, is_granted);
         }
@@ -127,21 +128,21 @@ impl Runner {
         };
         let open = |client: Client| {
             self.streams.set_manager(client.dialer());
-            let lineage = client.hello().lineage;
-            let manager_level = client.hello().feature_level;
+            let hello = client.hello().clone();
             let stream = AssignmentStream::open(client, Some(self.connector.instance()));
-            stream.map(|stream| (stream, lineage, manager_level)).map_err(ClientError::into_status)
+            stream.map(|stream| (stream, hello)).map_err(ClientError::into_status)
         };
         match self.connector.connect().and_then(open) {
-            Ok((stream, lineage, manager_level)) => {
+            Ok((stream, hello)) => {
                 self.machine.connected();
                 self.links += 1;
                 let look_at = monotonic() + self.period.min(DEFAULT_PERIOD) / 2;
                 self.link = Some(Link {
                     stream,
                     target,
-                    lineage,
-                    manager_level,
+                    lineage: hello.lineage,
+                    manager: hello.node_id,
+                    manager_level: hello.feature_level,
                     heartbeat_at: look_at,
                     look_at,
                     entry_report: None,

@@ -53,7 +53,7 @@ use skep_base::types::workload::pull::PullState;
 use skep_base::types::workload::spare::MissingSpares;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::ShutdownState;
-use skep_base::types::{Lineage, ObjectId, Status};
+use skep_base::types::{Lineage, NodeId, ObjectId, Status};
 use skep_transport::client::{AssignmentStream, Client};
 
 /// The way to the manager that serves this node now.
@@ -65,6 +65,8 @@ pub trait Connector: Send {
     fn instance(&self) -> Instance;
     /// The swarm's heartbeat period has become known.
     fn set_heartbeat(&self, period: Duration);
+    /// This manager has just sent something.
+    fn note_heard(&self, manager: NodeId);
     /// Returns what the shim needs to connect as this node to the other managers of this lineage.
     fn manager_access(&self, lineage: Lineage) -> ManagerAccess;
 }
@@ -390,6 +392,7 @@ struct Link {
     target: String,
     /// The history that the manager belongs to.
     lineage: Lineage,
+    manager: NodeId,
     manager_level: u32,
     heartbeat_at: Instant,
     /// When to look whether the node's manager or certificate has changed. A long heartbeat period does not delay that.
