@@ -72,6 +72,10 @@ impl<K: Ord + Clone> Reachability<K> {
         }
     }
 
+    pub fn has_ever_answered(&self, key: &K) -> bool {
+        self.peers.get(key).is_some_and(|peer| peer.has_ever_answered)
+    }
+
     /// The peers that are not reachable.
     pub fn verdicts(&self) -> BTreeMap<K, Verdict> {
         let silent = self.peers.iter().filter(|(_, peer)| peer.verdict != Verdict::Reachable);

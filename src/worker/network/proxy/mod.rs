@@ -42,6 +42,7 @@ use skep_base::types::workload::{Backend, IngressPort, ProxyCounts};
 use skep_base::types::{NodeId, ObjectId};
 
 mod balancer;
+mod demand;
 mod dialer;
 mod header;
 pub mod host_ports;

@@ -2,6 +2,8 @@
 //!
 //! An attempt is reset before its handshake is complete, so the task sees no connection. A refusal is an answer too: it
 //! shows that the node is there, and is all that a port of UDP can give.
+//!
+//! Not here: which nodes the connections of TCP need probed (`demand`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,6 +16,7 @@ use mio::{Interest, Registry};
 use socket2::{Domain, Socket, Type};
 
 use super::Port;
+use super::demand::Demand;
 use super::dialer::Dialer;
 use super::run::Source;
 use super::tcp::Balancers;
@@ -34,7 +37,8 @@ pub struct Probes {
     last_clients: BTreeMap<Port, Instant>,
     attempts: BTreeMap<usize, Attempt>,
     next_id: usize,
-    next_tick: Instant,
+    /// It is `None` while there is nothing to probe.
+    next_tick: Option<Instant>,
     unreachable: BTreeSet<IpAddr>,
 }
 
@@ -67,7 +71,7 @@ impl Probes {
             last_clients: BTreeMap::new(),
             attempts: BTreeMap::new(),
             next_id: 0,
-            next_tick: Instant::default(),
+            next_tick: None,
             unreachable: BTreeSet::new(),
         }
     }
@@ -90,19 +94,23 @@ impl Probes {
         let has_only_udp = |host: &Host| host.published.iter().all(|(protocol, _)| *protocol == Protocol::Udp);
         let remote = self.hosts.iter().filter(|(_, host)| !host.is_local);
         self.peers.set_peers(remote.map(|(ip, host)| (*ip, has_only_udp(host))));
+        if !self.last_clients.is_empty() {
+            // A port that is in use may have got a new host.
+            self.next_tick.get_or_insert_default();
+        }
     }
 
     pub fn on_client(&mut self, port: Port, now: Instant) {
         self.last_clients.insert(port, now);
+        self.next_tick.get_or_insert(now + TICK);
     }
 
     pub const fn unreachable(&self) -> &BTreeSet<IpAddr> {
         &self.unreachable
     }
 
-    pub fn deadline(&self) -> Option<Instant> {
-        let has_peers = !self.last_clients.is_empty() && self.hosts.values().any(|host| !host.is_local);
-        (has_peers || !self.unreachable.is_empty() || !self.attempts.is_empty()).then_some(self.next_tick)
+    pub const fn deadline(&self) -> Option<Instant> {
+        self.next_tick
     }
 
     pub fn on_ready(&mut self, id: usize) {
@@ -113,19 +121,44 @@ impl Probes {
     }
 
     /// Returns whether [`Self::unreachable`] has changed.
-    pub fn on_time(&mut self, now: Instant) -> bool {
-        if now < self.next_tick {
+    pub fn on_time(&mut self, now: Instant, demand: &mut Demand) -> bool {
+        if self.next_tick.is_none() && demand.hosts().any(|ip| self.is_remote(ip)) {
+            // A connection that has ended by then costs no probe.
+            self.next_tick = Some(now + TICK);
+        }
+        if self.next_tick.is_none_or(|next_tick| now < next_tick) {
             return false;
         }
-        self.next_tick = now + TICK;
+        demand.forget_old_failures(now);
         self.attempts.retain(|_, attempt| now < attempt.give_up);
         self.last_clients.retain(|_, time| now.since(*time) < IDLE);
-        let is_used = |host: &Host| host.published.iter().any(|port| self.last_clients.contains_key(port));
-        for host in self.peers.tick(|ip| self.hosts.get(ip).is_some_and(is_used)) {
+        let wanted = self.wanted_hosts(demand);
+        for host in self.peers.tick(|ip| wanted.contains(ip)) {
             self.probe(host, now);
         }
-        let unreachable = self.peers.verdicts().into_keys().collect();
+        let unreachable: BTreeSet<IpAddr> = self.peers.verdicts().into_keys().collect();
+        let is_idle = wanted.is_empty() && unreachable.is_empty() && self.attempts.is_empty();
+        self.next_tick = (!is_idle).then_some(now + TICK);
         std::mem::replace(&mut self.unreachable, unreachable) != self.unreachable
+    }
+
+    fn is_remote(&self, ip: &IpAddr) -> bool {
+        self.hosts.get(ip).is_some_and(|host| !host.is_local)
+    }
+
+    /// Returns the hosts to probe, besides those that are already left out.
+    fn wanted_hosts(&self, demand: &Demand) -> BTreeSet<IpAddr> {
+        let mut wanted: BTreeSet<IpAddr> = demand.hosts().copied().collect();
+        for (ip, host) in &self.hosts {
+            let mut used = host.published.iter().filter(|port| self.last_clients.contains_key(port));
+            // A first answer shows that no firewall is in the way, before a client has to find that out.
+            let is_untested = !self.peers.has_ever_answered(ip);
+            if used.any(|(protocol, _)| is_untested || *protocol == Protocol::Udp) {
+                wanted.insert(*ip);
+            }
+        }
+        wanted.retain(|ip| self.is_remote(ip));
+        wanted
     }
 
     fn probe(&mut self, ip: IpAddr, now: Instant) {
@@ -186,7 +219,7 @@ fn source_towards(ip: IpAddr) -> Option<IpAddr> {
     Some(UdpSocket::from(socket).local_addr().ok()?.ip())
 }
 
-/// How long after its last client the nodes of a published port are probed.
+/// A published port counts as used for so long after its last client.
 const IDLE: Duration = Duration::from_secs(60);
 /// The longest round trip that counts as an answer.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -218,7 +218,7 @@ impl Server {
             }
             self.connections.on_time(&mut self.balancers, now);
             self.flows.on_time(now);
-            if self.probes.on_time(now) {
+            if self.probes.on_time(now, &mut self.connections.demand) {
                 self.prefer_reachable();
             }
             self.meters.connections.set(self.connections.count() as u64);

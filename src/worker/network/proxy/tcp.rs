@@ -13,6 +13,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, Socket, TcpKeepalive, Type};
 
 use super::balancer::Balancer;
+use super::demand::Demand;
 use super::dialer::Dialer;
 use super::relay::{Buffers, INTEREST, Relay};
 use super::run::{Meters, Source};
@@ -42,6 +43,7 @@ pub struct Connections {
     patience: Duration,
     buffers: Buffers,
     meters: Meters,
+    pub demand: Demand,
 }
 
 #[derive(Debug)]
@@ -50,6 +52,8 @@ struct Connection {
     backend: Option<TcpStream>,
     /// Until a backend has accepted. Nothing is read from the client meanwhile, so another backend can always be tried.
     search: Option<Search>,
+    /// The host of the backend that has accepted.
+    host: Option<IpAddr>,
     upstream: Relay,
     downstream: Relay,
     /// Names the service.
@@ -88,6 +92,7 @@ impl Connections {
             patience,
             buffers: Buffers::new(budget.pipes),
             meters,
+            demand: Demand::default(),
         }
     }
 
@@ -126,6 +131,7 @@ impl Connections {
                 client,
                 backend: None,
                 search: Some(search),
+                host: None,
                 upstream,
                 downstream,
                 permit,
@@ -236,6 +242,7 @@ impl Connections {
         if let Some((balancer, backend)) = search.and_then(|search| balancers.get_mut(&search.port).zip(search.backend))
         {
             balancer.avoid(backend, now + avoid_for);
+            self.demand.on_failure(backend.ip(), now);
         }
         self.try_next(id, balancers, now);
     }
@@ -261,6 +268,7 @@ impl Connections {
                 break;
             }
             balancer.avoid(backend, now + AVOID_REFUSED);
+            self.demand.on_failure(backend.ip(), now);
             next = balancer.pick(now);
         }
         self.timers.remove(&(search.timer, id));
@@ -277,7 +285,8 @@ impl Connections {
 
     /// If the backend has accepted, ends the search and relays what the client has sent. Returns whether it has.
     fn begin(&mut self, id: usize, balancers: &mut Balancers) -> bool {
-        let Some(Connection { client, backend: Some(stream), search, upstream, .. }) = self.connections.get_mut(&id)
+        let Some(Connection { client, backend: Some(stream), search, host, upstream, .. }) =
+            self.connections.get_mut(&id)
         else {
             return false;
         };
@@ -285,6 +294,8 @@ impl Connections {
             return false;
         };
         self.timers.remove(&(search.timer, id));
+        *host = Some(backend.ip());
+        self.demand.on_open(backend.ip());
         if let Some(balancer) = balancers.get_mut(&search.port) {
             balancer.on_success(backend);
             if let Some(local) = search.proxy_protocol.and_then(|_| client.local_addr().ok()) {
@@ -326,6 +337,9 @@ impl Connections {
         let Some(connection) = self.connections.remove(&id) else { return };
         if let Some(search) = &connection.search {
             self.timers.remove(&(search.timer, id));
+        }
+        if let Some(host) = connection.host {
+            self.demand.on_close(host);
         }
         if let Some(time) = connection.half_closed_at {
             self.half_closed.remove(&(*connection.permit.client(), time, id));
