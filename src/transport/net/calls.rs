@@ -295,10 +295,10 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Sends Raft messages over the best connection, or drops them.
+    /// Sends Raft messages over the connection that the peer uses too, or drops them.
     pub(super) fn send_raft(&mut self, to: NodeId, body: Bytes, urgent: bool) {
         let limits = self.settings.limits;
-        let best = self.peers.best(to);
+        let best = self.peers.shared(self.settings.node_id, to);
         // An urgent frame cannot overtake an append in flight, which may take seconds on a slow link. So prefer the
         // peer's other connection while the best one is blocked.
         let beside =

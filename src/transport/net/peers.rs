@@ -1,7 +1,8 @@
 //! Which managers to dial and when, and which connection reaches them: decisions only, no sockets, no clock.
 //!
 //! Every manager dials every other. Each pair therefore has two connections, and each side detects the other's failure
-//! independently. A sender uses its outbound connection if that is up, and otherwise the inbound one.
+//! independently. A caller uses its outbound connection if that is up, and otherwise the inbound one. For Raft's messages both
+//! sides choose the same connection, so that a reply carries TCP's acknowledgement.
 //!
 //! When the last connection to a manager closes, its address is redialled at once, before the loss is reported. This
 //! redial is the probe. A refused connection means that the process is gone, so its followers can elect a new leader
@@ -356,6 +357,14 @@ impl Peers {
         peer.outbound.or(peer.inbound).map(|(connection, _)| connection)
     }
 
+    /// The connection that both sides prefer: the one that the manager with the lower id has dialled.
+    pub(super) fn shared(&self, here: NodeId, id: NodeId) -> Option<ConnectionId> {
+        match self.peers.get(&id)?.inbound {
+            Some((connection, _)) if id < here => Some(connection),
+            _ => self.best(id),
+        }
+    }
+
     /// The other connection to the same manager, if there are two.
     pub(super) fn beside(&self, id: NodeId, best: ConnectionId) -> Option<ConnectionId> {
         let peer = self.peers.get(&id)?;
@@ -543,6 +552,18 @@ mod tests {
         let Fixture { peers, effects, .. } = &mut fixture;
         peers.redial(at(now + 50), effects);
         fixture.check(&[]);
+    }
+
+    #[test]
+    fn two_managers_share_the_connection_that_the_lower_id_has_dialled_while_it_is_up() {
+        let mut fixture = Fixture::new();
+        let shared = |fixture: &Fixture| [6, 8].map(|here| fixture.peers.shared(NodeId(here), PEER).unwrap().0);
+        fixture.up(1, 1, true);
+        assert_eq!(shared(&fixture), [1, 1]);
+        fixture.up(2, 2, false);
+        assert_eq!(shared(&fixture), [1, 2]);
+        fixture.down(3, 1);
+        assert_eq!(shared(&fixture), [2, 2]);
     }
 
     #[test]
