@@ -65,7 +65,7 @@ impl<H: Handler> Net<H> {
         Some(pki::clock_words("the clock of most other managers", *median))
     }
 
-    /// Pings every link, and closes the links that have missed too many pings.
+    /// Pings every manager, and closes the links that have missed too many pings.
     pub(in crate::net) fn ping_all(&mut self) {
         self.pings_due = None;
         let links: Vec<_> = self.peers.links().collect();
@@ -79,9 +79,22 @@ impl<H: Handler> Net<H> {
                 self.close(id);
                 continue;
             }
+            let is_quiet = connection.missed > 0;
             connection.missed += 1;
-            self.send_ping(id);
+            if is_quiet || !self.is_pinged_elsewhere(id) {
+                self.send_ping(id);
+            }
         }
+    }
+
+    /// Returns whether pings go to this link's manager on the other link, and are answered promptly there.
+    ///
+    /// Of the two links with a manager, each side pings the one that it has dialled. Its pongs may wait behind long appends.
+    fn is_pinged_elsewhere(&self, id: ConnectionId) -> bool {
+        let Some(node) = self.connections.get(id).and_then(Connection::node) else { return false };
+        let Some(dialled) = self.peers.outbound(node).and_then(|link| self.connections.get(link)) else { return false };
+        let answered = Instant::from_nanos(dialled.answered_ns);
+        dialled.id != id && dialled.answered_ns > 0 && self.now.since(answered) < 2 * self.settings.limits.ping
     }
 
     /// Schedules the next pings. All links share one timer, so they cost one wake-up. Without links there is no timer.
