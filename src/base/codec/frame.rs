@@ -32,7 +32,7 @@ pub enum FrameKind {
     Ping = 7,
     /// The reply to a ping: a ping body with the responder's clock.
     Pong = 8,
-    /// Raft messages (`codec::raft_message`), one or more.
+    /// Raft messages (`codec::raft_message`), one or more. With [`END`] the body has the form of `codec::sparse`.
     Raft = 9,
 }
 

@@ -12,6 +12,8 @@ pub mod envelope;
 pub mod frame;
 pub mod raft_message;
 pub mod request;
+#[doc(hidden)]
+pub mod sparse;
 
 /// Why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

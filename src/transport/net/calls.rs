@@ -11,7 +11,7 @@ use super::requests::REPLY_MARGIN;
 use super::run::{Net, Timer};
 use super::wire::Serial;
 use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use skep_base::codec::{envelope, request};
+use skep_base::codec::{envelope, request, sparse};
 use skep_base::sys::time::Instant;
 use skep_base::types::NodeId;
 use skep_base::types::access::{PRINCIPAL_LEVEL, Principal};
@@ -317,10 +317,14 @@ impl<H: Handler> Net<H> {
         if waiting + body.len() > budget || body.len() > MAX_FRAME_BYTES {
             return self.drop_raft(to, urgent);
         }
-        if urgent {
-            lanes.push_urgent(FrameKind::Raft, 0, 0, body);
-        } else {
+        if !urgent {
             lanes.push(FrameKind::Raft, 0, 0, body);
+        } else if connection.feature_level >= sparse::LEVEL
+            && let Some(packed) = sparse::pack(&body)
+        {
+            lanes.push_urgent(FrameKind::Raft, END, 0, packed.into());
+        } else {
+            lanes.push_urgent(FrameKind::Raft, 0, 0, body);
         }
         let id = connection.id;
         self.mark_dirty(id);

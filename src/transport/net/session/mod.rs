@@ -16,7 +16,7 @@ use super::wire::SendQueues;
 use crate::access::EXPIRED_HINT;
 use skep_base::codec::frame::{END, FrameKind, Header};
 use skep_base::codec::request::Ping;
-use skep_base::codec::{DecodeError, envelope, request};
+use skep_base::codec::{DecodeError, envelope, request, sparse};
 use skep_base::pki::{self, Identity};
 use skep_base::sys::time::Instant;
 use skep_base::sys::time::{monotonic, wall_ms};
@@ -166,14 +166,20 @@ impl<H: Handler> Net<H> {
             FrameKind::Cancel => self.cancel(id, header.stream),
             FrameKind::Ping => self.ping(id, &body),
             FrameKind::Pong if is_manager => self.pong(id, &body),
-            FrameKind::Raft if is_manager => {
-                if let Some(from) = connection.node() {
-                    self.handler.raft(from, body, &mut self.out);
-                }
-            }
+            FrameKind::Raft if is_manager => self.raft(id, header, body),
             FrameKind::Pong | FrameKind::Raft => {
                 self.malformed(id, Malformed::Order, "this kind of frame is for managers");
             }
+        }
+    }
+
+    fn raft(&mut self, id: ConnectionId, header: Header, body: Bytes) {
+        let Some(from) = self.connections.get(id).and_then(Connection::node) else { return };
+        let is_packed = header.flags & END != 0;
+        let body = if is_packed { sparse::unpack(&body).map(Bytes::from) } else { Ok(body) };
+        match body {
+            Ok(body) => self.handler.raft(from, body, &mut self.out),
+            Err(error) => self.malformed(id, Malformed::Body, &format!("malformed Raft frame: {error}")),
         }
     }
 
