@@ -221,9 +221,12 @@ impl Handle {
         }
     }
 
-    /// Queues a link change or a ping result.
+    /// Queues a link change or a ping result. The latter waits for the next turn, which is a few ticks away at most.
     pub fn link(&self, event: Event) {
-        self.internal(Input::Event(event));
+        match event {
+            Event::Measured { .. } => self.queue_report(Input::Event(event)),
+            _ => self.internal(Input::Event(event)),
+        }
     }
 
     /// Raft's status. The log indexes are as of the last batch of events, the rest as of the last tick or change of
@@ -443,12 +446,34 @@ impl Raft {
 
     /// When the machine must run next if no event arrives.
     fn deadline(&self) -> Instant {
-        self.machine.deadline().map_or(self.next_tick, |at| at.min(self.next_tick))
+        let tick_at = self.next_tick + self.machine.tick_interval() * self.machine.deferrable_ticks();
+        self.machine.deadline().map_or(tick_at, |at| at.min(tick_at))
+    }
+
+    /// Delivers the ticks that have waited for this turn. Returns whether there were any.
+    fn catch_up(&mut self, now: Instant) -> bool {
+        let mut has_ticked = false;
+        for _ in 0..self.machine.deferrable_ticks() {
+            if now < self.next_tick {
+                break;
+            }
+            self.next_tick = self.next_tick + self.machine.tick_interval();
+            self.tick(now);
+            has_ticked = true;
+        }
+        has_ticked
+    }
+
+    fn tick(&mut self, now: Instant) {
+        let sync_us = self.sync_histogram.recent_median_us();
+        self.machine.step(now, Event::OwnSync { sync_us });
+        self.machine.step(now, Event::Tick);
     }
 
     /// Processes one batch. Returns true if it had events; the caller must then poll again before it waits.
     fn turn(&mut self) -> bool {
         let now = monotonic();
+        let mut ticked = self.catch_up(now);
         let mut events = 0;
         for _ in 0..TURN {
             let Some(input) = self.inbox.internal.try_recv() else { break };
@@ -462,14 +487,12 @@ impl Raft {
             }
         }
         events += self.drain(now, TURN, |inbox| inbox.urgent.try_recv().map(|event| *event));
-        let ticked = now >= self.next_tick;
-        if ticked {
+        if now >= self.next_tick {
             // After a stall one tick is delivered, not the ones that were missed: they would end a healthy leader's
             // term.
             self.next_tick = now + self.machine.tick_interval();
-            let sync_us = self.sync_histogram.recent_median_us();
-            self.machine.step(now, Event::OwnSync { sync_us });
-            self.machine.step(now, Event::Tick);
+            self.tick(now);
+            ticked = true;
         }
         events += self.drain(now, APPENDS_PER_TURN, |inbox| inbox.appends.try_recv().map(|event| *event));
         events += self.drain(now, TURN, |inbox| inbox.requests.try_recv().map(Event::from));

@@ -264,6 +264,23 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_follower_defers_only_the_first_ticks_after_a_heartbeat() {
+        let now = Instant::from_nanos(1_000_000_000);
+        let mut machine = self::machine(now, 3);
+        assert_eq!(machine.deferrable_ticks(), 0, "it has no leader");
+        let heartbeat = Message { msg_type: MessageType::MsgHeartbeat, from: 2, to: 1, term: 2, ..Message::default() };
+        machine.step(now, Event::Peer { from: NodeId(2), message: heartbeat });
+        let mut deferrable = Vec::new();
+        for _ in 0..6 {
+            deferrable.push(machine.deferrable_ticks());
+            machine.step(now, Event::Tick);
+            machine.finish(now);
+        }
+        assert_eq!(deferrable, [4, 3, 2, 1, 0, 0]);
+        assert_eq!(machine.leadership().leader, Some(NodeId(2)));
+    }
+
     /// Member 2's response: it grants pre-votes and rejects votes.
     fn answer(request: &Message) -> Option<Message> {
         let (msg_type, reject) = match request.msg_type {

@@ -54,6 +54,9 @@ use skep_base::types::{Code, Index, Lineage, Member, MemberRole, NodeId, Positio
 /// Ticks between heartbeats. Heartbeats and their responses are half of an idle manager's work, and five per minimum
 /// election timeout are enough.
 const HEARTBEAT_TICKS: usize = 2;
+/// A follower may defer so many ticks after a heartbeat. They are less than half of the shortest election timeout, so a
+/// follower that gets them all after a stall still has time to hear its leader.
+const DEFERRABLE_TICKS: usize = 4;
 /// Entry bytes handed to the log and not yet synced, above which a leader refuses proposals and a follower drops
 /// appends.
 const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
@@ -543,6 +546,16 @@ impl Machine {
     /// in between.
     pub fn tick_interval(&self) -> Duration {
         Duration::from_millis(self.timing.tick_ms * self.ticks_at_once() as u64)
+    }
+
+    /// How many of the next ticks may wait for another event, provided that they are delivered before that event.
+    ///
+    /// A follower that has just heard its leader is far from an election, so it need not wake for each tick.
+    #[doc(hidden)]
+    pub fn deferrable_ticks(&self) -> u32 {
+        let raft = &self.node.raft;
+        let follows = raft.state == StateRole::Follower && raft.leader_id != 0;
+        if follows { DEFERRABLE_TICKS.saturating_sub(raft.election_elapsed) as u32 } else { 0 }
     }
 
     fn ticks_at_once(&self) -> usize {
