@@ -43,14 +43,17 @@ impl Meters {
         }
     }
 
-    /// Counts the tasks, unless they were counted a moment ago; then [`Self::deadline`] says when to call again.
+    /// Counts the tasks, unless many were counted a moment ago; then [`Self::deadline`] says when to call again.
     pub fn count_tasks(&mut self, now: Instant, states: impl Iterator<Item = TaskState>) {
         self.is_outdated = now < self.count_at;
         if self.is_outdated {
             return;
         }
-        self.count_at = now + COUNT_PAUSE;
         let states: Vec<_> = states.collect();
+        // For a few tasks, a wake-up to count them later would cost more than the count.
+        if states.len() >= MANY_TASKS {
+            self.count_at = now + COUNT_PAUSE;
+        }
         for (state, gauge) in &self.tasks {
             gauge.set(states.iter().filter(|it| *it == state).count() as u64);
         }
@@ -72,6 +75,7 @@ impl Meters {
     }
 }
 
+const MANY_TASKS: usize = 100;
 const COUNT_PAUSE: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
@@ -79,14 +83,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_that_was_put_off_has_a_deadline() {
+    fn only_a_count_of_many_tasks_is_put_off_and_it_has_a_deadline() {
         let metrics = Metrics::default();
         let start = Instant::default();
         let mut meters = Meters::new(&metrics);
         let running = metrics.gauge("skep_node_tasks{state=\"running\"}");
         meters.count_tasks(start, [TaskState::Running].into_iter());
+        meters.count_tasks(start, [TaskState::Running; 100].into_iter());
+        assert_eq!((running.get(), meters.deadline()), (100, None));
         meters.count_tasks(start, [TaskState::Running; 2].into_iter());
-        assert_eq!((running.get(), meters.deadline()), (1, Some(start + COUNT_PAUSE)));
+        assert_eq!((running.get(), meters.deadline()), (100, Some(start + COUNT_PAUSE)));
         meters.count_tasks(start + COUNT_PAUSE, [TaskState::Running; 2].into_iter());
         assert_eq!((running.get(), meters.deadline()), (2, None));
     }
