@@ -56,6 +56,7 @@ mod jobs;
 mod journal;
 mod leaderless;
 mod life;
+mod liveness;
 mod local;
 mod losses;
 mod mail;

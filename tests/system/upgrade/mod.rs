@@ -3,6 +3,7 @@
 mod access;
 mod databases;
 mod features;
+mod sessions;
 mod site;
 
 use std::path::PathBuf;
