@@ -57,7 +57,7 @@
 //! - Segments are removed oldest first, and only when a snapshot recorded in the log covers them. A power cut may undo
 //!   any of these removals, so a start accepts a gap that the snapshot covers.
 //! - A start that writes anything adds a segment, which counts in full towards the next snapshot, so restarts cannot
-//!   pile up segments.
+//!   pile up segments. On a full disk that segment is short.
 
 mod append;
 mod catalog;
@@ -111,7 +111,7 @@ use skep_base::pki::Keyring;
 use skep_base::pki::seal::DataKey;
 use skep_base::sys::entropy::{Entropy, OsEntropy};
 use skep_base::sys::faults::{Fault, planted};
-use skep_base::sys::files::Disk;
+use skep_base::sys::files::{Disk, File};
 use skep_base::types::{Index, Lineage, Position};
 
 /// How a log is laid out.
@@ -300,7 +300,8 @@ impl Wal {
         if found.is_empty {
             found.catalog.pop();
         }
-        let begin = NewSegment { sequence, first_number: found.next_number, previous: found.previous, state };
+        let file = preallocator.take_at_start()?;
+        let begin = NewSegment { file, sequence, first_number: found.next_number, previous: found.previous, state };
         let mut entropy = EntropySource(entropy);
         let key = keys.newest();
         let (segment, appender) = begin.segment(disk.as_ref(), dir, &key, &options, &mut entropy, &mut preallocator)?;
@@ -561,6 +562,7 @@ impl Wal {
             return Err(WalError::EntryTooLarge { bytes, limit });
         }
         let begin = NewSegment {
+            file: self.preallocator.take()?,
             sequence: self.segment.header.sequence + 1,
             first_number: self.next_number,
             previous: self.previous,
@@ -582,8 +584,9 @@ impl Wal {
     }
 }
 
-/// The header fields of a segment that is about to be started.
+/// A segment that is about to be started: its zeroed file, and the fields of its header.
 struct NewSegment {
+    file: Arc<dyn File>,
     sequence: u64,
     first_number: u64,
     previous: u32,
@@ -601,6 +604,8 @@ impl NewSegment {
         entropy: &mut EntropySource,
         preallocator: &mut Preallocator,
     ) -> Result<(Arc<Segment>, Appender), WalError> {
+        let file = self.file;
+        let spare = dir.join(SPARE);
         let mut salt = [0; skep_base::pki::seal::SALT_BYTES];
         entropy.0.fill(&mut salt);
         let header = SegmentHeader {
@@ -609,20 +614,18 @@ impl NewSegment {
             salt,
             sequence: self.sequence,
             epoch: entropy.0.next_u64(),
-            bytes: options.segment_bytes,
+            bytes: file.len().doing("read the length of", &spare)?,
             first_number: self.first_number,
             previous: self.previous,
             hard_state: self.state.hard_state,
             snapshot: self.state.snapshot,
             last: self.state.last,
         };
-        let file = preallocator.take()?;
-        let spare = dir.join(SPARE);
         let path = dir.join(segment::name(self.sequence));
         let mut appender = Appender::new(disk, &spare, file.clone(), header.bytes);
         preallocator.with_room(|| appender.append(&header.encode())).doing("write", &spare)?;
         file.sync_data().doing("sync", &spare)?;
-        disk.rename(&spare, &path).doing("rename a file to", &path)?;
+        preallocator.with_room(|| disk.rename(&spare, &path)).doing("rename a file to", &path)?;
         if !planted(Fault::SegmentNameNotSynced) {
             disk.sync_dir(dir).doing("sync", dir)?;
         }

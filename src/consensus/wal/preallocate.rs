@@ -150,6 +150,23 @@ impl Preallocator {
         self.with_room_for(files.bytes, || files.make()).doing("make", &files.spare())
     }
 
+    /// As [`Self::take`], for the first segment after a start, which is short if the disk is full. Each start begins a
+    /// segment, so whole ones would use up the reserve in two restarts.
+    pub(super) fn take_at_start(&mut self) -> Result<Arc<dyn File>, WalError> {
+        self.used(self.files.bytes);
+        if let Some(file) = self.left.take() {
+            return Ok(file);
+        }
+        let made = match self.files.make() {
+            Err(error) if reserve::is_full(&error) => {
+                let short = SegmentFiles { bytes: self.files.bytes.min(SHORT_SEGMENT_BYTES), ..self.files.clone() };
+                self.with_room_for(short.bytes, || short.make())
+            }
+            made => made,
+        };
+        made.doing("make", &self.files.spare())
+    }
+
     /// Runs `act`. On a full disk, retries after freeing the reserved space, and then waits for space. Waiting is safe
     /// because the write has not been reported durable.
     pub(super) fn with_room<T>(&mut self, act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
@@ -343,3 +360,6 @@ impl SegmentFiles {
         }
     }
 }
+
+/// A segment of this length has room for the votes of a start, and for the commands that free space.
+const SHORT_SEGMENT_BYTES: u64 = 128 << 10;

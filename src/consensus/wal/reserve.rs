@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 
 use super::preallocate::{SPARE, UNFINISHED};
 use skep_base::sys::backoff::Backoff;
-use skep_base::sys::files::Disk;
+use skep_base::sys::files::{Disk, File};
 use skep_base::types::api::{DiskLevel, DiskSpace};
 
 /// The reserve's file.
@@ -42,6 +42,7 @@ struct SkippedChecks {
 
 /// Enough for a small file and its metadata.
 const SMALLEST_RELEASE: u64 = 64 << 10;
+const MOST_PARTS: u64 = 256;
 const RECLAIM_PARTS: u64 = 32;
 /// The most checks that are skipped between two attempts.
 const LONGEST_PAUSE: u64 = 128;
@@ -128,7 +129,7 @@ impl Reserve {
             file.set_len(bytes)?;
             return Ok(bytes);
         }
-        match file.allocate(bytes) {
+        match allocate_in_parts(file.as_ref(), bytes) {
             Ok(()) => Ok(bytes),
             // Another writer took the space. A partial reserve is useless, so free it.
             Err(error) if is_full(&error) => {
@@ -138,6 +139,18 @@ impl Reserve {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Makes `file` as long as `bytes`. Btrfs frees an extent only as a whole, and each call makes an extent of its own. So a
+/// release can free a part of the reserve.
+fn allocate_in_parts(file: &dyn File, bytes: u64) -> io::Result<()> {
+    let part_bytes = (bytes / MOST_PARTS).max(SMALLEST_RELEASE);
+    let mut end = file.len()?;
+    while end < bytes {
+        end = bytes.min(end + part_bytes);
+        file.allocate(end)?;
+    }
+    Ok(())
 }
 
 /// Frees up to `bytes` of the reserve of the log in `dir`, and returns how many; `None` when there is no reserve.

@@ -169,7 +169,8 @@ impl SnapshotWriter {
         let temporary = self.temporary();
         self.file.sync_data().doing("sync", &temporary)?;
         let path = self.dir.join(name(self.header.position.index));
-        self.disk.rename(&temporary, &path).doing("rename a file to", &path)?;
+        let rename = || self.disk.rename(&temporary, &path);
+        with_reserve(self.disk.as_ref(), &self.dir, rename).doing("rename a file to", &path)?;
         self.finished = true;
         if !planted(Fault::SnapshotNameNotSynced) {
             self.disk.sync_dir(&self.dir).doing("sync", &self.dir)?;
