@@ -100,14 +100,9 @@ impl<'a> EnvFiles<'a> {
     /// Reads one item of `env_file`, in long form.
     fn item<'n>(&self, at: &'n Node) -> Result<EnvFile<'n>, Status> {
         fields::read(at, |fields| {
-            let is_raw = match self.dialect {
-                Dialect::Stack => true,
-                Dialect::Compose => {
-                    // The key `format` accepts only `raw`. Without the key, the file is in Compose's format.
-                    let format = fields.parse("format", |text| choice(text, &[("raw", true)]))?;
-                    format.is_some()
-                }
-            };
+            // The key `format` accepts only `raw`. Without the key, a file is in the format of its dialect.
+            let format = fields.parse("format", |text| choice(text, &[("raw", true)]))?;
+            let is_raw = format.is_some() || self.dialect == Dialect::Stack;
             let path = fields.require("path")?.text()?;
             let is_required = fields.flag_or("required", true)? && !self.is_overlaid(path);
             Ok(EnvFile { at, path, is_required, is_raw })

@@ -55,6 +55,9 @@ impl Converter<'_> {
             fields.refuse(REFUSED_KEYS)?;
             fields.refuse(compose::REFUSED_KEYS)?;
             fields.ignore(IGNORED_KEYS, self.warnings);
+            for key in super::compose::IGNORED_KEYS.iter().filter(|key| !IGNORED_KEYS.contains(key)) {
+                fields.ignore(&[key], self.warnings);
+            }
             let reason = format!("has no effect in a stack; {WITH_COMPOSE}");
             fields.ignore_because(COMPOSE_KEYS, &reason, self.warnings);
         }
@@ -414,10 +417,8 @@ fn port(fields: &mut Fields, is_compose: bool) -> Result<PortConfig, Status> {
     {
         return Err(node.error(WITHOUT_ADDRESS).with_hint(WITH_COMPOSE));
     }
-    if is_compose {
-        // This key is accepted and ignored, because it is only a hint (the Compose specification, `ports`).
-        fields.get("app_protocol");
-    }
+    // This key is accepted and ignored, because it is only a hint (the Compose specification, `ports`).
+    fields.get("app_protocol");
     Ok(PortConfig {
         name: fields.text("name")?,
         target_port: fields.require("target")?.integer::<u16>()?.into(),
@@ -554,8 +555,11 @@ const REFUSED_KEYS: &[(&str, &str)] = &[
     ("gpus", "use deploy.resources.reservations.generic_resources"),
     ("mem_limit", "use deploy.resources.limits.memory, or --compose"),
     ("mem_reservation", "use deploy.resources.reservations.memory, or --compose"),
+    ("mem_swappiness", "it works with --compose"),
+    ("memswap_limit", "it works with --compose"),
     ("pids_limit", "use deploy.resources.limits.pids, or --compose"),
     ("platform", "use deploy.placement.constraints with node.platform.arch"),
+    ("runtime", "leave it out; skep cannot choose a container's runtime"),
     ("scale", "use deploy.replicas, or --compose"),
     ("volumes_from", "name the same volume in both services, or use --compose"),
 ];
