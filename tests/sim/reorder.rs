@@ -6,6 +6,7 @@ use skep_base::sys::flaws::{self, Flaw};
 
 use crate::failure::{self, PANIC};
 use crate::node::{ApplyHold, Cause};
+use crate::scenarios::small_snapshots;
 use crate::world::World;
 use crate::{check, ms};
 
@@ -15,7 +16,7 @@ fn removal(node_id: NodeId) -> Order {
 
 /// A follower is still applying a join when it gets a snapshot in which the joiner is gone again.
 fn apply_a_join_behind_a_later_snapshot(seed: u64) {
-    let mut world = World::cluster(seed, 3);
+    let mut world = small_snapshots(seed, 3);
     world.settle();
     let leader = world.wait_for_leader(ms(1000));
     let slow = world.followers()[0];
@@ -25,11 +26,9 @@ fn apply_a_join_behind_a_later_snapshot(seed: u64) {
 
     world.isolate(&[slow]);
     world.order(&removal(joiner));
-    while world.first_index(leader) <= world.last_index(slow).next() {
-        world.write_many(20);
-        world.order(&Order::Snapshot);
-    }
     let behind = world.last_index(slow);
+    world.load(8);
+    world.run_until("the leader compacts its log", ms(60_000), |world| world.first_index(leader) > behind.next());
     world.heal();
     world.run_until("it has the snapshot", ms(20_000), |world| world.snapshot_index(slow) > behind);
     world.recover_and_check();
@@ -49,12 +48,16 @@ fn inherit_the_own_removal(seed: u64) {
 
     world.kill(former);
     world.heal();
-    world.hold_apply(heir, ApplyHold::Always);
+    // The other manager would turn the heir away as soon as it has applied the removal.
+    for id in [heir, other] {
+        world.hold_apply(id, ApplyHold::Always);
+    }
     world.run_until("the heir leads", ms(20_000), |world| world.leads(heir));
     world.run_for(ms(500));
     world.hold_apply(heir, ApplyHold::UntilSync);
     world.propose_at(heir);
     world.run_until("the heir stops", ms(1000), |world| world.stopped(heir) == Some(&Cause::Stop(Stop::Removed)));
+    world.hold_apply(other, ApplyHold::UntilSync);
     world.recover_and_check();
 }
 

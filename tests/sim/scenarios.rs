@@ -672,7 +672,7 @@ fn a_manager_that_stays_away_stops_nothing() {
 // ---- snapshots ----
 
 /// A swarm whose snapshots are due soon.
-fn small_snapshots(seed: u64, size: usize) -> World {
+pub fn small_snapshots(seed: u64, size: usize) -> World {
     let mut world = World::cluster_with(seed, size, |settings| {
         settings.snapshot_bytes = 64 << 10;
         settings.keep_bytes = 16 << 10;
