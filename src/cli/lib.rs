@@ -234,7 +234,13 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         }
         Command::Extension(command) => connected(&|context| swarm::resources::extension(context, command)),
 
-        Command::Local(command) => Err(local::run(command, common.json)),
+        Command::Local(command) => {
+            #[cfg(node)]
+            if matches!(command, local::LocalCommand::Up { .. }) && !common.json {
+                skep_daemon::install::offer_haproxy();
+            }
+            Err(local::run(command, common.json))
+        }
         Command::Context(command) => offline(&|out| swarm::contexts::run(common, command, out)),
         Command::Completions { shell } => offline(&|out| completions(*shell, out)),
         Command::Version => offline(&version),

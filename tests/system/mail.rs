@@ -19,7 +19,7 @@ fn each_living_recipient_gets_one_message_from_a_slow_exim_with_a_dead_mailbox()
     host.skep(&format!("alert add mail '{url}' --swarm-name prod")).ok();
     host.skep("alert update --after 2s").ok();
 
-    let subjects = |name: &str| host.sh(&format!("sed -n 's/^Subject: //p' /run/mail/{name} || true")).stdout;
+    let subjects = |name: &str| host.sh(&format!("python3 -c \"{PRINT_SUBJECTS}\" /run/mail/{name}")).stdout;
     host.skep("service create -qd --name picky --constraint node.labels.gpu==yes host sleep 1000").ok();
     host.until("grep -q 'former@shop.test' /run/mail/mainlog");
     host.sh("sleep 30; rm /run/mail/slow").ok();
@@ -68,4 +68,12 @@ mailbox:
   file = /run/mail/$local_part_data
   user = Debian-exim
   mode = 0644
+";
+
+/// Prints the subject of each e-mail in a mailbox. A long subject is encoded.
+const PRINT_SUBJECTS: &str = "
+import mailbox, sys
+from email.header import decode_header, make_header
+for mail in mailbox.mbox(sys.argv[1], create=False):
+    print(make_header(decode_header(mail['Subject'])))
 ";

@@ -142,10 +142,6 @@ pub fn run(command: &LocalCommand, json: bool) -> Failure {
         Ok(binary) => binary,
         Err(error) => return Failure::internal(format!("cannot find skep's own binary: {error}")),
     };
-    #[cfg(node)]
-    if matches!(command, LocalCommand::Up { .. }) && !json {
-        skep_daemon::install::offer_haproxy();
-    }
     // As an argument, the script would fill the output of `ps`.
     let mut bash = Command::new("bash");
     bash.args(["-c", "eval \"unset SKEP_SCRIPT; $SKEP_SCRIPT\"", "skep-local"]).env("SKEP_SCRIPT", SCRIPT);

@@ -351,6 +351,7 @@ mod tests {
             ("awaited", "1"),
             ("must-move", "1"),
             ("boot-wait", "2"),
+            ("crashes-began", "7"),
         ];
         check(record, &stored);
     }

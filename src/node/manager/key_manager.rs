@@ -442,6 +442,8 @@ mod tests {
         let entropy = Box::new(SeededEntropy::new(seed));
         let mut acknowledged = 0;
         let run = || -> Result<(), UpdateError> {
+            // A start does this first (`make_room`).
+            wal::remove_unfinished_snapshots(shared.as_ref(), &raft)?;
             let (mut wal, recovered) = Wal::open_with(shared.clone(), &raft, keys.keyring(), options, entropy, false)?;
             let mut last = recovered.last.index.0;
             acknowledged = last;
