@@ -57,7 +57,7 @@ fn inherit_the_own_removal(seed: u64) {
     world.hold_apply(heir, ApplyHold::UntilSync);
     world.propose_at(heir);
     world.run_until("the heir stops", ms(1000), |world| world.stopped(heir) == Some(&Cause::Stop(Stop::Removed)));
-    world.hold_apply(other, ApplyHold::UntilSync);
+    world.release_apply(other, ApplyHold::Always);
     world.recover_and_check();
 }
 

@@ -170,7 +170,8 @@ fn release(disk: &dyn Disk, dir: &Path, bytes: u64) -> Option<u64> {
 /// Called after a segment was removed. A depleted reserve reclaims the freed space before other programs can.
 pub(super) fn reclaim(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
     let Ok(file) = disk.open(&dir.join(RESERVE)) else { return };
-    if let Some(held) = file.len().ok().filter(|held| *held < segment_bytes) {
+    // A whole reserve has an eighth more than a segment. Short segments use that up first, and give little back.
+    if let Some(held) = file.len().ok().filter(|held| *held < segment_bytes + segment_bytes / 8) {
         // Allocate in parts: a single call would fail entirely if another writer took even one block. `Reserve::check`
         // adds the rest when there is room.
         let _ = (1..=RECLAIM_PARTS).try_for_each(|part| file.allocate(held + segment_bytes * part / RECLAIM_PARTS));

@@ -386,7 +386,7 @@ impl World {
     }
 
     /// Lets the apply thread finish its turn at once, if it waits for this.
-    fn release_apply(&mut self, id: NodeId, hold: ApplyHold) {
+    pub fn release_apply(&mut self, id: NodeId, hold: ApplyHold) {
         let node = self.nodes.get_mut(&id).expect("the node exists");
         if node.apply_hold.take_if(|held| *held == hold).is_some() {
             self.applied(id);
