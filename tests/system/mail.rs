@@ -29,7 +29,7 @@ fn each_living_recipient_gets_one_message_from_a_slow_exim_with_a_dead_mailbox()
         let subjects = subjects(name);
         let subjects: Vec<&str> = subjects.lines().collect();
         assert_eq!(subjects[0], "service picky is down [prod]");
-        assert!(subjects.len() == 2 && subjects[1].contains("former@shop.test"), "{subjects:?}");
+        assert!(subjects.len() == 2 && subjects[1].contains("refuses former@"), "{subjects:?}");
     }
     assert!(host.sh("! skep alert test").ok().contains("refuses former@shop.test (550 5.1.1)"));
 }
