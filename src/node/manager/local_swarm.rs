@@ -2,7 +2,6 @@
 //! certificates from the local services, which forward to the leader. If peers no longer accept the node's certificate
 //! for a link, the agent asks another manager directly.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,7 +91,6 @@ impl LocalSwarm {
         let leader = self.raft.report().leader;
         if leader != self.leader {
             self.leader = leader;
-            self.update_prober();
             if leader.is_some() {
                 return SwarmEvent::Connected;
             }
@@ -116,7 +114,8 @@ impl LocalSwarm {
             self.clock_unset = report.leader.is_none() || applied.term < report.term;
         }
         self.remember();
-        self.update_prober();
+        let targets = dispatcher::silence::targets(&self.store.snapshot(), self.node_id);
+        self.prober.set_targets(targets, &self.attendance);
         let item = self.store.view(|state| dispatcher::item(state, self.node_id));
         // Once autolock is on, a private key that was stored in plaintext must be replaced.
         match item.map(|item| SessionItem { renew: item.renew || wanted, ..item }) {
@@ -127,19 +126,6 @@ impl LocalSwarm {
             }
             _ => SwarmEvent::Nothing,
         }
-    }
-
-    fn update_prober(&mut self) {
-        let state = self.store.snapshot();
-        let targets = dispatcher::silence::targets(&state, self.node_id);
-        let here = state.member_of(self.node_id).map(|member| member.raft_id);
-        let follows = self.leader.is_some() && self.leader != here;
-        let standby = if follows && !targets.is_empty() {
-            dispatcher::silence::standby_of_follower(&state)
-        } else {
-            BTreeSet::new()
-        };
-        self.prober.set_targets(targets, standby, &self.attendance);
     }
 
     fn remember(&mut self) {

@@ -3,9 +3,8 @@
 //! The probed machine's kernel answers, so a node needs no running daemon and no particular version. The thread exists only while
 //! there is a machine to probe.
 
-use std::collections::BTreeSet;
 use std::io::{self, Read as _};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
@@ -20,17 +19,14 @@ use skep_manager::dispatcher::silence::{ProbeSchedule, TICK, Targets};
 /// A handle to the thread, which ends when this is dropped.
 #[derive(Default)]
 pub struct Prober {
-    targets: Latest<(Targets, Standby)>,
+    targets: Latest<Targets>,
     /// Dropping the sender stops the thread.
     stop: Option<Sender<()>>,
 }
 
-/// The machines that need a probe only now and then.
-type Standby = BTreeSet<IpAddr>;
-
 impl Prober {
     /// Sets the machines to probe, and starts or stops the thread. The results go to `sessions`.
-    pub fn set_targets(&mut self, targets: Targets, standby: Standby, sessions: &SessionTable) {
+    pub fn set_targets(&mut self, targets: Targets, sessions: &SessionTable) {
         if targets.is_empty() {
             self.stop = None;
             return;
@@ -46,7 +42,7 @@ impl Prober {
                 Err(error) => warn!("cannot start the thread that probes the other machines: {error}"),
             }
         }
-        self.targets.put((targets, standby));
+        self.targets.put(targets);
     }
 }
 
@@ -57,15 +53,14 @@ struct Attempt {
     ticks_left: u32,
 }
 
-fn run(targets: &Latest<(Targets, Standby)>, sessions: &SessionTable, stop: &Receiver<()>) {
+fn run(targets: &Latest<Targets>, sessions: &SessionTable, stop: &Receiver<()>) {
     // A manager without root has no such socket, and probes with TCP alone.
     let echo = icmp::open().ok();
     let mut schedule = ProbeSchedule::default();
     let mut attempts = Vec::new();
     loop {
-        if let Some((targets, standby)) = targets.take() {
+        if let Some(targets) = targets.take() {
             schedule.set_targets(&targets);
-            schedule.set_standby(standby);
         }
         send(&mut schedule, echo.as_ref(), &mut attempts);
         if !matches!(stop.recv_until(monotonic() + TICK), Received::TimedOut) {

@@ -8,8 +8,7 @@
 //! - Most other machines still answer. Otherwise the leader is probably the one that is cut off.
 //!
 //! The mark is stored with the node. It is removed when a manager hears the daemon again, or when the node is down. It has no
-//! effect on when `presence` declares the node down. Followers probe the other managers, and all machines while one of those
-//! does not answer, so that a new leader need not begin to count.
+//! effect on when `presence` declares the node down. Followers probe too, so that a new leader need not begin to count.
 //!
 //! Not here: the sockets (`node::manager::prober`), and what the mark means for tasks (`orchestrator::early`).
 
@@ -163,11 +162,6 @@ pub fn targets(state: &State, here: NodeId) -> Targets {
         targets.extend(address(node).map(|address| (address, *ports.end())));
     }
     targets
-}
-
-/// Returns the machines that a follower keeps on standby, which are those of the workers.
-pub fn standby_of_follower(state: &State) -> BTreeSet<IpAddr> {
-    state.nodes().filter(|node| node.role == Role::Worker).filter_map(address).collect()
 }
 
 /// Returns the heartbeat period that a node is told.

@@ -2,11 +2,8 @@
 //!
 //! It counts ticks and not time, so a manager that was frozen blames nobody. A firewall may drop all probes, so a silence counts
 //! only after an answer, and only for a minute. A machine that is really lost is down by then.
-//!
-//! Only the leader's count decides. So a follower keeps the workers on *standby*, and probes each only once a minute, which
-//! shows that its probes work. The standby ends while a manager's machine does not answer, because this manager may lead soon.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -16,7 +13,6 @@ pub type Targets = BTreeMap<IpAddr, u16>;
 #[derive(Debug, Default)]
 pub struct ProbeSchedule {
     hosts: BTreeMap<IpAddr, Host>,
-    standby: BTreeSet<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +34,6 @@ pub enum Silence {
 struct Host {
     port: u16,
     ticks_to_probe: u32,
-    /// For how many ticks the standby has put off a probe that is due.
-    ticks_put_off: u32,
     /// Counts the probes since the last answer. It is `None` while the machine is not known to answer.
     unanswered: Option<u32>,
 }
@@ -53,27 +47,14 @@ impl ProbeSchedule {
         }
     }
 
-    /// Sets the machines that are on standby.
-    pub fn set_standby(&mut self, standby: BTreeSet<IpAddr>) {
-        self.standby = standby;
-    }
-
     /// Returns the probes to send. Call it once in a [`TICK`].
     pub fn tick(&mut self) -> Vec<Probe> {
-        let mut managers = self.hosts.iter().filter(|(address, _)| !self.standby.contains(address));
-        let may_lead_soon = managers.any(|(_, host)| host.unanswered.is_some_and(|count| count > 0));
         let mut probes = Vec::new();
         for (address, host) in &mut self.hosts {
             host.ticks_to_probe = host.ticks_to_probe.saturating_sub(1);
             if host.ticks_to_probe > 0 {
                 continue;
             }
-            let may_wait = !may_lead_soon && self.standby.contains(address) && host.unanswered == Some(0);
-            if may_wait && host.ticks_put_off < STANDBY_TICKS {
-                host.ticks_put_off += 1;
-                continue;
-            }
-            host.ticks_put_off = 0;
             probes.push(Probe { address: SocketAddr::new(*address, host.port), needs_tcp: host.unanswered != Some(0) });
             host.unanswered = host.unanswered.map(|count| count + 1).filter(|count| *count <= PROBES_TO_GIVE_UP);
             host.ticks_to_probe = if host.unanswered.is_some() { 1 } else { UNKNOWN_TICKS };
@@ -111,7 +92,6 @@ impl ProbeSchedule {
 pub const TICK: Duration = Duration::from_millis(250);
 /// The ticks from an answer to the next probe. Unanswered probes follow in each tick.
 const ANSWERING_TICKS: u32 = 8;
-const STANDBY_TICKS: u32 = 240;
 const UNKNOWN_TICKS: u32 = 40;
 const PROBES_TO_SHORT: u32 = 12;
 /// A link that loses 20 % of the packets in each direction loses 36 % of the probes. It loses 24 in a row once in 10^10 tries.

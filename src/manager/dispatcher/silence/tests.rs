@@ -234,32 +234,6 @@ fn a_machine_gets_tcp_probes_only_after_an_echo_was_not_answered() {
 }
 
 #[test]
-fn a_follower_probes_a_worker_once_a_minute() {
-    let mut schedule = ProbeSchedule::default();
-    schedule.set_targets(&[(ip(2), 1), (ip(3), 1)].into());
-    schedule.set_standby([ip(3)].into());
-    let mut probes = BTreeMap::new();
-    for _ in 0..480 {
-        for probe in schedule.tick() {
-            *probes.entry(probe.address.ip()).or_insert(0) += 1;
-            schedule.on_answer(probe.address.ip());
-        }
-    }
-    assert_eq!(probes, [(ip(2), 60), (ip(3), 2)].into());
-}
-
-#[test]
-fn a_worker_on_standby_that_is_lost_together_with_a_manager_is_silent_within_eight_seconds() {
-    for seconds_before in 10..20 {
-        let mut bench = Bench::new(5);
-        bench.schedule.set_standby([3, 4, 5].map(ip).into());
-        bench.run(seconds_before);
-        bench.lose_power(&[2, 3]);
-        assert_eq!(bench.marks(8), [2, 3]);
-    }
-}
-
-#[test]
 fn only_a_worker_with_a_choice_of_managers_is_told_a_shorter_period() {
     let mut bench = Bench::new(3);
     let periods = |bench: &Bench| [1, 3].map(|id| heartbeat_of(&bench.state, NodeId(id)).as_millis());
