@@ -295,10 +295,11 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Sends Raft messages over the connection that the peer uses too, or drops them.
+    /// Sends Raft messages, or drops them. Urgent ones take the connection that the peer uses too. Appends take this node's own,
+    /// because on the peer's they would delay the answers to its calls.
     pub(super) fn send_raft(&mut self, to: NodeId, body: Bytes, urgent: bool) {
         let limits = self.settings.limits;
-        let best = self.peers.shared(self.settings.node_id, to);
+        let best = if urgent { self.peers.shared(self.settings.node_id, to) } else { self.peers.best(to) };
         // An urgent frame cannot overtake an append in flight, which may take seconds on a slow link. So prefer the
         // peer's other connection while the best one is blocked.
         let beside =

@@ -49,7 +49,7 @@
 //! # Peers
 //!
 //! Every manager dials every other; [`handler::Command::Peers`] lists them. Calls to a peer use the outgoing
-//! connection, or else the incoming one. Raft's messages prefer the one that the manager with the lower id has dialled.
+//! connection, or else the incoming one. Raft's urgent messages prefer the one that the manager with the lower id has dialled.
 //! A link is pinged every second, or up to a quarter of a second later together
 //! with other output. It is closed when, for three pings, nothing has arrived and no pending output was accepted. When
 //! the last link to a peer closes, its address is dialled at once. Only then is the handler told, along with whether

@@ -1,8 +1,8 @@
 //! Which managers to dial and when, and which connection reaches them: decisions only, no sockets, no clock.
 //!
 //! Every manager dials every other. Each pair therefore has two connections, and each side detects the other's failure
-//! independently. A caller uses its outbound connection if that is up, and otherwise the inbound one. For Raft's messages both
-//! sides choose the same connection, so that a reply carries TCP's acknowledgement.
+//! independently. A caller uses its outbound connection if that is up, and otherwise the inbound one. For Raft's urgent messages
+//! both sides choose the same connection, so that a reply carries TCP's acknowledgement.
 //!
 //! When the last connection to a manager closes, its address is redialled at once, before the loss is reported. This
 //! redial is the probe. A refused connection means that the process is gone, so its followers can elect a new leader
