@@ -1,4 +1,4 @@
-//! Limits how much of a snapshot is on its way to a peer, to about what the link carries in a second.
+//! Limits how much of a snapshot is on its way to a peer, to about what the link carries in a second or in two round trips.
 //!
 //! The receiver's credit alone would allow 1 MiB, which takes almost a minute at 160 kbit/s. Whatever else uses the
 //! connection would wait that long, and a transfer that moves would look stalled. This module reads no clock.
@@ -20,12 +20,14 @@ pub struct Window {
     size: u64,
     /// When the present measurement began, and how much the receiver had written then.
     measured_from: (Instant, u64),
+    /// The time from the start until the first part was written, which is a little more than a round trip.
+    round_trip: Option<Duration>,
 }
 
 impl Window {
     pub fn new(now: Instant) -> Self {
         let granted = skep_base::codec::frame::INITIAL_CREDIT.into();
-        Self { sent: 0, granted, size: SMALLEST, measured_from: (now, 0) }
+        Self { sent: 0, granted, size: SMALLEST, measured_from: (now, 0), round_trip: None }
     }
 
     /// Takes the receiver's new total of credit.
@@ -34,11 +36,17 @@ impl Window {
         let (since, written_then) = self.measured_from;
         let written = self.written() - written_then;
         let elapsed = now.since(since);
-        if elapsed < PERIOD {
+        if written == 0 {
+            return;
+        }
+        // With a period below the round trip, the window could never grow.
+        let round_trip = *self.round_trip.get_or_insert(elapsed);
+        let period = (2 * round_trip).clamp(SHORTEST_PERIOD, LONGEST_PERIOD);
+        if elapsed < period {
             // On a fast link this doubles the window with each round trip.
             self.size = self.size.max(SMALLEST + written);
         } else {
-            self.size = SMALLEST + (written as f64 / elapsed.div_duration_f64(PERIOD)) as u64;
+            self.size = SMALLEST + (written as f64 / elapsed.div_duration_f64(period)) as u64;
             self.measured_from = (now, self.written());
         }
     }
@@ -67,7 +75,9 @@ impl Window {
     }
 }
 
-const PERIOD: Duration = Duration::from_secs(1);
+const SHORTEST_PERIOD: Duration = Duration::from_secs(1);
+/// A receiver whose first write was slow must not get a long queue for that.
+const LONGEST_PERIOD: Duration = Duration::from_secs(5);
 const SMALLEST: u64 = 16 << 10;
 /// A window is sent in this many parts, so that the link is busy while the receiver writes one.
 const PARTS: u64 = 4;
@@ -114,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_fast_link_gets_the_whole_credit_after_a_few_round_trips() {
-        for round_trip in [1, 50, 300].map(Duration::from_millis) {
+        for round_trip in [1, 50, 300, 1200, 2000].map(Duration::from_millis) {
             let (took, _) = transfer(100 << 20, 10 << 30, round_trip);
             assert!(took < 125 * round_trip, "{took:?} with a round trip of {round_trip:?}");
         }
