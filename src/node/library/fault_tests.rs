@@ -95,3 +95,16 @@ fn a_page_on_any_node_has_every_acknowledged_write() {
     }
     assert!(matches!(swarm[0].map("").list_after("", None, 1), Err(Error::Invalid(_))));
 }
+
+/// `Lead::sleep` relies on this to see a stop while no majority answers.
+#[test]
+fn a_wait_for_a_majority_can_be_abandoned_before_its_deadline() {
+    let mut swarm = Swarm::start(3, |builder| builder).unwrap();
+    let leader = swarm.leader().unwrap();
+    swarm.cut(leader);
+    let node = swarm[leader].clone();
+    let deadline = skep_base::sys::time::monotonic() + Duration::from_secs(3600);
+    let wait = std::thread::spawn(move || node.core().barrier_unless(deadline, &|| true));
+    eventually(|| wait.is_finished().then_some(()));
+    assert!(matches!(wait.join().unwrap(), Err(Error::Unavailable(_))));
+}

@@ -64,7 +64,7 @@ impl Lead {
         let mut wake_at = deadline_after(duration);
         while changes.wait_for(Some(wake_at), is_over).is_none() {
             // A node that was frozen or cut off does not know yet that another leads.
-            if self.core.barrier(monotonic() + CONFIRMATION_TIMEOUT).is_ok() {
+            if self.core.barrier_unless(monotonic() + CONFIRMATION_TIMEOUT, &|| self.must_end()).is_ok() {
                 return !self.must_end();
             }
             wake_at = monotonic() + CONFIRMATION_PAUSE;

@@ -29,15 +29,27 @@ use skep_transport::net::requests::may_overtake_refusal;
 impl Core {
     /// A linearizable read. Afterwards this manager's store has every write that was acknowledged before the call.
     pub fn read_entry(&self, map: &str, key: &str, deadline: Instant) -> Result<Option<Versioned<Sensitive>>, Error> {
+        self.read_entry_unless(map, key, deadline, &|| false)
+    }
+
+    /// Reads like [`Self::read_entry`], but fails early once `is_abandoned` holds.
+    fn read_entry_unless(
+        &self,
+        map: &str,
+        key: &str,
+        deadline: Instant,
+        is_abandoned: &dyn Fn() -> bool,
+    ) -> Result<Option<Versioned<Sensitive>>, Error> {
         let what = WorkloadRead::MapEntry { map: map.to_owned(), key: key.to_owned() };
         let body = Bytes::from(envelope::encode_v2(&WorkloadQuery::Read { stale: false, what }));
         let mut pause = Duration::ZERO;
         loop {
             let manager = self.await_manager(deadline)?;
-            match self.ask(&manager, Call::Query, body.clone(), deadline).map(|answer| envelope::decode_v2(&answer)) {
+            let answer = self.ask(&manager, Call::Query, body.clone(), deadline, is_abandoned);
+            match answer.map(|answer| envelope::decode_v2(&answer)) {
                 Ok(Ok(WorkloadAnswer::MapEntry(entry))) => return Ok(entry),
                 Ok(_) => return Err(Error::Unavailable(UNREADABLE.to_owned())),
-                Err(error) if error.is_transient() && self.pause(&mut pause, deadline) => {}
+                Err(error) if error.is_transient() && !is_abandoned() && self.pause(&mut pause, deadline) => {}
                 Err(error) => return Err(self.error_of(error)),
             }
         }
@@ -46,6 +58,11 @@ impl Core {
     /// Waits until a majority has confirmed the leader, and this manager has caught up with it.
     pub fn barrier(&self, deadline: Instant) -> Result<(), Error> {
         self.read_entry("", "", deadline).map(drop)
+    }
+
+    /// Waits like [`Self::barrier`], but fails early once `is_abandoned` holds.
+    pub fn barrier_unless(&self, deadline: Instant, is_abandoned: &dyn Fn() -> bool) -> Result<(), Error> {
+        self.read_entry_unless("", "", deadline, is_abandoned).map(drop)
     }
 
     /// Applies the write at most once. Returns its version, or `None` if a condition does not hold.
@@ -66,7 +83,7 @@ impl Core {
             request.change = id.change;
             request.after = id.after;
             let body = Bytes::from(envelope::encode_v2(&request));
-            let error = match self.ask(&manager, Call::Write, body.clone(), deadline) {
+            let error = match self.ask(&manager, Call::Write, body.clone(), deadline, &|| false) {
                 Ok(answer) => match envelope::decode(&answer, answer.len()) {
                     Ok(Answer::Written { revision, .. }) => return Ok(Some(revision.0)),
                     _ => return Err(Error::OutcomeUnknown(UNREADABLE.to_owned())),
@@ -116,7 +133,14 @@ impl Core {
         }
     }
 
-    fn ask(&self, manager: &Manager, call: Call, body: Bytes, deadline: Instant) -> Result<Bytes, ClientError> {
+    fn ask(
+        &self,
+        manager: &Manager,
+        call: Call,
+        body: Bytes,
+        deadline: Instant,
+        is_abandoned: &dyn Fn() -> bool,
+    ) -> Result<Bytes, ClientError> {
         let Some(replies) = manager.ask(call, body, deadline) else {
             return Err(ClientError::Unreachable(Status::new(Code::Unavailable, "the node is overloaded")));
         };
@@ -125,6 +149,7 @@ impl Core {
             match replies.recv_until(monotonic() + STOP_POLL_INTERVAL) {
                 Received::Item(result) => return result.map_err(ClientError::Refused),
                 Received::Closed => break,
+                Received::TimedOut if is_abandoned() => break,
                 Received::TimedOut => {}
             }
         }
