@@ -190,6 +190,15 @@ impl Core {
         self.halt_role();
     }
 
+    /// Waits for the threads that have missed the deadline of a stop. They were detached, and keep the directory locked.
+    pub fn await_release_of_dir(&self) {
+        let Some(shared) = self.shared() else { return };
+        let until = monotonic() + RELEASE_TIMEOUT;
+        while shared.holds_dir() && monotonic() < until {
+            std::thread::sleep(JOIN_POLL_INTERVAL);
+        }
+    }
+
     fn halt_role(&self) {
         let Some(shared) = self.shared() else { return };
         let reason = self.failure.get().map_or(Stopped::Asked, |error| Stopped::Rotten(error.to_string()));
@@ -237,3 +246,5 @@ fn join(slot: &Mutex<Option<Thread>>, deadline: Duration) {
 
 const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const HALT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A thread that takes longer is stuck in the kernel.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);

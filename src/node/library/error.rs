@@ -113,7 +113,7 @@ pub(super) fn of_start(error: StartError) -> Error {
     let hint = match error.failure {
         StartFailure::Internal => "",
         StartFailure::Refused => "another start fails too, until the settings or the data directory change",
-        StartFailure::Unavailable => "check the network and the other nodes, and start again",
+        StartFailure::Unavailable => "the cause may pass, so start again after a pause",
         StartFailure::Damaged => "keep the data directory: `skep doctor` examines it, and says how to repair it",
     };
     Error::Start(StartError { hint: hint.to_owned(), ..error })

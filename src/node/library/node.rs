@@ -261,6 +261,7 @@ impl Node {
             shared.stop.wait();
         }
         core.halt();
+        core.await_release_of_dir();
         end
     }
 

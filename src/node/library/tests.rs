@@ -320,6 +320,7 @@ fn a_stop_waits_for_the_last_write_of_a_function_and_the_node_starts_again_at_on
         has_begun.try_recv().unwrap();
         node.stop(deadline);
         assert!(matches!(node.wait_for_end(), End::Stopped));
+        assert!(!node.core().shared().unwrap().holds_dir());
     }
     assert!(builder.start().unwrap().map("m").get("last").unwrap().is_some());
 }

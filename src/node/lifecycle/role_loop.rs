@@ -2,9 +2,10 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use super::rolled_back;
@@ -17,6 +18,7 @@ use crate::common::startup_server::Progress;
 use crate::common::stop::{StopCell, Stopped};
 use crate::common::task_host::TaskHost;
 use crate::context::NodeContext;
+use crate::datadir::DataDir;
 use crate::datadir::keys::unseal;
 use crate::datadir::managers;
 use crate::datadir::open::Opened;
@@ -45,6 +47,8 @@ pub enum ActiveRole {
 pub struct Shared {
     pub node_id: NodeId,
     data_dir: PathBuf,
+    /// The directory stays locked until the last thread has dropped it. Only the count is read, which no panic can spoil.
+    open_dir: AssertUnwindSafe<Weak<DataDir>>,
     pub http: Option<SocketAddr>,
     /// Why the whole node has stopped.
     pub stop: StopCell<Stopped>,
@@ -58,6 +62,11 @@ pub struct Shared {
 impl Shared {
     pub fn active_role(&self) -> ActiveRole {
         self.lock().clone()
+    }
+
+    /// Whether a thread of the node still has the data directory open.
+    pub fn holds_dir(&self) -> bool {
+        self.open_dir.strong_count() > 0
     }
 
     /// Cancels a running join and prevents any new role from starting.
@@ -111,6 +120,7 @@ pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> i
     let shared = Arc::new(Shared {
         node_id: context.own.identity().node_id,
         data_dir: context.config.data_dir.clone(),
+        open_dir: AssertUnwindSafe(Arc::downgrade(&context.dir)),
         http,
         stop: StopCell::default(),
         asked: AtomicBool::new(false),
