@@ -60,10 +60,12 @@ fn check(file_system: &str) {
         check_writes(&host);
     }
 
-    host.until("[ -s data/raft/reserve ]");
+    // Each start on a full disk writes a snapshot. Ten of these would not fit into the reserve.
+    host.sh("for key in $(seq 30); do head -c 200000 /dev/urandom | skep map put large $key - || exit; done").ok();
+    host.until("[ $(stat -c %s data/raft/reserve) -gt 20000000 ]");
     host.spawn("filler", "sh -c 'while :; do cat /dev/urandom >>data/junk 2>>filler.err; sleep 0.02; done'");
     host.until("[ -s filler.err ]");
-    for signal in ["TERM", "KILL", "TERM"] {
+    for signal in ["TERM", "KILL"].repeat(5) {
         host.kill("node", signal);
         let failures = host.sh("wc -l <filler.err").ok();
         host.until(&format!("[ $(wc -l <filler.err) -gt $(({} + 5)) ]", failures.trim()));

@@ -16,7 +16,7 @@ use skep_base::sys::files::{self, Disk, File};
 pub(super) const NEWEST: &str = "newest";
 const MAGIC: [u8; 8] = *b"SKEPNEW\n";
 
-/// The open `newest` file. Overwriting it needs no free space.
+/// The open `newest` file. Overwriting it needs free space only on a file system that copies on write, such as Btrfs.
 #[derive(Debug)]
 pub(super) struct Newest(Arc<dyn File>);
 
@@ -27,7 +27,7 @@ impl Newest {
         match disk.open(&path) {
             Ok(file) if file.len().doing("read the length of", &path)? == SECTOR => {
                 let newest = Self(file);
-                newest.write(sequence).doing("write", &path)?;
+                with_reserve(disk, dir, || newest.write(sequence)).doing("write", &path)?;
                 newest.sync(dir)?;
                 return Ok(newest);
             }

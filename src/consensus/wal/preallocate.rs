@@ -348,7 +348,7 @@ impl SegmentFiles {
                 // Keep the later segments too: `inspect` would report a gap as damage.
                 return self.defer_removal(sequence, "remove", &path, &error);
             }
-            reserve::reclaim(self.disk.as_ref(), &self.dir, self.bytes);
+            reserve::reclaim_segment(self.disk.as_ref(), &self.dir, self.bytes);
         }
     }
 

@@ -112,6 +112,24 @@ impl Reserve {
         Ok(DiskSpace { level, free_bytes: free, reserve_bytes, segments, needed_bytes, dir })
     }
 
+    /// Calls `remove`, which removes old snapshots. A depleted reserve reclaims their space before other programs can.
+    /// Each start on a full disk writes a snapshot, so a few starts would otherwise use the reserve up.
+    #[doc(hidden)]
+    pub fn reclaim_snapshots(&self, remove: impl FnOnce()) {
+        let before = self.snapshots_bytes();
+        remove();
+        let freed_bytes = before.saturating_sub(self.snapshots_bytes());
+        if freed_bytes > 0 {
+            reclaim(self.disk.as_ref(), &self.dir, freed_bytes, self.segment_bytes + freed_bytes);
+        }
+    }
+
+    fn snapshots_bytes(&self) -> u64 {
+        let names = self.disk.list(&self.dir).unwrap_or_default();
+        let snapshots = names.iter().filter(|name| super::snapshot::index_of(name).is_some());
+        snapshots.map(|name| length(self.disk.as_ref(), &self.dir.join(name))).sum()
+    }
+
     /// Resizes the reserve to `bytes` and returns its new length. Does not sync: losing the reserve in a crash is
     /// harmless.
     fn fill(&self, bytes: u64) -> io::Result<u64> {
@@ -168,13 +186,18 @@ fn release(disk: &dyn Disk, dir: &Path, bytes: u64) -> Option<u64> {
 }
 
 /// Called after a segment was removed. A depleted reserve reclaims the freed space before other programs can.
-pub(super) fn reclaim(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
-    let Ok(file) = disk.open(&dir.join(RESERVE)) else { return };
+pub(super) fn reclaim_segment(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
     // A whole reserve has an eighth more than a segment. Short segments use that up first, and give little back.
-    if let Some(held) = file.len().ok().filter(|held| *held < segment_bytes + segment_bytes / 8) {
+    reclaim(disk, dir, segment_bytes, segment_bytes + segment_bytes / 8);
+}
+
+/// Adds `freed_bytes` to a reserve that holds less than `whole_bytes`.
+fn reclaim(disk: &dyn Disk, dir: &Path, freed_bytes: u64, whole_bytes: u64) {
+    let Ok(file) = disk.open(&dir.join(RESERVE)) else { return };
+    if let Some(held) = file.len().ok().filter(|held| *held < whole_bytes) {
         // Allocate in parts: a single call would fail entirely if another writer took even one block. `Reserve::check`
         // adds the rest when there is room.
-        let _ = (1..=RECLAIM_PARTS).try_for_each(|part| file.allocate(held + segment_bytes * part / RECLAIM_PARTS));
+        let _ = (1..=RECLAIM_PARTS).try_for_each(|part| file.allocate(held + freed_bytes * part / RECLAIM_PARTS));
     }
 }
 

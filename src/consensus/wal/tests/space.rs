@@ -181,6 +181,35 @@ fn restarts_on_a_disk_that_others_keep_full_leave_room_for_removals() {
 }
 
 #[test]
+fn a_reserve_gets_back_what_a_snapshot_has_taken_and_a_whole_one_does_not_grow() {
+    const STATE: u64 = 1 << 20;
+    let pair = Pair::new(4 * STATE);
+    let disk = pair.disk.clone();
+    let others = disk.create(Path::new("others")).unwrap();
+    disk.set_capacity(30 * STATE);
+    let reserve = Reserve::new(Arc::new(disk.clone()), dir(), 4 * STATE);
+    let held = || reserve.check(DiskLevel::Ok, STATE).unwrap().reserve_bytes;
+    let whole = held();
+    let fill = || others.set_len(others.len().unwrap() + disk.free_bytes(dir()).unwrap()).unwrap();
+    let replace_snapshot = |index| {
+        let at = position(1, index);
+        let mut writer = SnapshotWriter::create(Arc::new(disk.clone()), dir(), key(), LINEAGE, at, &members()).unwrap();
+        writer.write_chunk(&vec![7; STATE as usize]).unwrap();
+        writer.finish().unwrap();
+        reserve.reclaim_snapshots(|| crate::wal::remove_snapshots_before(&disk, dir(), at.index).unwrap());
+    };
+    replace_snapshot(1);
+    replace_snapshot(2);
+    assert_eq!(held(), whole);
+    for index in 3..13 {
+        fill();
+        replace_snapshot(index);
+        fill();
+        assert!(held() > 3 * STATE, "after snapshot {index}: {} of {whole}", held());
+    }
+}
+
+#[test]
 fn the_log_goes_on_with_the_reserve_then_waits_for_room_and_loses_nothing() {
     let mut filled = Filled::new(10);
     filled.leave(0);
