@@ -27,6 +27,8 @@ pub struct Lags {
     pub own: Option<LagCause>,
     /// The verdict on each member. Only a leader has any.
     pub members: BTreeMap<NodeId, Verdict>,
+    /// Whether another member takes no entries, because its disk is full.
+    pub has_full_peer: bool,
 }
 
 /// Whether a member keeps up.

@@ -160,12 +160,12 @@ impl Runner {
         let is_refused = self.refused_at.is_some_and(|at| now.since(at) < LONGEST_WAIT);
         let trouble = match self.leader {
             None => Some(Trouble::NoLeader),
-            Some(_) if leads && (is_refused || !report.serving || report.disk.level != DiskLevel::Ok) => {
-                Some(Trouble::NoRoom)
+            Some(_) if leads => {
+                trouble_of_leader(report.disk.level, report.serving, is_refused, self.raft.lags().has_full_peer)
             }
             Some(_) => None,
         };
-        self.own_view.set_lacks_room(leads && (is_refused || report.disk.level != DiskLevel::Ok));
+        self.own_view.set_lacks_room(trouble == Some(Trouble::NoRoom));
         if trouble.is_none() && self.outage.is_idle() {
             // Nothing wakes this thread when the disk fills.
             let watches = leads && self.store.view(|state| records::of_kind(state, Receiver::KIND).next().is_some());
@@ -261,6 +261,16 @@ impl Runner {
     }
 }
 
+/// Returns why a leader can store nothing. `is_refused` says that Raft has just refused a change for lack of resources.
+fn trouble_of_leader(disk: DiskLevel, is_serving: bool, is_refused: bool, has_full_peer: bool) -> Option<Trouble> {
+    let is_blocked = is_refused || !is_serving;
+    if disk != DiskLevel::Ok || is_blocked && has_full_peer {
+        return Some(Trouble::NoRoom);
+    }
+    // No majority has this leader's log, as when the only other voter catches up over a slow link.
+    (!is_serving).then_some(Trouble::NoLeader)
+}
+
 fn delivery_runner(mailbox: &Mailbox, peers: Peers, metrics: &Metrics) -> DeliveryRunner {
     let wake = mailbox.waiter.weak_notifier();
     let failures = metrics.counter("skep_alert_delivery_failures_total");
@@ -269,4 +279,19 @@ fn delivery_runner(mailbox: &Mailbox, peers: Peers, metrics: &Metrics) -> Delive
 
 fn clocks() -> Now {
     Now { wall_ms: wall_ms(), monotonic_ms: monotonic().as_nanos() / 1_000_000 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_blames_a_disk_only_if_one_is_full() {
+        assert_eq!(trouble_of_leader(DiskLevel::Ok, true, false, true), None);
+        assert_eq!(trouble_of_leader(DiskLevel::Ok, true, true, false), None);
+        assert_eq!(trouble_of_leader(DiskLevel::Low, true, false, false), Some(Trouble::NoRoom));
+        assert_eq!(trouble_of_leader(DiskLevel::Ok, true, true, true), Some(Trouble::NoRoom));
+        assert_eq!(trouble_of_leader(DiskLevel::Ok, false, false, true), Some(Trouble::NoRoom));
+        assert_eq!(trouble_of_leader(DiskLevel::Ok, false, false, false), Some(Trouble::NoLeader));
+    }
 }

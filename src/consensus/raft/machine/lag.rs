@@ -39,10 +39,11 @@ impl Machine {
         if self.is_leader() {
             members.insert(self.node_id, own);
         }
-        match own {
-            Verdict::Behind(cause) => Lags { own: Some(cause), members },
-            Verdict::Unknown | Verdict::Current => Lags { own: None, members },
-        }
+        let own = match own {
+            Verdict::Behind(cause) => Some(cause),
+            Verdict::Unknown | Verdict::Current => None,
+        };
+        Lags { own, members, has_full_peer: self.some_disk_full }
     }
 
     pub(super) fn test_lag(&mut self, now: Instant) {
