@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use email_address::EmailAddress;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
@@ -34,6 +35,9 @@ pub enum SmtpError {
     NoLogin,
     #[error("the mail server answered {answer} to {step}")]
     Refused { step: &'static str, answer: String },
+    /// The server has read the message, and refused it for good. No recipient has got it.
+    #[error("the mail server answered {answer} to the message")]
+    Rejected { answer: String },
     #[error("the mail server did not answer in time; your provider may block its port (try 2525)")]
     NoConnection,
     #[error("the mail server did not answer in time; its port may need smtps://")]
@@ -69,6 +73,30 @@ pub fn submit(
     trust: Arc<ClientConfig>,
     waits: Waits,
 ) -> Result<Vec<Refusal>, SmtpError> {
+    let mut session = begin(account, trust.clone(), waits)?;
+    let failure = match session.deliver(&account.to, mail, waits) {
+        Err(failure) if account.to.len() > 1 && !session.may_have_delivered => failure,
+        result => return result,
+    };
+    drop(session);
+
+    // Some servers hang up on one bad recipient, or reject the whole message for it. So each recipient gets its own.
+    let mut refusals = Vec::new();
+    for recipient in &account.to {
+        let address = recipient.as_str().to_owned();
+        let session = begin(account, trust.clone(), waits);
+        match session.and_then(|mut session| session.deliver(std::slice::from_ref(recipient), mail, waits)) {
+            Ok(refusal) => refusals.extend(refusal),
+            Err(SmtpError::Rejected { answer }) => refusals.push(Refusal { address, answer, is_temporary: false }),
+            Err(SmtpError::Refused { answer, .. }) => refusals.push(Refusal { address, answer, is_temporary: true }),
+            Err(_) => refusals.push(Refusal { address, answer: "no answer".to_owned(), is_temporary: true }),
+        }
+    }
+    if refusals.len() == account.to.len() { Err(failure) } else { Ok(refusals) }
+}
+
+/// Connects, logs in, and names the sender.
+fn begin(account: &Account, trust: Arc<ClientConfig>, waits: Waits) -> Result<Session, SmtpError> {
     let socket = connect(account, monotonic() + waits.connection).map_err(timeout_as(SmtpError::NoConnection))?;
     let hello = match socket.stream.local_addr()?.ip() {
         IpAddr::V4(address) => format!("EHLO [{address}]"),
@@ -76,7 +104,12 @@ pub fn submit(
     };
 
     // Greet the server. Depending on the account, TLS begins before the greeting, after it, or never.
-    let mut session = Session { deadline: socket.deadline.clone(), stream: Box::new(socket), wait: waits.reply };
+    let mut session = Session {
+        deadline: socket.deadline.clone(),
+        stream: Box::new(socket),
+        wait: waits.reply,
+        may_have_delivered: false,
+    };
     if account.security == Security::Tls {
         session = session.encrypt(&account.host, trust.clone())?;
     }
@@ -92,24 +125,11 @@ pub fn submit(
         server = session.ask(&hello, "EHLO", &[250])?;
     }
 
-    // Log in, and hand over the sender, the recipients and the message.
     if let Some(credentials) = &account.credentials {
         session.log_in(&server, credentials)?;
     }
     session.ask(&format!("MAIL FROM:<{}>", account.from), "the sender", &[250])?;
-    let mut refusals = Vec::new();
-    for recipient in &account.to {
-        refusals.extend(session.add_recipient(recipient.as_str())?);
-    }
-    if refusals.len() < account.to.len() {
-        session.ask("DATA", "the message", &[354])?;
-        session.wait = waits.confirmation;
-        session.ask(&format!("{mail}."), "the message", &[250])?;
-    }
-    // A failure of QUIT is ignored, because the outcome is already known.
-    session.wait = waits.reply.min(QUIT_WAIT);
-    let _ = session.ask("QUIT", "QUIT", &[221]);
-    Ok(refusals)
+    Ok(session)
 }
 
 /// Returns a function that replaces a timeout with `timeout`, and leaves any other error as it is.
@@ -129,6 +149,8 @@ struct Session {
     deadline: Rc<Cell<Instant>>,
     /// How long the next step may take.
     wait: Duration,
+    /// Whether the message was sent and not rejected. Another session might then repeat it.
+    may_have_delivered: bool,
 }
 
 trait Stream: Read + Write {}
@@ -167,6 +189,29 @@ impl Session {
             }
         }
         Err(SmtpError::Malformed)
+    }
+
+    /// Hands over the recipients and the message, and ends the session. Returns the recipients that were refused.
+    fn deliver(&mut self, recipients: &[EmailAddress], mail: &str, waits: Waits) -> Result<Vec<Refusal>, SmtpError> {
+        let mut refusals = Vec::new();
+        for recipient in recipients {
+            refusals.extend(self.add_recipient(recipient.as_str())?);
+        }
+        if refusals.len() < recipients.len() {
+            self.ask("DATA", "the message", &[354])?;
+            self.wait = waits.confirmation;
+            self.may_have_delivered = true;
+            let reply = self.exchange(&format!("{mail}."), "the message")?;
+            if reply.code >= 500 {
+                self.may_have_delivered = false;
+                return Err(SmtpError::Rejected { answer: reply.codes() });
+            }
+            reply.require("the message", &[250])?;
+        }
+        // A failure of QUIT is ignored, because the outcome is already known.
+        self.wait = waits.reply.min(QUIT_WAIT);
+        let _ = self.ask("QUIT", "QUIT", &[221]);
+        Ok(refusals)
     }
 
     /// Names one recipient of the message. Returns the refusal, if the server does not accept it.

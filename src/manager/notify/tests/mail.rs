@@ -12,7 +12,7 @@ use super::swarm::{HOUR, MINUTE, Swarm};
 use skep_base::outbound::proxy::Proxies;
 use skep_base::types::receiver::Format;
 
-/// Returns the outcome, and all that the server has read.
+/// Returns the outcome, and all that the server has read. A `|` in `replies` begins those of the next connection.
 fn exchange(login: &str, options: &str, replies: &str) -> (Outcome, String) {
     exchange_of(message(vec![entry("node n2 is down", "", None)]), login, options, replies)
 }
@@ -24,11 +24,13 @@ fn exchange_of(message: Message, login: &str, options: &str, replies: &str) -> (
     let job = Job { receiver: receiver(Format::Email, &url), message, asks_peers: false };
     std::thread::scope(|scope| {
         let server = scope.spawn(|| {
-            let mut socket = listener.accept().unwrap().0;
-            socket.write_all(replies.replace('\n', "\r\n").as_bytes()).unwrap();
             let mut heard = String::new();
-            // A client that leaves replies unread resets the connection.
-            let _ = socket.read_to_string(&mut heard);
+            for replies in replies.split('|') {
+                let mut socket = listener.accept().unwrap().0;
+                socket.write_all(replies.replace('\n', "\r\n").as_bytes()).unwrap();
+                // A client that leaves replies unread resets the connection.
+                let _ = socket.read_to_string(&mut heard);
+            }
             heard
         });
         (send(&job, &Proxies::default(), TIMEOUTS), server.join().unwrap())
@@ -86,6 +88,23 @@ fn a_refused_recipient_keeps_no_other_from_the_message() {
         exchange("", "&tls=off", "220 a\n250 a\n250 ok\n550 5.1.1 no\n250 ok\n354 go\n250 ok\n221 bye\n");
     assert_eq!(outcome, Outcome::SentExcept(vec![refusal("a+b@a.test", "550 5.1.1")]));
     assert!(heard.contains("RCPT TO:<c@a.test>\r\nDATA\r\n"), "{heard}");
+}
+
+#[test]
+fn a_message_that_one_recipient_makes_fail_goes_to_each_recipient_alone() {
+    let both = "220 a\n250 a\n250 ok\n250 ok\n250 ok\n354 go\n554 no\n";
+    let rejected = "220 a\n250 a\n250 ok\n250 ok\n354 go\n554 no\n";
+    let taken = "220 a\n250 a\n250 ok\n250 ok\n354 go\n250 ok\n221 bye\n";
+    let (outcome, heard) = exchange("", "&tls=off", &format!("{both}|{rejected}|{taken}"));
+    assert_eq!(outcome, Outcome::SentExcept(vec![refusal("a+b@a.test", "554")]));
+    assert!(heard.contains("<skep@a.test>\r\nRCPT TO:<c@a.test>\r\nDATA\r\n"), "{heard}");
+
+    let closed = "220 a\n250 a\n250 ok\n421 bye\n";
+    let (outcome, _) = exchange("", "&tls=off", &format!("{closed}|{closed}|{taken}"));
+    assert_eq!(outcome, Outcome::SentExcept(vec![refusal("a+b@a.test", "421")]));
+
+    let (outcome, _) = exchange("", "&tls=off", &format!("{both}|{rejected}|{rejected}"));
+    assert_eq!(outcome, Outcome::failed("the mail server answered 554 to the message"));
 }
 
 #[test]
