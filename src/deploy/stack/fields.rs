@@ -155,9 +155,13 @@ impl<'a> Fields<'a> {
     }
 
     /// Refuses keys of Compose that are not supported and cannot be ignored. Each pair is a key and the hint for it.
-    pub fn refuse(&self, keys: &[(&str, &str)]) -> Result<(), Status> {
+    /// A key whose value is false or an empty list asks for nothing, and is accepted.
+    pub fn refuse(&mut self, keys: &[(&'static str, &str)]) -> Result<(), Status> {
         for (key, hint) in keys {
-            if let Some(node) = self.node.get(key) {
+            if let Some(node) = self.get(key)
+                && node.text().ok() != Some("false")
+                && !node.list().is_ok_and(<[Node]>::is_empty)
+            {
                 return Err(node.error("not supported in a stack").with_hint(*hint));
             }
         }

@@ -69,10 +69,8 @@ impl Converter<'_> {
         Ok(())
     }
 
-    /// Handles the keys of a service that do not change its spec here. Each is refused, ignored with a warning, or
-    /// accepted.
+    /// Handles the keys of a service that do not change its spec here. Each is ignored with a warning, or accepted.
     fn check_compose_keys_without_effect(&mut self, fields: &mut Fields) -> Result<(), Status> {
-        fields.refuse(REFUSED_KEYS)?;
         fields.ignore_because(IGNORED_KEYS, "has no effect in skep", self.warnings);
         // `get` marks a key as known, so that it is not reported as a mistake.
         for key in KEYS_READ_ELSEWHERE {

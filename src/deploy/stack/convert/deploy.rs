@@ -89,11 +89,20 @@ fn update_config(fields: &mut Fields) -> Result<UpdateConfig, Status> {
 fn restart_policy(fields: &mut Fields) -> Result<RestartPolicy, Status> {
     let default = RestartPolicy::default();
     Ok(RestartPolicy {
-        condition: fields.parse("condition", values::restart_condition)?.unwrap_or(default.condition),
+        condition: fields.parse("condition", restart_condition)?.unwrap_or(default.condition),
         delay_ms: fields.duration_ms("delay")?.unwrap_or(default.delay_ms),
         max_attempts: fields.integer("max_attempts")?.unwrap_or(default.max_attempts),
         window_ms: fields.duration_ms("window")?.unwrap_or(default.window_ms),
     })
+}
+
+/// Reads a restart condition. Compose also takes the words of `restart` for it (`mapRestartPolicyCondition`).
+fn restart_condition(text: &str) -> Result<RestartCondition, String> {
+    match text {
+        "no" => Ok(RestartCondition::None),
+        "always" | "unless-stopped" => Ok(RestartCondition::Any),
+        text => values::restart_condition(text),
+    }
 }
 
 /// Reads `deploy.resources`.

@@ -51,9 +51,10 @@ impl Converter<'_> {
         node: &Node,
         fields: &mut Fields,
     ) -> Result<(ServiceSpec, Vec<String>), Status> {
+        // This comes before the check of the image, which a service with a `provider` does not have.
+        fields.refuse(compose::REFUSED_KEYS)?;
         if !self.is_compose {
             fields.refuse(REFUSED_KEYS)?;
-            fields.refuse(compose::REFUSED_KEYS)?;
             fields.ignore(IGNORED_KEYS, self.warnings);
             for key in super::compose::IGNORED_KEYS.iter().filter(|key| !IGNORED_KEYS.contains(key)) {
                 fields.ignore(&[key], self.warnings);

@@ -42,6 +42,23 @@ fn privileges_are_granted_only_when_the_file_is_read_as_compose() {
 }
 
 #[test]
+fn a_restart_policy_takes_the_words_of_restart() {
+    let condition =
+        |word| spec(&format!("deploy: {{restart_policy: {{condition: '{word}'}}}}")).task.restart.unwrap().condition;
+    assert_eq!(
+        ["no", "always", "unless-stopped"].map(condition),
+        [RestartCondition::None, RestartCondition::Any, RestartCondition::Any]
+    );
+}
+
+#[test]
+fn a_refusal_names_the_key_that_asks_for_something() {
+    assert_eq!(spec("use_api_socket: false, gpus: []"), spec(""));
+    let refusal = composed("a: {provider: {type: model}}", "").err().unwrap();
+    assert!(refusal.contains("provider") && !refusal.contains("missing"), "{refusal}");
+}
+
+#[test]
 fn restarts_limits_and_replicas_mean_what_they_mean_to_compose() {
     let condition = |keys| spec(keys).task.restart.unwrap().condition;
     let never = RestartCondition::None;
