@@ -40,11 +40,14 @@ fn endure(duration: Duration) {
             scope.spawn(|| work(&clients, map));
         }
         await_writes();
-        while faults < 4 || began.elapsed() < duration {
+        // A leader may notice a cut before the next write, and refuse it. So the faults go on until one was in doubt.
+        let lacks_doubt = |faults| faults < 100 && count_unknown(&clients) == 0;
+        while faults < 4 || began.elapsed() < duration || lacks_doubt(faults) {
             let random = OsEntropy.next_u64();
+            let is_in_turn = faults < 4 || lacks_doubt(faults);
             let index =
-                if faults < 4 || random & 1 == 0 { swarm.leader().unwrap() } else { (random >> 16) as usize % 3 };
-            let fault = if faults < 4 { faults } else { (random >> 8) % 4 };
+                if is_in_turn || random & 1 == 0 { swarm.leader().unwrap() } else { (random >> 16) as usize % 3 };
+            let fault = if is_in_turn { faults % 4 } else { (random >> 8) % 4 };
             match fault {
                 0 => swarm.crash(index),
                 1 => swarm.stop(index),
@@ -74,9 +77,8 @@ fn endure(duration: Duration) {
         history::check_linearizable(&calls, &history::versions(&calls, &[]))
     };
     check().unwrap();
-    let calls = clients.calls.lock().unwrap().clone();
-    let unknown = calls.iter().filter(|call| matches!(call.outcome, Outcome::Unknown { .. })).count();
-    println!("{faults} faults, {} calls, {unknown} unknown outcomes", calls.len());
+    let unknown = count_unknown(&clients);
+    println!("{faults} faults, {} calls, {unknown} unknown outcomes", clients.calls.lock().unwrap().len());
     assert!(unknown > 0, "no outcome was unknown");
 
     // The planted fault: a node that is cut off answers from its own copy.
@@ -85,6 +87,11 @@ fn endure(duration: Duration) {
     read(&clients, || map_of(&swarm, 0).get_local("key")).unwrap();
     let found = check().unwrap_err();
     assert!(found.starts_with("Read"), "{found}");
+}
+
+fn count_unknown(clients: &Clients) -> usize {
+    let calls = clients.calls.lock().unwrap();
+    calls.iter().filter(|call| matches!(call.outcome, Outcome::Unknown { .. })).count()
 }
 
 fn work(clients: &Clients, map: &Mutex<Map>) {
