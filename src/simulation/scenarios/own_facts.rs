@@ -65,7 +65,9 @@ fn a_node_that_has_booted_alone_and_holds_the_floating_address_is_its_one_holder
     for of_other in [FloatingState::Standby, holding.clone()] {
         let (mut world, mut facts) = swarm();
         let floating_ip = Some(FloatingIp { address: [10, 0, 0, 9].into(), hook: None });
-        world.commit(records::put(&world.state(), &HttpsSettings { floating_ip, ..Default::default() }).unwrap());
+        let entry_constraints = vec!["node.role==worker".into()];
+        let settings = HttpsSettings { floating_ip, entry_constraints, ..HttpsSettings::default() };
+        world.commit(records::put(&world.state(), &settings).unwrap());
         world.run(60_000);
         let applied = world.state().revision();
         for (node, floating) in [(NodeId(1), FloatingState::Standby), (NodeId(2), of_other)] {
@@ -73,7 +75,10 @@ fn a_node_that_has_booted_alone_and_holds_the_floating_address_is_its_one_holder
             world.commit(records::put(&world.state(), &report).unwrap());
         }
         facts.entry = Some(EntryReport { node: NodeId(1), floating: Some(holding.clone()), ..EntryReport::default() });
-        assert!(!finds(&world, &facts, Cause::NoEntryNode) && !finds(&world, &facts, Cause::EntryFault));
+        let state = facts.applied_to(world.state(), Timestamp(world.wall_ms()));
+        let found = findings::read(&state, world.wall_ms()).findings;
+        let is_about_entry = |cause| matches!(cause, Cause::NoEntryNode | Cause::EntryFault);
+        assert!(!found.iter().any(|finding| is_about_entry(finding.cause)), "{found:?}");
     }
 }
 

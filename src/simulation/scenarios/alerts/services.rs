@@ -86,16 +86,21 @@ fn a_new_leader_knows_when_a_crash_loop_began() {
     let mut world = swarm(1, std::slice::from_ref(&spec));
     // Crashes come quickly at first, and then slowly. So the last pause says nothing about the beginning.
     let began_ms = world.wall_ms();
-    for pause_ms in [[7000; 12].as_slice(), &[MINUTE; 3]].concat() {
+    let crash = |world: &mut World, next_life_ms| {
         let task = world.serving("a").pop_first().unwrap();
         world.node(1).kill(task);
-        world.run(pause_ms);
+        world.run(1000);
+        while world.serving("a").is_empty() {
+            world.run(1000);
+        }
+        world.run(next_life_ms);
+    };
+    for life_ms in [[12_000; 8].as_slice(), &[50_000; 3]].concat() {
+        crash(&mut world, life_ms);
     }
     world.change_leader(0);
     for _ in 0..8 {
-        let task = world.serving("a").pop_first().unwrap();
-        world.node(1).kill(task);
-        world.run(MINUTE);
+        crash(&mut world, 50_000);
     }
     let alert = all(&world).into_iter().find(|alert| alert.kind == CrashLoop).unwrap();
     assert!(alert.since.0.abs_diff(began_ms) < 5000, "{} {began_ms}", alert.since.0);
