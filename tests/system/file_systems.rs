@@ -60,12 +60,10 @@ fn check(file_system: &str) {
         check_writes(&host);
     }
 
-    // Each start on a full disk writes a snapshot. Ten of these would not fit into the reserve.
-    host.sh("for key in $(seq 30); do head -c 200000 /dev/urandom | skep map put large $key - || exit; done").ok();
-    host.until("[ $(stat -c %s data/raft/reserve) -gt 20000000 ]");
+    host.until("[ -s data/raft/reserve ]");
     host.spawn("filler", "sh -c 'while :; do cat /dev/urandom >>data/junk 2>>filler.err; sleep 0.02; done'");
     host.until("[ -s filler.err ]");
-    for signal in ["TERM", "KILL"].repeat(5) {
+    for signal in ["TERM", "KILL", "TERM"] {
         host.kill("node", signal);
         let failures = host.sh("wc -l <filler.err").ok();
         host.until(&format!("[ $(wc -l <filler.err) -gt $(({} + 5)) ]", failures.trim()));
@@ -75,6 +73,17 @@ fn check(file_system: &str) {
     host.kill("filler", "KILL");
     host.sh("truncate -s 0 data/junk").ok();
     host.until("skep map put m after-filling value");
+
+    // A start on a full disk may write a snapshot. Ten of this size would not fit into the reserve.
+    host.until("for key in $(seq 30); do head -c 200000 /dev/urandom | skep map put large $key - || exit; done");
+    host.until("[ $(stat -c %s data/raft/reserve) -gt 24000000 ]");
+    for signal in ["TERM", "KILL"].repeat(5) {
+        host.kill("node", signal);
+        host.sh("for attempt in 1 2; do cat /dev/zero >>data/junk || sync -f data; done").ok();
+        host.start_node(FLAGS);
+        check_writes(&host);
+        host.until("! ls data/raft/snap-*.part");
+    }
 }
 
 fn put(host: &Host, key: &str) {

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use super::preallocate::{SPARE, UNFINISHED};
+use super::segment;
 use skep_base::sys::backoff::Backoff;
 use skep_base::sys::files::{Disk, File};
 use skep_base::types::api::{DiskLevel, DiskSpace};
@@ -71,10 +72,11 @@ impl Reserve {
         let mut free = free_bytes()?;
         let missing = |held: u64| if held < wanted { target - held } else { 0 };
         let room = missing(held) + low + if has_spare { 0 } else { *segment_bytes };
-        // Grow the reserve unless backing off. Shrink it if the state has become much smaller.
+        // Grow the reserve unless backing off. Shrink it if the state has become much smaller, or if the disk needs the excess.
+        let has_excess = held > target.saturating_mul(2) || held > target && free < held;
         if held < wanted && free >= room && backoff.skip > 0 {
             backoff.skip -= 1;
-        } else if held < wanted && free >= room || held > target.saturating_mul(2) {
+        } else if held < wanted && free >= room || has_excess {
             held = self.fill(target)?;
             free = free_bytes()?;
             if held >= wanted {
@@ -106,28 +108,21 @@ impl Reserve {
         let spare = if has_spare { 0 } else { *segment_bytes };
         let needed = (missing(held) + spare + segment_bytes).saturating_sub(usable);
         let needed_bytes = if level == DiskLevel::Ok { 0 } else { needed };
-        let segments = super::segment::sequences(&disk.list(dir)?).len() as u64;
+        let segments = self.count_segments(state_bytes)?;
         let reserve_bytes = held.saturating_sub(unbacked());
         let dir = dir.display().to_string();
         Ok(DiskSpace { level, free_bytes: free, reserve_bytes, segments, needed_bytes, dir })
     }
 
-    /// Calls `remove`, which removes old snapshots. A depleted reserve reclaims their space before other programs can.
-    /// Each start on a full disk writes a snapshot, so a few starts would otherwise use the reserve up.
-    #[doc(hidden)]
-    pub fn reclaim_snapshots(&self, remove: impl FnOnce()) {
-        let before = self.snapshots_bytes();
-        remove();
-        let freed_bytes = before.saturating_sub(self.snapshots_bytes());
-        if freed_bytes > 0 {
-            reclaim(self.disk.as_ref(), &self.dir, freed_bytes, self.segment_bytes + freed_bytes);
+    /// Counts the segments for the decision whether a snapshot would make room. Each start on a full disk begins a short one.
+    /// Those count only by their share of a snapshot's size, because a snapshot for each start would use the reserve up.
+    fn count_segments(&self, state_bytes: u64) -> io::Result<u64> {
+        let unit_bytes = state_bytes.clamp(1, self.segment_bytes);
+        let mut counted_bytes = 0;
+        for sequence in segment::sequences(&self.disk.list(&self.dir)?) {
+            counted_bytes += length(self.disk.as_ref(), &self.dir.join(segment::name(sequence))).min(unit_bytes);
         }
-    }
-
-    fn snapshots_bytes(&self) -> u64 {
-        let names = self.disk.list(&self.dir).unwrap_or_default();
-        let snapshots = names.iter().filter(|name| super::snapshot::index_of(name).is_some());
-        snapshots.map(|name| length(self.disk.as_ref(), &self.dir.join(name))).sum()
+        Ok(counted_bytes.div_ceil(unit_bytes))
     }
 
     /// Resizes the reserve to `bytes` and returns its new length. Does not sync: losing the reserve in a crash is
@@ -189,6 +184,18 @@ fn release(disk: &dyn Disk, dir: &Path, bytes: u64) -> Option<u64> {
 pub(super) fn reclaim_segment(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
     // A whole reserve has an eighth more than a segment. Short segments use that up first, and give little back.
     reclaim(disk, dir, segment_bytes, segment_bytes + segment_bytes / 8);
+}
+
+/// Removes a snapshot's file. On a disk without room for another one, the reserve has paid for it or for its successor. So
+/// the reserve reclaims the space before other programs can, and [`Reserve::check`] frees what is too much.
+pub(super) fn remove_snapshot_file(disk: &dyn Disk, dir: &Path, path: &Path) -> io::Result<()> {
+    let bytes = length(disk, path);
+    let is_tight = disk.free_bytes(dir).is_ok_and(|free| free < bytes);
+    disk.remove(path)?;
+    if is_tight {
+        reclaim(disk, dir, bytes, u64::MAX);
+    }
+    Ok(())
 }
 
 /// Adds `freed_bytes` to a reserve that holds less than `whole_bytes`.

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -18,7 +19,6 @@ use bytes::Bytes;
 use super::event_sink::Completion;
 use super::pace::{Pace, WritePacer};
 use super::window::Window;
-use crate::datadir::DataDir;
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::files::{self, RealDisk};
 use skep_base::sys::metrics::{Gauge, Metrics};
@@ -26,15 +26,13 @@ use skep_base::sys::queue::{Latest, Received, Receiver, Sender, bounded};
 use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::DiskLevel;
-use skep_base::types::object::Profile;
 use skep_base::types::{Code, Position, Status};
 use skep_consensus::raft::recover::Snapshots;
 use skep_consensus::raft::run::{Handle, Input};
 use skep_consensus::raft::{Event, SnapshotMark};
 use skep_consensus::store::{SnapshotDecoder, State, Store};
 use skep_consensus::wal::{
-    self, LogReader, Reserve, SnapshotReader, SnapshotWriter, WalError, list_snapshots, named_keys,
-    remove_snapshots_before,
+    self, LogReader, SnapshotReader, SnapshotWriter, WalError, list_snapshots, named_keys, remove_snapshots_before,
 };
 use skep_transport::net::handler::StreamId;
 use skep_transport::net::run::NetHandle;
@@ -93,12 +91,9 @@ pub fn spawn_writer(
     recorded: LogReader,
     raft: Handle,
     metrics: &Metrics,
-    dir: &DataDir,
-    profile: Profile,
+    peers_file: PathBuf,
+    mut paces: WritePacer,
 ) -> io::Result<(Sender<Job>, Thread)> {
-    let peers_file = dir.path().join("peers.json");
-    let reserve = Reserve::new(snapshots.disk.clone(), &snapshots.dir, dir.segment_bytes(profile));
-    let mut paces = WritePacer::of(profile);
     let (sender, inbox) = bounded(4, metrics.queue("snapshot"));
     let seconds = metrics.histogram("skep_snapshot_seconds");
     let thread = thread::spawn_background("snapshot", move || {
@@ -131,7 +126,7 @@ pub fn spawn_writer(
                 // If the log's files were removed or replaced, the snapshots now in the directory are not this
                 // manager's, so keep them.
                 if !raft.report().disk.is_log_lost() {
-                    reserve.reclaim_snapshots(|| remove_old_keys(&snapshots, &recorded));
+                    remove_old_keys(&snapshots, &recorded);
                 }
                 continue;
             }
@@ -153,14 +148,14 @@ pub fn spawn_writer(
             };
             if raft.report().disk.level != DiskLevel::Ok && snapshots.is_whole(recorded.snapshot().index) {
                 // Remove the spare older snapshot to make room for the new one.
-                reserve.reclaim_snapshots(|| remove_old_keys(&snapshots, &recorded));
+                remove_old_keys(&snapshots, &recorded);
             }
             let event = match snapshots.save_slowly(store.snapshot(), &mut OsEntropy, wait) {
                 Ok(mark) => {
                     let took = monotonic().since(begin);
                     seconds.record(took);
                     info!("wrote a snapshot at log index {} ({} bytes) in {took:?}", mark.position.index, mark.bytes);
-                    reserve.reclaim_snapshots(|| remove_old(&snapshots, &recorded));
+                    remove_old(&snapshots, &recorded);
                     tidy_at = Some(monotonic() + RECORD_DELAY);
                     Event::SnapshotCreated { mark }
                 }

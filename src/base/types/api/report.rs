@@ -217,7 +217,7 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// Bytes kept for snapshots on a full disk.
     pub reserve_bytes: u64,
-    /// Segments of the log, the one that is written among them.
+    /// Segments of the log, the one that is written among them. Several short ones may count as one.
     pub segments: u64,
     /// Bytes to be freed until changes are taken again; zero while they are.
     pub needed_bytes: u64,

@@ -21,6 +21,7 @@ pub(super) use self::reader::{describe, meta, verify};
 pub use self::writer::SnapshotWriter;
 use super::error::{IoContext, WalError};
 use super::format::{self, Cursor};
+use super::reserve::remove_snapshot_file;
 use skep_base::pki::Keyring;
 use skep_base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
 use skep_base::sys::files::{Disk, File};
@@ -374,7 +375,7 @@ pub fn remove_snapshots_before(disk: &dyn Disk, dir: &Path, index: Index) -> Res
         let Some(old) = number.and_then(|number| number.parse().ok()).map(Index) else { continue };
         if old < index && (file == name(old) || file == temporary(old)) {
             let path = dir.join(&file);
-            disk.remove(&path).doing("remove", &path)?;
+            remove_snapshot_file(disk, dir, &path).doing("remove", &path)?;
         }
     }
     Ok(())
@@ -385,7 +386,7 @@ pub fn remove_unfinished_snapshots(disk: &dyn Disk, dir: &Path) -> Result<(), Wa
     for file in disk.list(dir).doing("list", dir)? {
         if matches!(index_of(&file), Some((_, false))) {
             let path = dir.join(&file);
-            disk.remove(&path).doing("remove", &path)?;
+            remove_snapshot_file(disk, dir, &path).doing("remove", &path)?;
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use super::{
     CHUNK, CHUNK_BYTES, HEAD, HEAD_AAD, Head, Header, LAST, SALT, SnapshotMeta, Source, Stream, length, name, temporary,
 };
 use crate::wal::error::{IoContext, WalError};
-use crate::wal::reserve::with_reserve;
+use crate::wal::reserve::{remove_snapshot_file, with_reserve};
 use skep_base::pki::Keyring;
 use skep_base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
 use skep_base::sys::entropy::{Entropy, OsEntropy};
@@ -240,7 +240,7 @@ impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         if !self.finished {
             let temporary = self.temporary();
-            if let Err(error) = self.disk.remove(&temporary) {
+            if let Err(error) = remove_snapshot_file(self.disk.as_ref(), &self.dir, &temporary) {
                 warn!("cannot remove the unfinished snapshot {}: {error}", temporary.display());
             }
         }

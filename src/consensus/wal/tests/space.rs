@@ -191,12 +191,15 @@ fn a_reserve_gets_back_what_a_snapshot_has_taken_and_a_whole_one_does_not_grow()
     let held = || reserve.check(DiskLevel::Ok, STATE).unwrap().reserve_bytes;
     let whole = held();
     let fill = || others.set_len(others.len().unwrap() + disk.free_bytes(dir()).unwrap()).unwrap();
-    let replace_snapshot = |index| {
+    let write_snapshot = |index| {
         let at = position(1, index);
         let mut writer = SnapshotWriter::create(Arc::new(disk.clone()), dir(), key(), LINEAGE, at, &members()).unwrap();
         writer.write_chunk(&vec![7; STATE as usize]).unwrap();
-        writer.finish().unwrap();
-        reserve.reclaim_snapshots(|| crate::wal::remove_snapshots_before(&disk, dir(), at.index).unwrap());
+        writer
+    };
+    let replace_snapshot = |index| {
+        write_snapshot(index).finish().unwrap();
+        crate::wal::remove_snapshots_before(&disk, dir(), Index(index)).unwrap();
     };
     replace_snapshot(1);
     replace_snapshot(2);
@@ -205,8 +208,26 @@ fn a_reserve_gets_back_what_a_snapshot_has_taken_and_a_whole_one_does_not_grow()
         fill();
         replace_snapshot(index);
         fill();
-        assert!(held() > 3 * STATE, "after snapshot {index}: {} of {whole}", held());
+        // A stop ends one snapshot, and a kill the next.
+        drop(write_snapshot(index + 1));
+        fill();
+        std::mem::forget(write_snapshot(index + 1));
+        fill();
+        crate::wal::remove_unfinished_snapshots(&disk, dir()).unwrap();
+        fill();
+        assert!((2 * STATE..=whole).contains(&held()), "after snapshot {index}: {} of {whole}", held());
     }
+}
+
+#[test]
+fn short_segments_call_for_a_snapshot_only_if_they_outweigh_it() {
+    let disk = Pair::new(SEGMENT).disk.clone();
+    let reserve = Reserve::new(Arc::new(disk.clone()), dir(), SEGMENT);
+    for sequence in 2..6 {
+        disk.create(&dir().join(crate::wal::segment::name(sequence))).unwrap().allocate(SEGMENT / 8).unwrap();
+    }
+    let count = |state_bytes| reserve.check(DiskLevel::Ok, state_bytes).unwrap().segments;
+    assert_eq!([0, SEGMENT / 4, 10 * SEGMENT].map(count), [5, 3, 2]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::manager::local_swarm::LocalSwarm;
 use crate::manager::monitor::Monitor;
 use crate::manager::observer::ManagerObserver;
 use crate::manager::own_view::OwnView;
-use crate::manager::pace::Pace;
+use crate::manager::pace::{Pace, WritePacer};
 use crate::manager::users::Users;
 use crate::manager::workloads::Workloads;
 use crate::manager::{controllers, key_manager, leader, queries, snapshots, space, streams};
@@ -110,8 +110,8 @@ impl Starter<'_> {
             reader.clone(),
             self.raft.clone(),
             &self.metrics,
-            dir,
-            self.file.profile,
+            dir.path().join("peers.json"),
+            WritePacer::of(self.file.profile),
         )
         .map_err(internal)?;
         let (transfer, transfer_thread) = snapshots::spawn_transfer(
