@@ -148,7 +148,7 @@ fn a_real_ntfy_server_and_a_real_mail_server_each_get_an_alert_and_its_end() {
     m.skep(&format!("alert add untrusted 'smtp://{server}?to=a@shop.test'")).ok();
     m.skep("alert add wrong 'smtp://skep@shop.test:wrong@127.0.0.1?to=a@shop.test' --ca mail.pem").ok();
     let refusals = m.sh("! skep alert test").ok();
-    assert!(refusals.contains("is not trusted") && refusals.contains("535 to the login"), "{refusals}");
+    assert!(refusals.contains("is not trusted") && refusals.contains("535 5.7.8 to the login"), "{refusals}");
     m.skep("alert rm untrusted wrong").ok();
 
     m.skep(&format!("alert add phone http://{NTFY}/ops --type ntfy --impact down --swarm-name prod")).ok();
