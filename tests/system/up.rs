@@ -166,7 +166,9 @@ fn only_a_change_replaces_tasks(host: &Host, builder: &str) {
     host.write("shop/start", "echo out of cheese; exit 3");
     // The volume of a version that has never worked does not stand in the way of the rollback.
     host.write("shop/Dockerfile", format!("{DOCKERFILE}VOLUME /cheese"));
-    run("shop", "").refused(7, &["| out of cheese", "was rolled back"]);
+    // The job has completed, and the service has no route, so the deploy is not undone by itself.
+    run("shop", "").refused(7, &["| out of cheese", "`skep rollback --to 2 shop`"]);
+    host.skep("rollback --to 2 shop").ok();
     host.write("shop/Dockerfile", DOCKERFILE);
     up("shop", "--no-build");
     let image = &host.skep("--json service inspect shop_web").ok();
