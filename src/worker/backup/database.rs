@@ -47,10 +47,9 @@ impl<'a> Prepared<'a> {
             return Ok(());
         }
         let before = parse(&output)?;
-        // The method `stop` has ended the task, so the first count may be the only one.
-        let after = count(job, self.recipe).ok().flatten().and_then(|output| parse(&output).ok());
-        let census = match after {
-            Some(after) => Census::of(&before, &after),
+        let census = match count_repeatedly(job, self.recipe).split_first() {
+            Some((after, later)) => Census::of(&before, after, later),
+            // The method `stop` has ended the task, so the first count is the only one.
             None => Census::of_one(&before),
         };
         copy.census = Some(Box::new(census));
@@ -82,6 +81,23 @@ pub fn parse(output: &[u8]) -> Result<Count, Fault> {
     Count::parse(output).map_err(|why| Fault::new(Cause::DumpFailed, format!("the count command has failed: {why}")))
 }
 
+/// Counts a database several times after its backup, which tells its queues from its steady tables. Stops at the first
+/// count that fails.
+fn count_repeatedly(job: &Context<'_>, recipe: &RecipeOrder) -> Vec<Count> {
+    let deadline = monotonic() + REPETITION_LIMIT;
+    let mut counts = Vec::new();
+    while let Ok(Some(output)) = count(job, recipe)
+        && let Ok(found) = parse(&output)
+    {
+        counts.push(found);
+        if counts.len() == COUNTS_AFTER_BACKUP || monotonic() >= deadline || job.is_cancelled() {
+            break;
+        }
+        std::thread::sleep(COUNT_PAUSE);
+    }
+    counts
+}
+
 fn count(job: &Context<'_>, recipe: &RecipeOrder) -> Result<Option<Vec<u8>>, Fault> {
     let Some(script) = &recipe.count else { return Ok(None) };
     run(job, recipe.task, "count", script, COUNT_LIMIT).map(Some)
@@ -95,6 +111,11 @@ fn run(job: &Context<'_>, task: ObjectId, role: &'static str, script: &str, limi
 
 /// With the limit of rows for each table, this bounds the load on the live database.
 const COUNT_LIMIT: Duration = Duration::from_secs(60);
+const COUNTS_AFTER_BACKUP: usize = 4;
+/// Counts without a pause between them would often see the same batch in a queue.
+const COUNT_PAUSE: Duration = Duration::from_millis(500);
+/// No count is repeated after this time, so a database that is slow to count is counted only once after its backup.
+const REPETITION_LIMIT: Duration = Duration::from_secs(15);
 const FLUSH_LIMIT: Duration = Duration::from_secs(10 * 60);
 const LOGIN_LIMIT: Duration = Duration::from_secs(60);
 const LOGIN_PAUSE: Duration = Duration::from_secs(1);

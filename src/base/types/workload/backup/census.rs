@@ -1,7 +1,7 @@
 //! Counts the rows of a database around its backup, and compares a trial's copy with that.
 //!
 //! The original keeps changing, and no count is from the very moment of the backup. So it is counted before and after,
-//! and a copy must have only what both counts agree on.
+//! and a copy must have only what the counts agree on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,8 +31,8 @@ pub struct Census {
 #[serde(default)]
 pub struct Expected {
     pub tables: BTreeSet<String>,
-    /// The rows of the tables whose size has hardly changed during the backup. Any other table may be a queue, which
-    /// was empty in between.
+    /// The rows of the tables whose size is nearly the same in all counts. Any other table may be a queue, which was
+    /// empty at the moment of the backup.
     pub steady_rows: u64,
 }
 
@@ -73,20 +73,24 @@ impl Count {
 
 impl Census {
     /// Returns what the counts from `before` and `after` a backup agree on.
-    pub fn of(before: &Count, after: &Count) -> Self {
+    ///
+    /// A queue may have the same length in both by chance, so a table is steady only if the `later` counts agree too.
+    pub fn of(before: &Count, after: &Count, later: &[Count]) -> Self {
         let mut common = Vec::new();
         for (database, tables) in &before.0 {
             for (table, &first) in tables {
-                if let Some(second) = after.rows(database, table) {
-                    common.push((database, table, first.min(second), first.abs_diff(second)));
-                }
+                let Some(second) = after.rows(database, table) else { continue };
+                let rows = first.min(second);
+                let later_rows = later.iter().filter_map(|count| count.rows(database, table));
+                let is_steady = later_rows.chain([first, second]).all(|other| other.abs_diff(rows) <= rows / 10);
+                common.push((database, table, rows, is_steady));
             }
         }
         common.order_by_key(|(_, _, rows, _)| std::cmp::Reverse(*rows));
 
         let mut census = Self::default();
         let mut names_bytes = 0;
-        for (database, table, rows, change) in common {
+        for (database, table, rows, is_steady) in common {
             census.totals.add(table, rows);
             if !census.databases.contains_key(database) {
                 names_bytes += encoded_bytes(database) + ENTRY_BYTES;
@@ -95,7 +99,7 @@ impl Census {
                 }
             }
             let expected = census.databases.entry(database.clone()).or_default();
-            if change <= rows / 10 {
+            if is_steady {
                 expected.steady_rows = expected.steady_rows.saturating_add(rows);
             }
             names_bytes += encoded_bytes(table);
@@ -108,7 +112,7 @@ impl Census {
 
     /// Returns what a single count promises. It cannot tell a queue from a steady table, so that is only the tables.
     pub fn of_one(count: &Count) -> Self {
-        let mut census = Self::of(count, count);
+        let mut census = Self::of(count, count, &[]);
         for expected in census.databases.values_mut() {
             expected.steady_rows = 0;
         }
@@ -249,7 +253,7 @@ mod tests {
                         (Some(1000), Some(1000), Some(found)) => found >= 500,
                         _ => true,
                     };
-                    let lack = Census::of(&with(before), &with(after)).lack(&with(found));
+                    let lack = Census::of(&with(before), &with(after), &[]).lack(&with(found));
                     assert_eq!(lack.is_none(), is_sound, "{before:?} {after:?} {found:?}: {lack:?}");
                 }
             }
@@ -257,9 +261,29 @@ mod tests {
     }
 
     #[test]
+    fn a_later_count_shows_that_a_table_with_the_same_length_twice_is_a_queue() {
+        let with_queue = |rows: u64| count(&[("shop", "users", 200), ("shop", "queue", rows)]);
+        let census = |later: [u64; 3]| Census::of(&with_queue(1154), &with_queue(1200), &later.map(with_queue));
+        for later in [[0, 1154, 1154], [1154, 1154, 341], [1154, 1900, 1154]] {
+            assert_eq!(census(later).lack(&with_queue(0)), None, "{later:?}");
+            assert_eq!(census(later).totals.rows, 1354);
+            assert!(census(later).lack(&count(&[("shop", "users", 1), ("shop", "queue", 0)])).is_some());
+        }
+        // A table that grows slowly is still judged.
+        let lack = census([1210, 1220, 1230]).lack(&with_queue(341));
+        assert_eq!(lack.unwrap(), r#"most rows of the database "shop": it has 541 of 1,354"#);
+    }
+
+    #[test]
+    fn a_later_count_that_passes_over_a_locked_table_changes_nothing() {
+        let whole = count(&[("shop", "users", 200)]);
+        assert_eq!(Census::of(&whole, &whole, &[count(&[])]), Census::of(&whole, &whole, &[]));
+    }
+
+    #[test]
     fn each_database_is_judged_alone_and_its_names_stay_text() {
         let original = count(&[("a:\n", "t\u{1b}", 0), ("logs", "lines", 90_000), ("shop", "users", 50_001)]);
-        let census = Census::of(&original, &original);
+        let census = Census::of(&original, &original, &[]);
         assert_eq!(census.totals.to_string(), "3 tables, 140,001 rows");
         let lack = |found: &[(&str, &str, u64)]| census.lack(&count(found)).unwrap();
         assert_eq!(lack(&[]), r#"the table "t\u{1b}" of the database "a:\n""#);
@@ -269,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_large_database_does_not_hide_the_loss_of_a_small_one() {
-        let census = |tables: &[(&str, &str, u64)]| Census::of(&count(tables), &count(tables));
+        let census = |tables: &[(&str, &str, u64)]| Census::of(&count(tables), &count(tables), &[]);
         let earlier = census(&[("logs", "lines", 90_000), ("shop", "users", 500)]);
         assert!(census(&[("logs", "lines", 90_000)]).has_lost_rows_of(&earlier));
         assert!(!census(&[("logs", "lines", 90_000), ("shop", "renamed", 500)]).has_lost_rows_of(&earlier));
@@ -299,7 +323,7 @@ mod tests {
             let tables =
                 names.iter().zip(0..).map(|(name, rows)| (if is_one_database { "a" } else { name }, &**name, rows));
             let original = count(&tables.collect::<Vec<_>>());
-            let census = Census::of(&original, &original);
+            let census = Census::of(&original, &original, &[]);
             assert!(serde_json::json!(census).to_string().len() < NAMES_BYTES + 200);
             assert_eq!(census.totals, original.totals());
             assert!(census.databases.values().any(|expected| expected.tables.contains(&names[4999])));

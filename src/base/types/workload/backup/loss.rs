@@ -243,7 +243,7 @@ mod tests {
             time: Timestamp(time),
             size_bytes,
             is_empty: size_bytes == 0,
-            census: counts.map(|[before, after]| Census::of(&before, &after).into()),
+            census: counts.map(|[before, after]| Census::of(&before, &after, &[]).into()),
             ..GoodCopy::default()
         }
     }
