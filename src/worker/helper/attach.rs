@@ -12,6 +12,7 @@ use rustix::termios::{LocalModes, tcgetattr};
 
 use super::engine::Exec;
 use super::exec::{Control, Pipe, attend, copy_output, stays_open};
+use super::read_ahead;
 use crate::docker::Records;
 use crate::linux::procfs::{self, ProcessId};
 use crate::linux::spawn;
@@ -101,20 +102,36 @@ fn on_engine(task: ObjectId, terminal: Option<WindowSize>, stream: &Stream) -> R
         let record = records.peek(task).filter(|it| it.stop_error.is_none() && it.status.state != TaskState::Shutdown);
         record.ok_or_else(|| STOPPED.to_owned())
     };
-    let refusal = wait(|| {
-        let status = unstopped()?.status;
-        Ok(match status.state {
-            TaskState::Rejected => Some(Some(status.error)),
-            state => (state >= TaskState::Running || exec.has_started()).then_some(None),
-        })
-    })?;
-    if let Some(why) = refusal {
-        return Ok(Message::NotStarted(why));
-    }
-    let main = exec.process();
-    let code = exec.serve(FirstProcess { control: exec.clone(), main }, main, output, terminal, stream);
-    let code = code.inspect_err(|_| kill(main))?;
+    let (start, output) = read_ahead::during(output, || {
+        let refusal = wait(|| {
+            let status = unstopped()?.status;
+            Ok(match status.state {
+                TaskState::Rejected => Some(Some(status.error)),
+                state => (state >= TaskState::Running || exec.has_started()).then_some(None),
+            })
+        })?;
+        if let Some(why) = refusal {
+            return Ok(Start::Refused(why));
+        }
+        let main = exec.process();
+        let begun = exec.begin(FirstProcess { control: exec.clone(), main }, terminal, stream);
+        begun.map(|()| Start::Running { main }).inspect_err(|_| kill(main))
+    });
+    let main = match start? {
+        Start::Running { main } => main,
+        Start::Refused(why) => return Ok(Message::NotStarted(why)),
+    };
+    let code = exec.serve(main, output, terminal.is_some(), stream).inspect_err(|_| kill(main))?;
     unstopped().map(|_| Message::Exited { code })
+}
+
+/// How the start of an engine's container has ended.
+enum Start {
+    /// `main` is its first process, unless that has exited already.
+    Running {
+        main: Option<ProcessId>,
+    },
+    Refused(String),
 }
 
 /// The kernel drops a signal for which the first process of a container has no handler. Ctrl-C must end `sleep` all the same.

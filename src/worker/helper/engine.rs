@@ -2,7 +2,7 @@
 //!
 //! The Engine API can neither signal nor end an exec, so this process does that by the pid which the engine names.
 
-use std::io::{self, BufReader, Read as _, Write as _};
+use std::io::{self, BufReader, Read, Write as _};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -14,6 +14,7 @@ use crossbeam_channel::{RecvTimeoutError, unbounded};
 use serde_json::{Value, json};
 
 use super::exec::{Control, attend, kill_session, signal_group};
+use super::read_ahead::MAX_TAIL_BYTES;
 use crate::docker::Engine;
 use crate::linux::procfs::ProcessId;
 use crate::target::{Target, member_of};
@@ -99,17 +100,15 @@ impl Exec {
         self.state().is_ok_and(|it| it["Running"] == true || it["Status"] == "exited" && it["Error"] == "")
     }
 
-    /// Joins the running container and the stream, and returns the exit code. `main` is its first process.
+    /// Copies the container's output to the stream, and returns the exit code. `main` is its first process.
     pub fn serve(
-        self: &Arc<Self>,
-        control: impl Control,
+        &self,
         main: Option<ProcessId>,
-        mut output: BufReader<UnixStream>,
-        terminal: Option<WindowSize>,
+        mut output: impl Read,
+        is_terminal: bool,
         stream: &Stream,
     ) -> Result<i32, String> {
-        self.begin(control, terminal, stream)?;
-        self.copy_all(read(&mut output, terminal.is_some()), output, terminal.is_some(), stream)?;
+        self.copy_all(read(&mut output, is_terminal), output, is_terminal, stream)?;
         // An engine ends the output only at the exit. If it restarts, the container may live on and write to nobody.
         let deadline = monotonic() + EXIT_PATIENCE;
         while main.is_some_and(ProcessId::is_alive) {
@@ -121,7 +120,8 @@ impl Exec {
         self.exit_code()
     }
 
-    fn begin(
+    /// Tells the client that the program runs, and passes the client's messages to `control` from now on.
+    pub fn begin(
         self: &Arc<Self>,
         mut control: impl Control,
         terminal: Option<WindowSize>,
@@ -139,7 +139,7 @@ impl Exec {
     fn copy_all(
         &self,
         first: io::Result<Option<Message>>,
-        mut output: BufReader<UnixStream>,
+        mut output: impl Read,
         is_terminal: bool,
         stream: &Stream,
     ) -> Result<(), String> {
@@ -256,7 +256,7 @@ impl Control for Arc<Exec> {
 }
 
 /// `None` at the end. The output of a terminal has no frames.
-fn read(output: &mut BufReader<UnixStream>, is_terminal: bool) -> io::Result<Option<Message>> {
+fn read(output: &mut impl Read, is_terminal: bool) -> io::Result<Option<Message>> {
     let read = if is_terminal {
         let mut bytes = vec![0; CHUNK_BYTES];
         output.read(&mut bytes).map(|count| (count > 0).then(|| Message::Data(bytes[..count].to_vec())))
@@ -281,5 +281,3 @@ const STALL_POLL: Duration = Duration::from_millis(250);
 const EXIT_PATIENCE: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_AHEAD_BYTES: usize = 2 * CHUNK_BYTES;
-/// More than the pipes and buffers of an engine hold.
-const MAX_TAIL_BYTES: usize = 8 << 20;

@@ -15,7 +15,8 @@
 //! | `commands` | runs `skep doctor`, and has the host's firewall admit the swarm's nodes |
 //! | `exec` | runs a program whose input and output are a stream |
 //! | `process` | starts that program beside a process task |
-//! | `engine` | has an engine run it |
+//! | `read_ahead` | takes a container's output while its engine is asked about it |
+//! | `engine` | has an engine run a program |
 //! | `attach` | gives the container of a one-off task its input and output |
 
 mod attach;
@@ -25,6 +26,7 @@ mod copy;
 mod engine;
 mod exec;
 mod process;
+mod read_ahead;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
