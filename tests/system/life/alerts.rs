@@ -141,6 +141,9 @@ fn explanations(action: Action) -> Vec<Explanation> {
     let tasks_of = |service| Explanation { kinds: &["replicas-missing", "crash-loop"], service };
     // The visitor does not watch the site of the second stack.
     let second_site = Explanation { kinds: &["site-down", "replicas-missing"], service: "gallery_web" };
+    // A scheduled run may go to a node whose daemon has just died. It then waits until that daemon is back or its node is
+    // declared down, which takes longer than the wait of the alerts in a life.
+    let late_run = Explanation { kinds: &["replicas-missing"], service: "shop_report" };
     match action {
         Action::Deploy(change) | Action::DeployWithoutRollback(change) => {
             let (Change::Code(quirk) | Change::DatabaseImageAndCode(quirk)) = change else { return Vec::new() };
@@ -178,14 +181,9 @@ fn explanations(action: Action) -> Vec<Explanation> {
             vec![any(&["node-down", "majority-lost", "network", "flapping", "backup"]), tasks_of(""), second_site]
         }
         // The daemon may die during a backup, and the queue may have to leave its node first.
-        Action::DeployWithoutDaemon => vec![any(&["node-down", "flapping", "backup"]), tasks_of("queue")],
-        Action::LoseDaemon(_) => vec![any(&["node-down", "flapping", "backup"])],
-        Action::LoseMajority(_) => {
-            // A scheduled run may go to the first dead daemon just before the second dies. Without a leader that node is
-            // not declared down, so the run cannot begin until the daemon is back.
-            let late_run = Explanation { kinds: &["replicas-missing"], service: "shop_report" };
-            vec![any(&["majority-lost", "flapping"]), late_run]
-        }
+        Action::DeployWithoutDaemon => vec![any(&["node-down", "flapping", "backup"]), tasks_of("queue"), late_run],
+        Action::LoseDaemon(_) => vec![any(&["node-down", "flapping", "backup"]), late_run],
+        Action::LoseMajority(_) => vec![any(&["majority-lost", "flapping"]), late_run],
         Action::AbandonDataWithDocker
         | Action::Break(..)
         | Action::Crawl
