@@ -21,7 +21,8 @@ pub fn during<T>(mut output: BufReader<UnixStream>, ask: impl FnOnce() -> T) -> 
     let mut early = Vec::new();
     let answer = std::thread::scope(|scope| {
         let (_is_asking, answered) = bounded::<()>(0);
-        let (output, early) = (&mut output, &mut early);
+        let output = &mut output;
+        let early = &mut early;
         scope.spawn(move || {
             read_up_to(MAX_TAIL_BYTES, output, early, &answered);
             // Either the program now waits for room and the engine answers, or it has exited and only its tail is left.
