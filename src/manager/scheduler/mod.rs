@@ -393,8 +393,9 @@ impl<'a> Round<'a, '_> {
             for operation in claims.into_iter().chain(new).flat_map(|claim| records::put_admitted(self.state, &claim)) {
                 batch.push(operation);
             }
-            for name in own.iter().filter(|name| !names.contains(name)) {
-                batch.push(records::require_absent::<Claim>(name));
+            let loose = own.iter().filter(|name| !names.contains(name));
+            for operation in volumes::writes::require_unclaimed(self.state, task, loose) {
+                batch.push(operation);
             }
             self.volumes.extend(names);
             return self.assign(task, node, generic, batch);

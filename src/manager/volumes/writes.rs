@@ -13,6 +13,22 @@ use skep_base::types::workload::volumes::{self, Claim, LABEL};
 use skep_base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
 use skep_consensus::store::State;
 
+/// Returns the conditions under which `task` may be assigned without a claim on these volumes.
+///
+/// A write that pins the service makes no claim for a volume that no node has yet. If that write is applied first, the
+/// assignment must be decided again.
+pub fn require_unclaimed<'a>(state: &State, task: &Task, names: impl Iterator<Item = &'a String>) -> Vec<Operation> {
+    let mut operations: Vec<_> = names.map(|name| records::require_absent::<Claim>(name)).collect();
+    if !operations.is_empty()
+        && let Some(service) = task.owner_id().and_then(|id| state.service(id))
+        && !volumes::is_pinned(&service.spec.annotations.labels)
+    {
+        let expect = Expect::Version(service.meta.version);
+        operations.push(Operation::Require { kind: Kind::Service, id: service.id, expect });
+    }
+    operations
+}
+
 /// Checks a service that is about to be written. If the service is pinned, returns the writes that claim each of its
 /// volumes on the node that has the data.
 pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {

@@ -3,7 +3,7 @@
 use super::*;
 use skep_base::types::workload::volumes::{LABEL, PIN};
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use skep_base::types::{Code, NodeId, Status};
+use skep_base::types::{Code, NodeId, Selector, Status};
 
 const SLOW: Program = Program::Serve { stop_ms: 3000 };
 
@@ -33,6 +33,21 @@ fn crowded(spec: &Spec) -> World {
     world.create(&Spec::replicated("crowd", 3).constraint("node.hostname==n1"));
     world.settle();
     world
+}
+
+#[test]
+fn a_service_that_is_pinned_while_its_task_is_placed_has_its_claim_with_the_assignment() {
+    for delay_ms in 0..20 {
+        let mut world = settled(2, &loose("a", 0, "data"));
+        world.update(&loose("a", 1, "data"));
+        world.run(delay_ms);
+        world.update(&pinned("a", 1, "data"));
+        world.run_watching(10_000, |world| {
+            let is_assigned = world.state().tasks(Selector::All).any(|task| task.node_id.is_some());
+            assert!(!is_assigned || claims(world).len() == 1, "pinned after {delay_ms} ms");
+        });
+        assert_eq!(world.serving("a").len(), 1);
+    }
 }
 
 #[test]
