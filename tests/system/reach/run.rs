@@ -78,6 +78,8 @@ fn a_terminal_has_its_size_and_takes_ctrl_c(client: &Host, run: &str, service: &
     shell.enter("exit 7", "ended 7");
     let sleep = Terminal::of(client, &names[1], &format!("{run} {service} sleep 1001"));
     home.until_eq(1, || home.processes("sleep 1001"));
+    // Until skep has heard of the start and has taken the terminal over, Ctrl-C would end the shell around it.
+    client.until(&format!("stty -a -F {} | grep -q -e -isig", sleep.tmux("display -p '#{pane_tty}'")));
     sleep.tmux("send-keys C-c");
     sleep.until_shows(|line| line.ends_with("ended 130"));
 }
