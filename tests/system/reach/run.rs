@@ -94,8 +94,6 @@ fn a_volume_is_the_services_own(client: &Host) {
 }
 
 fn an_engine_that_ends_under_its_container_fails_the_command(client: &Host, home: &Host) {
-    // Docker 20.10 never starts again if it is stopped while it removes a network (moby/moby#45057).
-    home.until_eq("", || home.docker("network ls -q --filter type=custom").ok());
     home.kill("engine", "TERM");
     home.start_engine_with("--live-restore");
     client.skep("service create -q --name late --replicas 0 box").ok();
