@@ -2,12 +2,16 @@
 //! addresses, and reports this manager's own address changes.
 
 use super::*;
+use skep_base::sys::backoff::Backoff;
 use skep_base::types::object::{Node, NodeState};
 
 /// How long a removed member keeps its connections, so that the answer to its leave request can reach it.
 const REMOVAL_GRACE: Duration = Duration::from_millis(500);
 /// How long after a move the workers that have lost their manager may still be listed as ready.
 const MOVE_UNSEEN_MS: u64 = 90_000;
+/// The pauses before a manager reports its new address again.
+const FIRST_MOVE_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_MOVE_PAUSE: Duration = Duration::from_secs(30);
 
 impl NodeHandler {
     pub(super) fn announce(&mut self, now: Instant, out: &mut Outbox) {
@@ -21,7 +25,7 @@ impl NodeHandler {
         };
         let leadership = Leadership { leader: self.leadership.leader, serving: self.leadership.serving, no_majority };
         self.drive(now, Event::Leadership(leadership), out);
-        self.move_if_needed(out);
+        self.move_if_needed(now, out);
     }
 
     /// The number of changes applied to the store since the last call, if there were any and the leader is another
@@ -192,11 +196,26 @@ impl NodeHandler {
         })
     }
 
+    /// Schedules a check of the member list, whatever the outcome of the report was. The call may have been lost with
+    /// the links from the former address, and the address may have changed again meanwhile.
+    pub(super) fn end_move_report(&mut self, now: Instant) {
+        self.moving = None;
+        self.move_pause = Backoff::new(FIRST_MOVE_PAUSE, LONGEST_MOVE_PAUSE).after(self.move_pause);
+        self.move_check_at = Some(now + self.move_pause);
+    }
+
+    pub(super) fn check_move(&mut self, now: Instant, out: &mut Outbox) {
+        if self.move_check_at.take_if(|at| *at <= now).is_some() {
+            self.move_if_needed(now, out);
+        }
+    }
+
     /// Reports this manager's address to the leader if it differs from the member list.
-    fn move_if_needed(&mut self, out: &mut Outbox) {
+    fn move_if_needed(&mut self, now: Instant, out: &mut Outbox) {
         let own = self.peers.iter().find(|member| member.node_id == self.identity.node_id);
         let (Some(own), Some(leader), None) = (own, self.leadership.leader, self.moving) else { return };
         if own.addr == self.identity.advertise {
+            self.move_pause = Duration::ZERO;
             return;
         }
         let addr = self.identity.advertise.clone();
@@ -207,6 +226,8 @@ impl NodeHandler {
             let order = Order::SetAddress { node_id: leader, addr };
             if self.ask_raft(raft::Event::Order { token, order }) {
                 self.moving = Some(token);
+            } else {
+                self.end_move_report(now);
             }
             return;
         }

@@ -165,6 +165,9 @@ pub struct NodeHandler {
     resolving: BTreeMap<u64, (NodeId, Option<String>)>,
     /// The token of the pending call that reports this manager's new address to the leader.
     moving: Option<u64>,
+    /// When to check that the last such call has changed the member list, and the pause before that check.
+    move_check_at: Option<Instant>,
+    move_pause: Duration,
     /// The token of the pending call to a manager that is no member.
     greeting: Option<u64>,
     /// When this manager last told the swarm of a new address, on the wall clock.
@@ -271,6 +274,8 @@ impl NodeHandler {
             addresses: Addresses::default(),
             resolving: BTreeMap::new(),
             moving: None,
+            move_check_at: None,
+            move_pause: Duration::ZERO,
             greeting: None,
             moved_ms: None,
             address_warning: None,
@@ -547,7 +552,7 @@ impl Handler for NodeHandler {
                 self.peer_refused_us(None, &status);
             }
         } else if self.moving == Some(token) {
-            self.moving = None;
+            self.end_move_report(now);
             if let Reply::Refused(status) = reply {
                 warn!("the swarm did not accept this manager's new address: {status}");
             }
@@ -629,6 +634,7 @@ impl Handler for NodeHandler {
         }
         self.redial_after_renewal(now, out);
         self.close_removed_links(now, out);
+        self.check_move(now, out);
         self.ask_for_addresses(now, out);
         if self.fetching.as_ref().and_then(|fetching| fetching.retry_at).is_some_and(|at| at <= now) {
             self.call_for_snapshot(out);
@@ -672,6 +678,7 @@ impl Handler for NodeHandler {
             .chain(requests)
             .chain(assignments)
             .chain(self.connect_grace_until)
+            .chain(self.move_check_at)
             .chain(fetch)
             .chain(lost)
             .chain(takeovers)

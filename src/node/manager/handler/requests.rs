@@ -274,7 +274,7 @@ impl NodeHandler {
                         self.drive(now, Event::ReadFailed { token }, out);
                     }
                 }
-                raft::Reply::Order(token, _) if token >= FIRST_OWN_TOKEN => self.moving = None,
+                raft::Reply::Order(token, _) if token >= FIRST_OWN_TOKEN => self.end_move_report(now),
                 raft::Reply::Order(token, result) => {
                     let result = match result {
                         OrderResult::Done(answer) => Ok(control::encode(&answer)),

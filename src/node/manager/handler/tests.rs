@@ -198,6 +198,45 @@ fn a_member_that_moved_and_is_lost_before_the_swarm_knows_is_dialled_where_it_wa
     }
 }
 
+/// The tokens of the calls in `commands` that report this manager's address.
+fn address_reports(commands: &[Command]) -> Vec<u64> {
+    let token = |command: &Command| match command {
+        Command::Call { token, call: Call::SetAddress, .. } => Some(*token),
+        _ => None,
+    };
+    commands.iter().filter_map(token).collect()
+}
+
+#[test]
+fn a_new_address_is_reported_again_until_the_member_list_has_it() {
+    let mut node = Node::new();
+    node.handler.leadership.leader = Some(NodeId(2));
+    // The grace after the start ends, which is the last news that this manager gets.
+    node.turn(2);
+    node.begun = node.begun + Duration::from_secs(2);
+    let moved = Completion::OwnAddress { advertise: addr(11), warning: None };
+    let mut commands = node.act(|handler, out, now| handler.completed(now, vec![moved], out));
+
+    let no_leader = Status::new(Code::Unavailable, "leadership moved; nothing was done");
+    let failures = [Reply::Lost { sent: false }, Reply::Lost { sent: true }, Reply::Refused(no_leader)];
+    for (reply, pause_s) in failures.into_iter().zip([1, 2, 4]) {
+        let [token] = address_reports(&commands)[..] else { panic!("no report before {reply:?}: {commands:?}") };
+        node.act(|handler, out, now| handler.replied(now, token, reply, out));
+        assert!(address_reports(&node.turn(pause_s - 1)).is_empty(), "it was repeated too early");
+        node.begun = node.begun + Duration::from_secs(pause_s);
+        commands = node.turn(0);
+    }
+
+    let [token] = address_reports(&commands)[..] else { panic!("no last report: {commands:?}") };
+    let done = Reply::Answer { body: control::encode(&Answer::Done), end: true };
+    node.act(|handler, out, now| handler.replied(now, token, done, out));
+    let mut members = node.handler.peers.clone();
+    members[0].addr = addr(11);
+    node.act(|handler, out, now| handler.completed(now, vec![Completion::Peers(members)], out));
+    assert!(address_reports(&node.turn(60)).is_empty());
+    assert_eq!(node.handler.move_check_at, None);
+}
+
 #[test]
 fn a_member_that_was_taken_out_and_has_not_heard_of_it_is_told() {
     let mut node = Node::new();
