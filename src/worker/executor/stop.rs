@@ -26,7 +26,8 @@ pub fn drain_pause(waited: Duration) -> Duration {
 
 /// Time for the other nodes to drop a task. They learn of its stop 20 ms after this node, and then have the [`MARGIN`].
 pub const SHORTEST_DRAIN: Duration = Duration::from_millis(120);
-const MARGIN: Duration = Duration::from_millis(100);
+/// Also the time for which a task must have had no connection.
+pub const MARGIN: Duration = Duration::from_millis(100);
 
 /// The longest wait for connections, unless the service sets another.
 pub const DEFAULT_DRAIN_LIMIT: Duration = Duration::from_secs(2);
