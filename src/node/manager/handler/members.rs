@@ -1,6 +1,8 @@
 //! Handles changes of leadership and membership. Informs the `Requests` state machine, dials members at their current
 //! addresses, and reports this manager's own address changes.
 
+use std::net::SocketAddr;
+
 use super::*;
 use skep_base::sys::backoff::Backoff;
 use skep_base::types::object::{Node, NodeState};
@@ -204,8 +206,15 @@ impl NodeHandler {
         self.move_check_at = Some(now + self.move_pause);
     }
 
+    /// Repeats the report if the check is due and the member list still differs.
     pub(super) fn check_move(&mut self, now: Instant, out: &mut Outbox) {
-        if self.move_check_at.take_if(|at| *at <= now).is_some() {
+        if self.move_check_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let own = self.peers.iter().find(|member| member.node_id == self.identity.node_id);
+        if own.is_some_and(|own| own.addr == with_listed_host(&self.identity.advertise, &own.addr)) {
+            self.move_pause = Duration::ZERO;
+        } else {
             self.move_if_needed(now, out);
         }
     }
@@ -214,15 +223,17 @@ impl NodeHandler {
     fn move_if_needed(&mut self, now: Instant, out: &mut Outbox) {
         let own = self.peers.iter().find(|member| member.node_id == self.identity.node_id);
         let (Some(own), Some(leader), None) = (own, self.leadership.leader, self.moving) else { return };
-        if own.addr == self.identity.advertise {
-            self.move_pause = Duration::ZERO;
+        // The leader completes a follower's wildcard address with the host that it sees. Nobody sees the leader's.
+        let advertise = &self.identity.advertise;
+        let is_leader = leader == self.identity.node_id;
+        let addr = if is_leader { with_listed_host(advertise, &own.addr) } else { advertise.clone() };
+        if own.addr == addr {
             return;
         }
-        let addr = self.identity.advertise.clone();
         info!("this manager moved from {} to {addr}: telling the swarm", own.addr);
         self.moved_ms = Some(wall_ms());
         let token = self.own_token();
-        if leader == self.identity.node_id {
+        if is_leader {
             let order = Order::SetAddress { node_id: leader, addr };
             if self.ask_raft(raft::Event::Order { token, order }) {
                 self.moving = Some(token);
@@ -240,6 +251,14 @@ impl NodeHandler {
             forwarded: None,
             body: skep_base::codec::envelope::encode(&SetAddressRequest { addr }).into(),
         });
+    }
+}
+
+/// Returns `advertise`. If that names no host, as `0.0.0.0:4242`, it gets the host of the address in the member list.
+fn with_listed_host(advertise: &str, listed: &str) -> String {
+    match (advertise.parse::<SocketAddr>(), listed.rsplit_once(':')) {
+        (Ok(own), Some((host, _))) if own.ip().is_unspecified() => format!("{host}:{}", own.port()),
+        _ => advertise.to_owned(),
     }
 }
 

@@ -238,6 +238,24 @@ fn a_new_address_is_reported_again_until_the_member_list_has_it() {
 }
 
 #[test]
+fn a_wildcard_address_is_reported_once_by_a_follower_and_never_by_the_leader() {
+    let mut node = Node::new();
+    node.turn(2);
+    node.handler.identity.advertise = "0.0.0.0:4242".to_owned();
+    node.handler.leadership.leader = Some(NodeId(2));
+    let commands = node.act(|handler, out, now| handler.announce(now, out));
+    let [token] = address_reports(&commands)[..] else { panic!("no report: {commands:?}") };
+    let done = Reply::Answer { body: control::encode(&Answer::Done), end: true };
+    node.act(|handler, out, now| handler.replied(now, token, done, out));
+    assert!(address_reports(&node.turn(60)).is_empty());
+    assert_eq!(node.handler.move_check_at, None);
+
+    node.handler.leadership.leader = Some(NodeId(1));
+    node.act(|handler, out, now| handler.announce(now, out));
+    assert_eq!(node.handler.moving, None, "the member list would lose this manager's host");
+}
+
+#[test]
 fn a_member_that_was_taken_out_and_has_not_heard_of_it_is_told() {
     let mut node = Node::new();
     let members = |ids: &[u64]| {
