@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::exec::Terminal;
-use crate::frame::{Containers, Host, Image, Runtime, Swarm};
+use crate::frame::{Containers, Host, Image, Lan, Runtime, Swarm};
 use crate::needs;
 
 /// No task of `box` or `plain` can start.
@@ -56,7 +56,6 @@ fn a_command_runs_once_in_a_new_task_of_every_kind_and_leaves_nothing() {
     assert_eq!(h2.processes("sleep 1004"), 1, "its lease was not renewed");
     a_volume_is_the_services_own(h1);
     a_removed_service_ends_its_commands(&swarm);
-    an_engine_that_ends_under_its_container_fails_the_command(h1, h3);
 }
 
 fn streams_are_separate_and_whole(client: &Host, run: &str, service: &str) {
@@ -93,18 +92,6 @@ fn a_volume_is_the_services_own(client: &Host) {
     assert_eq!(client.skep("service run db cat /files/note").ok(), "written");
 }
 
-fn an_engine_that_ends_under_its_container_fails_the_command(client: &Host, home: &Host) {
-    home.kill("engine", "TERM");
-    home.start_engine_with("--live-restore");
-    client.skep("service create -q --name late --replicas 0 box").ok();
-    client.until("skep service run --node h3 late true");
-    client.spawn("cut", "sh -c 'skep service run --node h3 late sh -c \"echo begun; sleep 1005\"; echo ended $?'");
-    client.until_eq(true, || client.log("cut").contains("begun"));
-    home.kill("engine", "KILL");
-    client.until_eq(true, || client.log("cut").ends_with("the rest of the output\nended 125\n"));
-    home.until_eq(0, || home.processes("sleep 1005"));
-}
-
 /// A program that exits with 0 at its stop signal has not succeeded.
 fn a_removed_service_ends_its_commands(swarm: &Swarm) {
     let h1 = &swarm.hosts[0];
@@ -118,4 +105,26 @@ fn a_removed_service_ends_its_commands(swarm: &Swarm) {
     for home in &swarm.hosts {
         h1.until_eq(true, || h1.log(&home.name).ends_with("stopped before its command had ended\nended 125\n"));
     }
+}
+
+/// The engine starts with `--live-restore`, and is not restarted to get that flag. Docker 20.10 never starts again if it is
+/// stopped while it removes a network (moby/moby#45057).
+#[test]
+#[ignore = "starts dockerd: run scripts/check --all"]
+fn an_engine_that_ends_under_its_container_fails_the_command() {
+    let Some(lan) = Lan::start_with(&["docker", "dockerd"]) else { return };
+    let Some(image) = Image::busybox() else { return };
+    let client = lan.host("h1");
+    let home = lan.host_with("h2", Runtime::Runc);
+    home.start_engine_with("--live-restore");
+    client.start_node(client.container_flags());
+    home.join(&client, "worker", home.container_flags());
+    client.skep(&format!("image push -q {}", image.archive("box:latest"))).ok();
+    client.skep("service create -q --name late --replicas 0 box").ok();
+    client.until("skep service run --node h2 late true");
+    client.spawn("cut", "sh -c 'skep service run --node h2 late sh -c \"echo begun; sleep 1005\"; echo ended $?'");
+    client.until_eq(true, || client.log("cut").contains("begun"));
+    home.kill("engine", "KILL");
+    client.until_eq(true, || client.log("cut").ends_with("the rest of the output\nended 125\n"));
+    home.until_eq(0, || home.processes("sleep 1005"));
 }
