@@ -256,8 +256,9 @@ fn failure(why: String) -> Fault {
     )
 }
 
-const LACK_HINT: &str = "if the service has the labels skep.backup.dump and .load, check them, and make a new backup; if \
-                         its dump is meant to lack that, set skep.backup.database=none";
+const LACK_HINT: &str = "make and try a new backup, because a busy queue can mislead the count; if that fails too, check \
+                         the labels skep.backup.dump and .load, if the service has them; if its dump is meant to lack \
+                         that, set skep.backup.database=none";
 const MEMORY_HINT: &str = "the copy gets free memory up to the service's limit and that of `skep backup enable --memory`; \
                            with the label skep.backup.test=off only the files are tried";
 const LEAST_FREE_BYTES: u64 = 128 << 20;
