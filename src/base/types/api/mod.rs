@@ -134,6 +134,8 @@ pub struct Hello {
 pub const PROTOCOL: u16 = 1;
 /// The feature level this build writes and understands.
 pub const FEATURE_LEVEL: u32 = 9;
+/// The lowest feature level of a running peer that this build works with. Stored data may have any level.
+pub const OLDEST_LEVEL: u32 = 9;
 
 /// A call passed on by a follower, with who made it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
