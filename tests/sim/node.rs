@@ -455,5 +455,6 @@ fn replicated(applier: &Applier, settings: RaftSettings) -> Replicated {
         members: state.members().values().cloned().collect(),
         next_raft_id: state.next_raft_id(),
         settings,
+        floor_raise: None,
     })
 }

@@ -92,6 +92,9 @@ pub struct Replicated {
     pub next_raft_id: RaftId,
     /// When to write snapshots and how much log to keep.
     pub settings: RaftSettings,
+    /// The command that raises the stored feature level to the floor, while the level is below it. A leader commits this
+    /// command before it serves.
+    pub floor_raise: Option<Bytes>,
 }
 
 /// The apply thread's progress since its last report.

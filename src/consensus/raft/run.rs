@@ -28,6 +28,7 @@ use super::{Applied, Effects, Event, FetchSnapshot, Leadership, Outgoing, Replic
 use crate::apply;
 use crate::store::{State, Store};
 use crate::wal::{self, LogReader, ReadError};
+use skep_base::codec::{digest128, envelope};
 use skep_base::sys::heavy::Heavy;
 use skep_base::sys::metrics::{Counter, Gauge, Histogram, Metrics};
 use skep_base::sys::mutex::lock;
@@ -35,10 +36,11 @@ use skep_base::sys::queue::{self, Notifier, Receiver, Sender, Waiter, Waker};
 use skep_base::sys::stage::Stage;
 use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic};
-use skep_base::types::api::RaftEvent;
+use skep_base::types::api::{OLDEST_LEVEL, RaftEvent};
 use skep_base::types::lag::Lags;
-use skep_base::types::log::StateHash;
-use skep_base::types::{Index, Member, NodeId, Outcome, Position};
+use skep_base::types::log::{Command, StateHash};
+use skep_base::types::object::Cluster;
+use skep_base::types::{Change, ChangeId, Index, Member, NodeId, Object, Operation, Outcome, Position};
 
 /// The output of the raft, wal and apply threads to the rest of the node. No call may block.
 pub trait Outlet: Send + Sync + 'static {
@@ -677,7 +679,26 @@ pub fn replicated(state: &State) -> Replicated {
         members: state.members().values().cloned().collect(),
         next_raft_id: state.next_raft_id(),
         settings: settings.unwrap_or(skep_base::types::object::RaftSettings::for_profile(Default::default())),
+        floor_raise: floor_raise(state),
     }
+}
+
+/// Returns the command that raises the stored feature level to [`OLDEST_LEVEL`], if the level is lower. That happens after all
+/// daemons were upgraded at once, and after the restore of an old backup.
+///
+/// No running manager is below the floor, so the raise waits for nobody. It must precede every other write: an older binary would
+/// otherwise accept the stored level at its start, and then meet entries that it cannot read.
+fn floor_raise(state: &State) -> Option<Bytes> {
+    let cluster = state.cluster().filter(|cluster| cluster.feature_level < OLDEST_LEVEL)?;
+    let raised = Cluster { feature_level: OLDEST_LEVEL, ..cluster.clone() };
+    let change = Change {
+        id: ChangeId(digest128(&[b"floor", &state.revision().0.to_le_bytes()])),
+        after: state.revision(),
+        time: cluster.meta.updated_at,
+        term: None,
+        operations: vec![Operation::Update(Object::Cluster(Box::new(raised)))],
+    };
+    Some(envelope::encode(&Command::Change(change)).into())
 }
 
 /// Returns [`replicated`] if it differs from `last`. Compares without cloning, because this runs after every batch.
@@ -685,7 +706,8 @@ fn replicated_if_changed(state: &State, last: &Replicated) -> Option<Replicated>
     let settings = state.cluster().map(|cluster| cluster.spec.raft);
     let same = settings.is_none_or(|settings| settings == last.settings)
         && state.next_raft_id() == last.next_raft_id
-        && state.members().values().eq(last.members.iter());
+        && state.members().values().eq(last.members.iter())
+        && floor_raise(state) == last.floor_raise;
     if same { None } else { Some(replicated(state)) }
 }
 

@@ -6,7 +6,6 @@ use super::{Batch, Changed, Clock, Controller, Now};
 use crate::term::Ended;
 use skep_base::codec::{digest128, envelope};
 use skep_base::sys::backoff::Backoff;
-use skep_base::types::workload::WORKLOAD_LEVEL;
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::change::TaskChange;
 use skep_base::types::{Change, ChangeId, Revision, Term, Timestamp};
@@ -199,8 +198,7 @@ impl Machine {
                 let seed = digest128(&[&self.salt.to_le_bytes(), &token.to_le_bytes()]);
                 let mut batch = Batch { seed, slice_tasks: self.slice_tasks, ..Batch::default() };
                 it.controller.reconcile(&self.clock, state, &mut batch);
-                // An older manager would stop at the entry. Below that level no service can have been created.
-                if batch.is_empty() || state.feature_level() < WORKLOAD_LEVEL {
+                if batch.is_empty() {
                     return None;
                 }
                 let time = Timestamp(self.clock.wall_ms());

@@ -508,7 +508,7 @@ fn replicated(applier: &Applier) -> Replicated {
     applier.store().view(|state| {
         let members: Vec<Member> = state.members().values().cloned().collect();
         assert!(members.is_empty() || members.iter().any(|member| member.role == MemberRole::Voter));
-        Replicated { members, next_raft_id: state.next_raft_id(), settings }
+        Replicated { members, next_raft_id: state.next_raft_id(), settings, floor_raise: None }
     })
 }
 

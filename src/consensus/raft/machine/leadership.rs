@@ -25,12 +25,24 @@ impl Machine {
             self.leadership_ended(now);
         }
         let leader = if leader_id == 0 { None } else { self.node_of(leader_id) };
-        let serving = is_leader && (self.applied >= self.term_began || planted(Fault::ServesBeforeOwnTerm));
+        let is_current = self.applied >= self.term_began || planted(Fault::ServesBeforeOwnTerm);
+        let serving = is_leader && is_current && self.replicated.floor_raise.is_none();
         let leadership = Leadership { leader, serving, term };
         self.settle_transfer(leader_id, term);
         if leadership != self.leadership {
             self.leadership = leadership;
             self.effects.leadership = Some(leadership);
+        }
+    }
+
+    /// Proposes [`Replicated::floor_raise`] once in a term, when all entries of earlier terms are applied. Nothing else is
+    /// proposed until then, because this leader does not serve yet.
+    pub(super) fn propose_floor_raise(&mut self) {
+        let Some(command) = &self.replicated.floor_raise else { return };
+        let term = Term(self.node.raft.term);
+        let has_begun = self.leadership.term == term && self.leadership.leader == Some(self.node_id);
+        if has_begun && self.applied >= self.term_began && self.floor_raised_in != Some(term) {
+            self.floor_raised_in = self.propose(vec![command.clone()]).map(|(_, term)| term);
         }
     }
 

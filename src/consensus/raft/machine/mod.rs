@@ -238,6 +238,8 @@ pub struct Machine {
 
     leadership: Leadership,
     term_began: Index,
+    /// The last term in which this member has proposed [`Replicated::floor_raise`].
+    floor_raised_in: Option<Term>,
     last_leader: Option<RaftId>,
     leader_lost: Option<Instant>,
     elections: u64,
@@ -365,6 +367,7 @@ impl Machine {
             lag: lag::LagTests::default(),
             leadership: Leadership::default(),
             term_began: Index(0),
+            floor_raised_in: None,
             last_leader: None,
             leader_lost: Some(now),
             elections: 0,
@@ -498,6 +501,7 @@ impl Machine {
         if !lingers {
             self.propose_collected();
         }
+        self.propose_floor_raise();
         self.propose_membership();
         if !lingers {
             self.begin_reads(now);
@@ -812,7 +816,12 @@ mod tests {
             nonce: 1,
             log,
             applied: Index(1),
-            replicated: Replicated { members: members.collect(), next_raft_id: RaftId(voters + 1), settings },
+            replicated: Replicated {
+                members: members.collect(),
+                next_raft_id: RaftId(voters + 1),
+                settings,
+                floor_raise: None,
+            },
             log_bytes: 0,
             log_ends: Vec::new(),
             hard_state: wal::HardState { term: Term(1), vote: RaftId(0), commit: Index(1) },
