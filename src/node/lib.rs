@@ -61,6 +61,7 @@ pub use common::links::{LinkAddress, addresses, link_addresses};
 pub use common::sockets::{SocketName, bind_private_socket};
 pub use common::stop::Stopped;
 pub use common::{Config, Options, StartError, StartFailure};
+pub use datadir::managers::known_managers;
 pub use datadir::open::{forget_failed_start, has_raft_log};
 pub use datadir::purge::purge;
 pub use datadir::{

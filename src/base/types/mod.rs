@@ -17,6 +17,7 @@ pub mod error;
 pub mod event;
 pub mod finding;
 pub mod flaps;
+pub mod floor;
 pub mod founding;
 pub mod ids;
 pub mod labels;

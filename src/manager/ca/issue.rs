@@ -11,7 +11,7 @@ use skep_base::sys::entropy::Entropy;
 use skep_base::types::api::IssueRequest;
 use skep_base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Sensitive, TokenEnd};
 use skep_base::types::{
-    Caller, Change, Code, Kind, NodeId, Object, ObjectId, Operation, Refusal, Role, Status, Timestamp,
+    Caller, Change, Code, Kind, NodeId, Object, ObjectId, Operation, Refusal, Role, Status, Timestamp, floor,
 };
 use skep_consensus::store::State;
 
@@ -170,6 +170,7 @@ fn admit(
         return Ok(Decision::Have(node_id));
     }
     let Admission { role, labels, token } = admission(state, cluster, &request.token, now_ms)?;
+    floor::check_node(&request.description)?;
     if let Some(wanted) = request.role.filter(|wanted| *wanted != role) {
         let wanted = wanted.name();
         let message = format!("the token is a {} token", role.name());

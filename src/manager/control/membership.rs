@@ -12,6 +12,7 @@ use skep_transport::net::requests::{Order, Step};
 
 use super::Feed;
 use super::{Context, encode, refusal};
+use crate::roles::level;
 
 pub(super) fn admin(state: &State, context: &Context, request: &Incoming, admin: Admin) -> Step<Feed> {
     match admin {
@@ -58,12 +59,8 @@ pub(super) fn join(state: &State, request: &Incoming, join: JoinRequest) -> Step
         Ok(addr) => addr,
         Err(status) => return Step::Refuse(status),
     };
-    let level = state.cluster().map_or(0, |cluster| cluster.feature_level);
-    if join.feature_level < level {
-        let message =
-            format!("the swarm's data has format {level}, and this manager supports up to {}", join.feature_level);
-        let hint = "install the version that the other managers run, and start it again";
-        return Step::RefuseIfConfirmed(Status::new(Code::FailedPrecondition, message).with_hint(hint));
+    if let Err(status) = level::admit(state, node_id, join.feature_level) {
+        return Step::RefuseIfConfirmed(status);
     }
     if state.get(Kind::Node, node_id.into()).is_none() {
         let message = format!("the swarm does not know node {node_id}");

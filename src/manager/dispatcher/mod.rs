@@ -36,7 +36,7 @@ use skep_base::sys::time::Instant;
 use skep_base::types::api::{Answer, ReportRequest, SessionItem, SessionRequest};
 use skep_base::types::object::{IssuanceState, MembershipState, Node, NodeState};
 use skep_base::types::workload::addresses::AddressCheck;
-use skep_base::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp};
+use skep_base::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp, floor};
 use skep_consensus::store::{State, Store};
 use skep_transport::net::handler::Incoming;
 use skep_transport::net::requests::{Pull, Step};
@@ -103,11 +103,15 @@ pub fn session(
     confirmed: bool,
 ) -> Step<Session> {
     let asked: Result<SessionRequest, Status> = decode(request);
-    let (node_id, tenure) = match (asked, request.caller.node_id()) {
+    let (node_id, description) = match (asked, request.caller.node_id()) {
         (Err(status), _) => return Step::Refuse(status),
         (Ok(_), None) => return Step::Refuse(Status::new(Code::PermissionDenied, "only a node can open a session")),
-        (Ok(asked), Some(node_id)) => (node_id, Tenure::new(&request.caller, asked.description.instance())),
+        (Ok(asked), Some(node_id)) => (node_id, asked.description),
     };
+    if let Err(status) = floor::check_node(&description) {
+        return Step::Refuse(status);
+    }
+    let tenure = Tenure::new(&request.caller, description.instance());
     if let Err(status) = store.view(|state| known(state, node_id).map(|_| ())) {
         return refuse(status, confirmed);
     }
@@ -278,6 +282,7 @@ fn check(report: &ReportRequest) -> Result<(), Status> {
              labels";
         return refuse(problem, hint);
     }
+    floor::check_node(&report.description)?;
     let is_word = |text: &str| text.len() <= MAX_WORD_BYTES && !text.chars().any(|c| c.is_control() || c == ' ');
     if !is_word(&report.addr) || !is_word(&report.issuer) {
         let message = format!("an address or issuer must have at most {MAX_WORD_BYTES} bytes and no spaces");

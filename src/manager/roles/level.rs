@@ -3,6 +3,8 @@
 //! A manager announces its level in the hello frame of each connection. Learners must support the level too, because
 //! they apply the same entries. After the raise, an older manager is refused at its hello. It would otherwise receive
 //! an entry that it does not support, and stop.
+//!
+//! A stored level below the floor never reaches this loop: Raft's leader raises it before it serves.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +13,7 @@ use crate::term::{Effect, Event, LeaderLoop};
 use skep_base::codec::digest128;
 use skep_base::types::api::FEATURE_LEVEL;
 use skep_base::types::object::Cluster;
-use skep_base::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp};
+use skep_base::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp, floor};
 use skep_consensus::store::State;
 
 /// The feature level that each peer announced in its latest hello. Clones share the same map.
@@ -49,7 +51,8 @@ impl PeerLevels {
 }
 
 /// Whether a manager whose build has `level` may take part in this swarm.
-pub fn admit(state: &State, level: u32) -> Result<(), Status> {
+pub fn admit(state: &State, manager: NodeId, level: u32) -> Result<(), Status> {
+    floor::check(format_args!("manager {manager}"), level)?;
     let needed = state.feature_level();
     if level >= needed {
         return Ok(());
@@ -122,45 +125,46 @@ const POLL_MS: u64 = 250;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skep_base::types::api::OLDEST_LEVEL;
     use skep_base::types::object::{Profile, RootCa};
     use skep_base::types::{ClusterId, Lineage, MemberChange, RaftId, Revision, Term};
 
+    /// Returns a swarm at this level with the leader 1 and the learner 2.
+    fn swarm(feature_level: u32) -> State {
+        let mut state = State::bootstrap(Lineage(1), NodeId(1), "a:1");
+        let cluster = Cluster { feature_level, ..Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan) };
+        let operations = vec![Operation::Create(cluster.into())];
+        let change = Change { id: ChangeId(1), after: Revision(0), time: Timestamp(1), term: None, operations };
+        state.apply_change(change, Term(1));
+        let learner = MemberChange::AddLearner { raft_id: RaftId(2), node_id: NodeId(2), addr: "b:1".into() };
+        assert!(state.apply_member_change(&learner));
+        state
+    }
+
     #[test]
     fn the_level_rises_when_the_last_member_has_shown_it_and_then_an_older_one_is_turned_away() {
-        let mut state = State::bootstrap(Lineage(1), NodeId(1), "a:1");
-        let cluster = Cluster { feature_level: 2, ..Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan) };
-        let operations = vec![Operation::Create(cluster.into())];
-        state.apply_change(
-            Change { id: ChangeId(1), after: Revision(0), time: Timestamp(1), term: None, operations },
-            Term(1),
-        );
-        assert!(state.apply_member_change(&MemberChange::AddLearner {
-            raft_id: RaftId(2),
-            node_id: NodeId(2),
-            addr: "b:1".into()
-        }));
+        let mut state = swarm(OLDEST_LEVEL);
         let peers = PeerLevels::default();
         let mut raiser = LevelRaiser::new(peers.clone());
         let mut look = |state: &State| raiser.step(0, Event::Look { state, here: NodeId(1), reachable: &[] });
         assert_eq!(look(&state), [], "the learner has not been heard");
-        peers.note(NodeId(2), 2);
-        assert_eq!(
-            (look(&state), peers.below(&state, NodeId(1), 3), admit(&state, 2)),
-            (vec![], vec![NodeId(2)], Ok(()))
-        );
-        peers.note(NodeId(2), 3);
-        let mut partly = LevelRaiser::new(peers.clone());
-        let effects = partly.step(0, Event::Look { state: &state, here: NodeId(1), reachable: &[] });
-        let [Effect::Propose { change, .. }] = &effects[..] else { panic!("the level is not raised to 3") };
-        state.apply_change(Change { id: ChangeId(2), ..change.clone() }, Term(1));
-        assert_eq!(state.feature_level(), 3);
+        peers.note(NodeId(2), OLDEST_LEVEL);
+        assert_eq!(look(&state), []);
+        assert_eq!(admit(&state, NodeId(2), OLDEST_LEVEL), Ok(()));
+
         peers.note(NodeId(2), FEATURE_LEVEL);
-        peers.note(NodeId(3), 3);
+        peers.note(NodeId(3), OLDEST_LEVEL);
         let Some(Effect::Propose { change, .. }) = look(&state).pop() else { panic!("the level is not raised") };
         assert_eq!(peers.take_below(|| state.feature_level()), []);
         state.apply_change(change, Term(1));
         assert_eq!(state.feature_level(), FEATURE_LEVEL);
-        assert!(admit(&state, 2).is_err());
+        assert!(admit(&state, NodeId(3), OLDEST_LEVEL).is_err());
         assert_eq!(peers.take_below(|| state.feature_level()), [NodeId(3)]);
+    }
+
+    #[test]
+    fn a_manager_below_the_floor_is_turned_away_whatever_level_is_stored() {
+        let refusal = admit(&swarm(2), NodeId(2), OLDEST_LEVEL - 1).unwrap_err();
+        assert!(refusal.message.contains("runs a skep older than 0.8.0"), "{refusal}");
     }
 }

@@ -1,6 +1,7 @@
 //! `managers.json`: the addresses of the managers, for a node that has no log to read them from.
 
 use std::io;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -39,13 +40,18 @@ pub fn remember(dir: &DataDir, managers: &[(NodeId, String)], lineage: Option<Li
     }
 }
 
-fn read(dir: &DataDir) -> io::Result<ManagersFile> {
-    let text = dir.read_text(MANAGERS_FILE).map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
-    serde_json::from_slice(text.as_bytes()).map_err(io::Error::other)
+fn read(dir: &Path) -> io::Result<ManagersFile> {
+    let bytes = std::fs::read(dir.join(MANAGERS_FILE))?;
+    serde_json::from_slice(&bytes).map_err(io::Error::other)
 }
 
 /// The saved managers. Empty if the file is damaged or too new; the node then relies on `--join` and `--peer`.
 pub fn remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
+    known_managers(dir.path())
+}
+
+/// Returns the managers that the node of a data directory knows. That node may be running.
+pub fn known_managers(dir: &Path) -> Vec<(NodeId, String)> {
     let mut managers = all_remembered(dir);
     // Skip the managers that a sole manager dropped from its list, as after `skep recover`. They may still run the old
     // lineage, and would let this node join that one.
@@ -55,7 +61,7 @@ pub fn remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
 
 /// Like [`remembered`], but includes former managers that the swarm's only manager no longer lists. Their id is
 /// [`LEFT_OUT`].
-pub fn all_remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
+pub fn all_remembered(dir: &Path) -> Vec<(NodeId, String)> {
     match read(dir) {
         Ok(file) if file.min_reader <= FORMAT => file.managers,
         Ok(_) => Vec::new(),
@@ -70,12 +76,12 @@ pub fn all_remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
 
 /// The lineage of the saved managers, if recorded.
 pub fn remembered_lineage(dir: &DataDir) -> Option<Lineage> {
-    read(dir).ok().filter(|file| file.min_reader <= FORMAT)?.lineage
+    read(dir.path()).ok().filter(|file| file.min_reader <= FORMAT)?.lineage
 }
 
 /// When the file was written; 0 if it cannot be read.
 pub fn remembered_ms(dir: &DataDir) -> u64 {
-    read(dir).map_or(0, |file| file.time_ms)
+    read(dir.path()).map_or(0, |file| file.time_ms)
 }
 
 /// The managers in `store`, except `own`.

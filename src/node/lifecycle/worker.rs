@@ -123,7 +123,7 @@ impl Worker {
         let outside = RemoteSwarm::new(Parts {
             own: context.own.clone(),
             description: description.clone(),
-            known: all_remembered(&context.dir),
+            known: all_remembered(context.dir.path()),
             given,
             hello,
             lineage: file.lineage.or_else(|| remembered_lineage(&context.dir)),

@@ -1,17 +1,18 @@
 //! Where a client connects to, and the hellos that open a connection.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::managers::Managers;
-use super::{ClientError, Connection, GRACE, SshTarget};
+use super::{Client, ClientError, Connection, GRACE, SshTarget};
 use skep_base::codec::envelope;
 use skep_base::codec::frame::FrameKind;
-use skep_base::sys::time::Instant;
+use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::access::Principal;
 use skep_base::types::api::Hello;
 use skep_base::types::limits::MAX_FRAME_BYTES;
-use skep_base::types::{Code, NodeId, Status};
+use skep_base::types::{Code, NodeId, Status, floor};
 
 /// A manager on the network.
 #[derive(Clone, Debug)]
@@ -40,6 +41,26 @@ pub(super) enum Target {
     Any(Arc<Managers>),
 }
 
+/// These connect to a node below the floor too. Only the installer may do that, to learn what it would upgrade.
+impl Client {
+    #[doc(hidden)]
+    pub fn local_of_any_level(path: &Path, timeout: Duration) -> Result<Self, ClientError> {
+        let deadline = monotonic() + timeout;
+        Self::of_any_level(Connection::local(path, deadline)?, Target::Local(path.to_owned()), deadline)
+    }
+
+    #[doc(hidden)]
+    pub fn tls_of_any_level(target: TlsTarget, timeout: Duration) -> Result<Self, ClientError> {
+        let deadline = monotonic() + timeout;
+        Self::of_any_level(Connection::tls(&target, deadline)?, Target::Tls(Box::new(target)), deadline)
+    }
+
+    fn of_any_level(mut connection: Connection, target: Target, deadline: Instant) -> Result<Self, ClientError> {
+        let hello = target.read_hello_of_any_level(&mut connection, deadline)?;
+        Ok(Self::connected(target, connection, hello))
+    }
+}
+
 impl Target {
     pub(super) fn connect(&self, deadline: Instant) -> Result<(Connection, Hello), ClientError> {
         let mut connection = match self {
@@ -64,7 +85,15 @@ impl Target {
         }
     }
 
+    /// Exchanges the hellos, and refuses a peer below the floor.
     pub(super) fn read_hello(&self, connection: &mut Connection, deadline: Instant) -> Result<Hello, ClientError> {
+        let hello = self.read_hello_of_any_level(connection, deadline)?;
+        let peer = format_args!("the node at {}", connection.peer());
+        floor::check(peer, hello.feature_level).map_err(ClientError::Refused)?;
+        Ok(hello)
+    }
+
+    fn read_hello_of_any_level(&self, connection: &mut Connection, deadline: Instant) -> Result<Hello, ClientError> {
         let deadline = deadline + connection.greeting_allowance();
         if let Self::Tls(target) = self
             && let Some(hello) = &target.hello

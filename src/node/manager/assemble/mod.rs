@@ -327,7 +327,7 @@ impl<'a> Starter<'a> {
 
     /// Refuses to start if the swarm uses features that this version lacks.
     fn check_feature_level(&self, store: &Store) -> Result<(), StartError> {
-        store.view(|state| level::admit(state, FEATURE_LEVEL)).map_err(|status| {
+        store.view(|state| level::admit(state, self.identity.node_id, FEATURE_LEVEL)).map_err(|status| {
             let what = format!("cannot start from {}", self.context.dir.path().display());
             StartError::refused(what, status.message, status.hint)
         })

@@ -1,6 +1,7 @@
 //! Handles events on the links to other managers: hellos, rejections, connection changes and pings.
 
 use super::*;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_manager::backup::standby;
 use skep_manager::roles::level;
 use skep_transport::access::EXPIRED_HINT;
@@ -26,7 +27,14 @@ impl NodeHandler {
             }
             Verdict::Refused(status) => return Err(status),
         }
-        member.store.view(|state| level::admit(state, hello.feature_level))?;
+        if let Err(status) = member.store.view(|state| level::admit(state, hello.node_id, hello.feature_level)) {
+            // Among older managers this one has no leader, and `skep status` must say why.
+            if hello.feature_level < OLDEST_LEVEL {
+                let told = format!("{status}{}", in_brackets(&status.hint));
+                self.refusals.insert(Some(hello.node_id), (monotonic(), told));
+            }
+            return Err(status);
+        }
         member.requests.service().workloads.levels.note(hello.node_id, hello.feature_level);
         self.peers_revision = self.peers_revision.max(hello.revision);
         let known = self.peers.iter().find(|peer| peer.node_id == hello.node_id);

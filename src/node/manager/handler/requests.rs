@@ -49,15 +49,6 @@ impl NodeHandler {
             Call::Issue => self.note_refused_renewal(now, &request.caller),
             Call::Watch => self.watched.store(true, Relaxed),
             Call::Session if is_for_tasks => self.watched.store(true, Relaxed),
-            Call::Write | Call::Report if envelope::is_v2(&request.body) => {
-                if let Some(member) = &self.member
-                    && let Some(level) = member.store.view(|state| Some(state.cluster()?.feature_level))
-                    && let Err(status) =
-                        skep_manager::records::requests::check_forwardable(level, request.call, &request.body)
-                {
-                    return out.refuse(request.stream, status);
-                }
-            }
             Call::Admin => {
                 let admin: Result<Admin, _> = skep_base::codec::envelope::decode(&request.body, request.body.len());
                 if matches!((&admin, by), (Ok(Admin::Leave { .. }), Principal::User(_))) {
