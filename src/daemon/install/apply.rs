@@ -15,7 +15,9 @@ use super::packages::Package;
 use super::record::Record;
 use super::systemd::{self, Cursor, UnitState, systemctl};
 use super::units::{self, DAEMON, SHIM, SHUTDOWN};
-use super::{CONFIG_DIR, FOUNDER_SECRET_FILE, TOKEN_FILE, exceptions, joining, packages, plan, requirements, sudo};
+use super::{
+    CONFIG_DIR, FOUNDER_SECRET_FILE, TOKEN_FILE, exceptions, floor, joining, packages, plan, requirements, sudo,
+};
 use crate::setup::install_args::InstallArgs;
 use crate::setup::options::{self, Flags};
 use crate::setup::registries::RegistrySettings;
@@ -126,6 +128,7 @@ impl Installation {
         let binary = units::binary();
         let before = Before::find(&binary)?;
         let stored = options::read(&before.options).map_err(bad_options)?;
+        floor::check(&socket_of(&stored), dir)?;
         let typed = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
         let given = Flags::of_command_line(typed).map_err(Failure::usage)?;
         let token = match run::token(&args.run, std::env::var("SKEP_TOKEN").ok()) {
@@ -449,8 +452,7 @@ impl Installation {
     }
 
     fn client(&self) -> Option<Client> {
-        let socket = self.flags.get("socket").map_or(Path::new(SYSTEM_DATA_DIR).join(SOCKET_FILE), PathBuf::from);
-        Client::local(&socket, ASK_TIMEOUT).ok()
+        Client::local(&socket_of(&self.flags), ASK_TIMEOUT).ok()
     }
 
     fn ask(&self, query: QueryKind) -> Option<Answer> {
@@ -562,6 +564,10 @@ impl Before {
             None => Ok(None),
         }
     }
+}
+
+fn socket_of(flags: &Flags) -> PathBuf {
+    flags.get("socket").map_or(Path::new(SYSTEM_DATA_DIR).join(SOCKET_FILE), PathBuf::from)
 }
 
 fn write_options(changes: &mut Changes, former: &str, flags: &Flags) -> Result<(), Failure> {

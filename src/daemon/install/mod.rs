@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `plan` | the daemon's flags, from the stored and the given ones |
 //! | `apply` | the steps of an installation, and their rollback |
+//! | `floor` | the refusal to upgrade a node whose peers are too old |
 //! | `units` | the contents of the units |
 //! | `exceptions` | the files that make needrestart and the network managers leave skep alone |
 //! | `firewall` | the ports of the swarm and of an entry node in ufw or firewalld |
@@ -25,6 +26,7 @@ mod apply;
 mod changes;
 mod exceptions;
 pub mod firewall;
+mod floor;
 mod joining;
 mod mounts;
 mod packages;

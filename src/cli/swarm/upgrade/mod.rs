@@ -2,7 +2,7 @@
 //! `skep cluster reboot` uses the same loop.
 //!
 //! The new binary runs this on a manager or a laptop, while the nodes still have the last release. It therefore asks daemons and installed binaries only
-//! what version 0.3.0 answers. It keeps no state: a second run finds what is done by looking at the processes of each machine.
+//! what that release answers. It keeps no state: a second run finds what is done by looking at the processes of each machine.
 //!
 //! A part may import only from parts above it.
 //!

@@ -194,7 +194,6 @@ fn check_node(
     Ok(())
 }
 
-/// Managers that are too old to say have no entry nodes.
 fn serves_sites(context: &mut CommandContext, id: NodeId) -> bool {
     let status = context.client.https_status(false, context.timeout).unwrap_or_default();
     status.entry_nodes.iter().any(|entry| entry.id == id && entry.is_serving)

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_base::sys::time::wall_ms;
-use skep_base::types::api::{Answer, DiskLevel, Filter, QueryKind, RaftState};
+use skep_base::types::api::{Answer, DiskLevel, Filter, OLDEST_LEVEL, QueryKind, RaftState};
 use skep_base::types::finding::Cause;
 use skep_base::types::object::{Cluster, Node, NodeState, TaskState};
 use skep_base::types::workload::revision::StackLease;
@@ -32,6 +32,7 @@ pub struct Member {
     pub name: String,
     /// As the node has last stated them.
     pub version: String,
+    /// A node that has never described itself counts as one at the floor.
     pub level: u32,
     pub seat: Seat,
     pub is_ready: bool,
@@ -120,7 +121,7 @@ impl Member {
             id: node.id,
             name: description.hostname.clone(),
             version: description.engine_version.clone(),
-            level: description.feature_level().unwrap_or_default(),
+            level: description.feature_level().unwrap_or(OLDEST_LEVEL),
             seat,
             is_ready: node.status.state == NodeState::Ready,
             executors: description.facts().executors.into_iter().map(|(name, state)| (name, state.is_ok())).collect(),
@@ -191,12 +192,8 @@ fn activities(context: &mut CommandContext, cluster: &Cluster) -> Result<Vec<Fai
             found.push(activity(format!("volume {} is being moved or replaced", volume.claim.name), WAIT));
         }
     }
-    match context.client.records::<StackLease>("", false, context.timeout) {
-        // Version 0.3.0 has no leases.
-        Err(error) if error.status().code == Code::Unimplemented => {}
-        leases => {
-            found.extend(leases?.iter().map(|it| activity(format!("stack {} is being deployed", it.value.stack), WAIT)))
-        }
+    for lease in context.client.records::<StackLease>("", false, context.timeout)? {
+        found.push(activity(format!("stack {} is being deployed", lease.value.stack), WAIT));
     }
     Ok(found)
 }

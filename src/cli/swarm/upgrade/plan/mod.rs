@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::target::{Found, Setup, Status, not_installed};
 use super::view::{Member, Seat, Swarm, activity};
 use skep_base::sys::order::Order as _;
-use skep_base::types::api::ReportedState;
+use skep_base::types::api::{FEATURE_LEVEL, ReportedState};
 use skep_base::types::size::binary_size;
-use skep_base::types::{Index, NodeId};
+use skep_base::types::{Index, NodeId, floor};
 use skep_daemon::setup::is_newer;
 use skep_deploy::command::exit::{Failure, refusal};
 
@@ -63,6 +63,7 @@ pub fn plan(
     }
     let named = candidates.iter().enumerate().filter(|(_, candidate)| !is_no_node(candidate));
     let (covered, mut problems) = cover(named, "upgrade", |found| check_upgrade(swarm, found, version, binary_bytes));
+    problems.extend(below_the_floor(swarm));
     let step = |member: &Member| {
         let index = covered.get(&member.id).copied();
         let progress = match index {
@@ -97,6 +98,24 @@ pub fn plan(
     }
     plan.warnings.append(&mut warnings);
     plan.checked(swarm, problems, small_swarm_warning(swarm.managers().count()))
+}
+
+/// Returns a refusal for each node that the upgraded managers would turn away, also for one that is left out or down. A swarm
+/// at this build's level already turns such a node away, so the upgrade changes nothing for it.
+fn below_the_floor(swarm: &Swarm) -> Vec<Failure> {
+    if swarm.level >= FEATURE_LEVEL {
+        return Vec::new();
+    }
+    let refusal_of = |member: &Member| {
+        let failure = Failure::from(floor::check(format_args!("node {}", member.name), member.level).err()?);
+        if member.is_ready {
+            return Some(failure);
+        }
+        let hint =
+            format!("if it is gone for good, run `skep node rm --force {}`; otherwise {}", member.name, failure.hint);
+        Some(failure.with_hint(hint))
+    };
+    swarm.members.iter().filter_map(refusal_of).collect()
 }
 
 /// Returns the version that all binaries have. Each is given by its processor and its version.
