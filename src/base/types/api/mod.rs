@@ -133,7 +133,7 @@ pub struct Hello {
 /// The protocol number in [`Hello`].
 pub const PROTOCOL: u16 = 1;
 /// The feature level this build writes and understands.
-pub const FEATURE_LEVEL: u32 = 9;
+pub const FEATURE_LEVEL: u32 = 10;
 /// The lowest feature level of a running peer that this build works with. Stored data may have any level.
 pub const OLDEST_LEVEL: u32 = 9;
 
