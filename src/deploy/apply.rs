@@ -20,7 +20,7 @@ use crate::stack::{Action, Condition, DeployPlan, Step, Swarm};
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::ServiceSummary;
-use skep_base::types::workload::handover::{Handover, UNCHANGED_SERVICES_LEVEL};
+use skep_base::types::workload::handover::Handover;
 use skep_base::types::workload::revision::DeployOutcome;
 use skep_base::types::{Code, Kind, Revision};
 use skep_manager::verdict::Comparison;
@@ -226,7 +226,7 @@ impl<'a> PlanRun<'a> {
         let of_sites = sites.comparison.take();
         let mut comparison = Comparison::new(phase, of_sites.before, of_sites.changed);
         if self.stays_up && !comparison.changed.is_empty() {
-            let watches_unchanged = !self.is_rollback() && context.swarm_has_level(UNCHANGED_SERVICES_LEVEL)?;
+            let watches_unchanged = !self.is_rollback();
             untouched::note_services(context, self.lease, watches_unchanged, &mut comparison)?;
             // A deploy with `--no-rollback` accepts the refusals that an earlier deploy has left.
             let may_be_undone = self.handover.as_ref().is_some_and(|work| work.undo_to.is_some());

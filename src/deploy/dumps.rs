@@ -11,7 +11,6 @@ use crate::command::exit::Failure;
 use crate::command::heartbeat;
 use crate::command::output::warn;
 use crate::stack::{DeployPlan, name_list};
-use skep_base::types::workload::backup::deploy::DUMP_HOLD_LEVEL;
 
 /// If the plan runs a job, waits until no dump of the stack runs. None begins from then on, until the lease ends.
 /// Returns whether it has waited for a dump.
@@ -22,7 +21,7 @@ pub fn keep_away(
     options: &RolloutOptions,
 ) -> Result<bool, Failure> {
     let Some(job) = plan.awaited_job() else { return Ok(false) };
-    if !lease.is_held() || !context.swarm_has_level(DUMP_HOLD_LEVEL)? {
+    if !lease.is_held() {
         return Ok(false);
     }
     let mut patience = Patience::new(context, options);

@@ -25,7 +25,7 @@ use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{monotonic, wall_ms};
 use skep_base::types::workload::backup::deploy::{DeployBackupProgress, DumpHold};
-use skep_base::types::workload::handover::{self, Handover};
+use skep_base::types::workload::handover::Handover;
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
@@ -37,7 +37,7 @@ use skep_transport::client::{Client, ClientError};
 /// The lease of one stack. The caller must always end it with [`Self::finish`], even after an error. Otherwise other
 /// commands have to wait until the lease expires.
 pub struct Lease {
-    /// The lease, or `None` if the command runs without one, for example in a swarm that is too old for leases.
+    /// The lease, or `None` if the command runs without one, as a removal does if the leader's disk is full.
     held: Option<Arc<HeldLease>>,
     /// Dropping this sender stops the thread that renews the lease.
     _stop_renewals: Option<Sender<()>>,
@@ -136,7 +136,6 @@ impl Lease {
         heartbeat::set_activity(&format!("waiting until the stack {stack} is free"));
         let is_granted = held.acquire(context, purpose, waiter, rival)?;
         if !is_granted {
-            // The command goes on without a lease, for example because the swarm is too old for leases.
             return Ok(Self::NONE);
         }
 
@@ -152,7 +151,7 @@ impl Lease {
         Ok(Self { held: Some(held), _stop_renewals: Some(stop) })
     }
 
-    /// Returns false if the command runs without a lease, as in a swarm that is too old for leases.
+    /// Returns false if the command runs without a lease.
     pub const fn is_held(&self) -> bool {
         self.held.is_some()
     }
@@ -162,11 +161,11 @@ impl Lease {
         self.held.as_ref().map(|held| held.stack.as_str())
     }
 
-    /// Asks the leader to finish `work` if this command dies. An older leader ignores that.
+    /// Asks the leader to finish `work` if this command dies.
     pub fn hand_over(&self, context: &mut CommandContext, work: Handover) -> Result<(), ClientError> {
         let Some(held) = &self.held else { return Ok(()) };
         let stack = &held.stack;
-        let undoes = work.undo_to.is_some() && context.swarm_has_level(handover::LEVEL)?;
+        let undoes = work.undo_to.is_some();
         let sequel = if undoes { "goes on, and is rolled back if it fails" } else { "goes on" };
         held.farewell.get_or_init(|| {
             format!(
@@ -213,28 +212,24 @@ impl Lease {
         Ok(stored.map_or(Revision(0), |stored| stored.version))
     }
 
-    /// Tells the leader that the revision which this rollback restores has made something worse. An older one ignores that.
+    /// Tells the leader that the revision which this rollback restores has made something worse.
     pub fn reject_revision(&self, context: &mut CommandContext) -> Result<(), ClientError> {
         let Some(held) = &self.held else { return Ok(()) };
         let step = DeployStep { rejects_revision: true, ..DeployStep::new(held.id, LeaseAction::Renew) };
         context.client.deploy_step(&held.stack, &step, context.timeout)
     }
 
-    /// Keeps exactly these jobs from starting a retry. An older leader ignores that.
+    /// Keeps exactly these jobs from starting a retry.
     pub fn hold_jobs(&self, context: &mut CommandContext, jobs: &BTreeSet<String>) -> Result<(), ClientError> {
         let Some(held) = &self.held else { return Ok(()) };
         let step = DeployStep { held_jobs: Some(jobs.clone()), ..DeployStep::new(held.id, LeaseAction::Renew) };
         context.client.deploy_step(&held.stack, &step, context.timeout)
     }
 
-    /// Asks for a new round of visits to the stack's sites, unless the swarm is too old for that.
+    /// Asks for a new round of visits to the stack's sites.
     pub fn ask_for_visits(&self, context: &mut CommandContext) -> Result<(), ClientError> {
-        match &self.held {
-            Some(held) if context.swarm_has_level(handover::LEVEL)? => {
-                held.send(&mut context.client, LeaseAction::Visit, context.timeout)
-            }
-            _ => Ok(()),
-        }
+        let Some(held) = &self.held else { return Ok(()) };
+        held.send(&mut context.client, LeaseAction::Visit, context.timeout)
     }
 
     /// Renews the lease, and then calls `write` with a timeout that runs out before the lease can expire.
@@ -273,8 +268,7 @@ impl Lease {
     /// services until those run again.
     pub fn announce_restart(&self, context: &mut CommandContext) {
         if let Some(held) = &self.held {
-            // Ignore the error. An older leader refuses this action, and the restart then works without delaying
-            // requests. Any other error occurs again at the next write, which reports it.
+            // An error occurs again at the next write, which reports it.
             let _ = held.send(&mut context.client, LeaseAction::Restart, context.timeout);
         }
     }
@@ -317,7 +311,8 @@ impl Lease {
         let limit = if is_interrupted { REQUEST_TIMEOUT } else { LEASE };
         let timeout = limit.min(context.timeout);
 
-        let result = held.give_back(&mut context.client, outcome, is_refused, timeout);
+        let action = if is_refused { LeaseAction::FinishRefused } else { LeaseAction::Finish(outcome) };
+        let result = held.send(&mut context.client, action, timeout);
 
         // No lease is left to give back, so a signal may kill the process at once again.
         Signals::get().is_fatal.store(true, SeqCst);
@@ -343,24 +338,6 @@ impl HeldLease {
             step.inputs.clone_from(&self.origin.inputs);
         }
         client.deploy_step(&self.stack, &step, timeout)
-    }
-
-    /// Tells the leader that the command has ended with `outcome`. `is_refused` says that the command was refused.
-    fn give_back(
-        &self,
-        client: &mut Client,
-        outcome: DeployOutcome,
-        is_refused: bool,
-        timeout: Duration,
-    ) -> Result<(), ClientError> {
-        if is_refused {
-            let answer = self.send(client, LeaseAction::FinishRefused, timeout);
-            if answer.is_ok() {
-                return Ok(());
-            }
-            // An older leader does not know `FinishRefused`, so fall back to `Finish`.
-        }
-        self.send(client, LeaseAction::Finish(outcome), timeout)
     }
 
     /// Asks the leader for the lease until it is granted. Returns false if the command is to go on without a lease.
@@ -501,8 +478,6 @@ impl Signals {
 /// Returns whether a command may go on after the leader has refused its lease with `code`.
 fn may_go_on_without_lease(purpose: Purpose, code: Code) -> bool {
     match code {
-        // The swarm is too old for leases.
-        Code::Unimplemented => true,
         Code::Unavailable | Code::PermissionDenied => false,
         // A removal or a stop must work even if the leader's disk is too full to store a lease. If the lease was
         // refused for another reason, the command's writes will report that reason.

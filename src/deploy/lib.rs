@@ -21,7 +21,6 @@
 //!   standard error: warnings, questions and progress.
 //! - A dry run takes no lease, pushes no image and writes no object.
 //! - The writes are not one transaction. After a failure or an interruption, the same command does what is left.
-//! - A swarm that is too old for leases and revisions is deployed to without them, and is never rolled back.
 //!
 //! Invariants:
 //!
@@ -72,7 +71,6 @@
 //! | `rollout` | **one deploy**, from the lease to the outcome |
 //! | `prepare` | the steps of `skep up` before the lease |
 //! | `tools` | creates a service of an inactive profile, for `service run` |
-//! | `pauses` | ends the pauses that a removed stack leaves in an older swarm |
 //! | `removal` | removes stacks |
 //! | `start_stop` | stops and starts the services of a stack |
 //! | `data_rollback` | returns a stack to an earlier revision with its data |
@@ -92,7 +90,6 @@ mod migrations;
 pub mod mounts;
 pub mod observer;
 pub mod options;
-pub mod pauses;
 mod planning;
 pub mod prepare;
 pub mod preview_variables;

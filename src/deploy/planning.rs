@@ -13,10 +13,10 @@ use crate::command::{heartbeat, pinned};
 use crate::stack::{
     Action, Condition, DeployOptions, DeployPlan, Loss, LossKind, ProjectInputs, Stack, Step, name_list,
 };
+use skep_base::types::Kind;
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::one_off::is_run_only;
 use skep_base::types::workload::revision::StackHistory;
-use skep_base::types::{Code, Kind};
 use skep_transport::client::ClientError;
 
 /// Compares the stack with the swarm, and returns the steps that deploy it. Prints the warnings about the plan, and
@@ -40,11 +40,7 @@ pub fn make_plan(
         observer.take_remarks(warnings);
         planned
     })?;
-    let history = match read_history(context, &stack.name) {
-        // The swarm is too old for revisions.
-        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => StackHistory::default(),
-        read => read?,
-    };
+    let history = read_history(context, &stack.name)?;
     spare_data_of_revisions(&history, &mut plan);
 
     // An edit of `.env` that has no effect is explained even if nothing changes.

@@ -3,7 +3,7 @@
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
 use crate::variables;
-use skep_base::types::preview::{self, Preview};
+use skep_base::types::preview::Preview;
 use skep_base::types::workload::variables::StackVariables;
 use skep_transport::client::ClientError;
 
@@ -20,9 +20,6 @@ pub fn read_with_inherited(context: &mut CommandContext, stack: &str) -> Result<
 
 /// Returns the pattern of a preview, or the one through which the user would create the stack.
 fn pattern_of(context: &mut CommandContext, stack: &str) -> Result<Option<String>, ClientError> {
-    if context.client.hello().feature_level < preview::LEVEL {
-        return Ok(None);
-    }
     // A list is narrowed for a deployer, whereas the read of another stack's record would be refused.
     let previews = context.client.records::<Preview>(stack, context.stale, context.timeout)?;
     if let Some(record) = previews.into_iter().find(|record| record.value.stack == stack) {

@@ -5,7 +5,7 @@ use crate::command::exit::Failure;
 use crate::stack::{Swarm, stack_labels};
 use skep_base::types::Code;
 use skep_base::types::api::Filter;
-use skep_base::types::preview::{self, Preview};
+use skep_base::types::preview::Preview;
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::StackHistory;
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
@@ -41,18 +41,11 @@ pub fn read_history(context: &mut CommandContext, stack: &str) -> Result<StackHi
 
 /// Returns the inputs of the stack's newest revision, if they are recorded.
 pub fn deployed_inputs(context: &mut CommandContext, stack: &str) -> Result<Option<DeployInputs>, ClientError> {
-    match read_history(context, stack) {
-        // The swarm is too old for revisions.
-        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => Ok(None),
-        read => Ok(read?.revisions.pop().and_then(|newest| newest.inputs)),
-    }
+    Ok(read_history(context, stack)?.revisions.pop().and_then(|newest| newest.inputs))
 }
 
 /// Returns whether a stack is a preview. For a deployer this fails if the stack is another's.
 pub fn is_preview(context: &mut CommandContext, stack: &str) -> Result<bool, ClientError> {
-    if context.client.hello().feature_level < preview::LEVEL {
-        return Ok(false);
-    }
     Ok(context.client.record::<Preview>(stack, false, context.timeout)?.is_some())
 }
 

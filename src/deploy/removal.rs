@@ -3,7 +3,6 @@
 use super::apply;
 use super::lease::Lease;
 use super::observer::Observer;
-use super::pauses::PausedHosts;
 use super::queries::{swarm, tasks_of};
 use super::wait::{Poll, WaitOptions, Waiter, is_transient};
 use crate::command::context::CommandContext;
@@ -58,10 +57,8 @@ fn remove_stack(
     refusals: &mut Vec<Failure>,
 ) -> Result<(), Failure> {
     let lease = Lease::take(context, stack, Purpose::Remove, waiter).map_err(cannot("remove stack", stack))?;
-    let paused = PausedHosts::read(context, stack);
     let removed = remove_objects(context, &lease, stack, observer, refusals);
     let outcome = if removed.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted };
-    paused.resume_unrouted(context);
     lease.finish(context, outcome);
     removed
 }

@@ -18,7 +18,6 @@ use skep_base::types::api::Filter;
 use skep_base::types::labels::SCHEDULE;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::ServiceSummary;
-use skep_base::types::workload::backup::database;
 use skep_base::types::workload::backup::repository::GoodCopy;
 use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::revision::{DeployOutcome, Purpose, StackLease};
@@ -29,8 +28,6 @@ use skep_manager::volumes;
 #[derive(Default)]
 pub struct Rewound {
     stacks: BTreeMap<String, RewoundStack>,
-    /// Whether the swarm can note the undone jobs for the next deploy.
-    can_note_jobs: bool,
 }
 
 #[derive(Default)]
@@ -56,7 +53,7 @@ impl Rewound {
             }
         }
 
-        let mut rewound = Self { can_note_jobs: context.swarm_has_level(database::LEVEL)?, ..Self::default() };
+        let mut rewound = Self::default();
         for (stack, services) in services_by_stack {
             let mounted: BTreeSet<String> = services.iter().flat_map(|it| volumes::all_names(&it.service)).collect();
             let own: Vec<_> = copies.iter().filter(|(name, _)| mounted.contains(*name)).collect();
@@ -91,7 +88,7 @@ impl Rewound {
             lines.extend(mismatches.iter().cloned());
             if !jobs.is_empty() {
                 let names = name_list(jobs.values().map(|(name, _)| name).collect::<BTreeSet<_>>());
-                let remedy = self.remedy(stack);
+                let remedy = remedy(stack);
                 lines.push(format!("The backup lacks the work of {names}, and a restore runs no job: {remedy}."));
             }
         }
@@ -101,7 +98,7 @@ impl Rewound {
     /// Returns each volume with the value that its `BackupState::undone_jobs` must gain.
     pub fn undone_jobs(&self) -> Vec<(&String, BTreeMap<ObjectId, u64>)> {
         let mut notes = Vec::new();
-        for stack in self.stacks.values().filter(|stack| self.can_note_jobs && !stack.jobs.is_empty()) {
+        for stack in self.stacks.values().filter(|stack| !stack.jobs.is_empty()) {
             for name in &stack.volumes {
                 notes.push((name, stack.jobs.iter().map(|(id, (_, iteration))| (*id, *iteration)).collect()));
             }
@@ -115,7 +112,7 @@ impl Rewound {
             let failures = visit(context, stack)?;
             let Some((service, _)) = failures.first() else { continue };
             let hint = if !entry.jobs.is_empty() {
-                format!("the data may lack a migration: {}", self.remedy(stack))
+                format!("the data may lack a migration: {}", remedy(stack))
             } else if !entry.mismatches.is_empty() {
                 format!("the data is from another revision; `skep stack history {stack}` shows what has changed")
             } else {
@@ -127,14 +124,11 @@ impl Rewound {
         }
         Ok(())
     }
+}
 
-    fn remedy(&self, stack: &str) -> String {
-        if self.can_note_jobs {
-            format!("the next `skep up` of {stack} does")
-        } else {
-            "`skep service run JOB` does".to_owned()
-        }
-    }
+/// Says what repeats the jobs that a restore has undone.
+fn remedy(stack: &str) -> String {
+    format!("the next `skep up` of {stack} does")
 }
 
 /// Returns the one-shot jobs among the `services` of a stack that have completed after `time`.

@@ -50,8 +50,8 @@ fn add_credentials(stack: &mut Stack, warnings: &mut Warnings) {
     }
 }
 
-/// Deploys `stack`, and returns the number of the revision that runs afterwards. There is no number after a dry run, or
-/// in a swarm that is too old for revisions. `commit` is the commit that the files were read from.
+/// Deploys `stack`, and returns the number of the revision that runs afterwards. There is no number after a dry run.
+/// `commit` is the commit that the files were read from.
 pub fn deploy(
     context: &mut CommandContext,
     stack: &mut Stack,
@@ -70,15 +70,13 @@ pub fn deploy(
 
     let origin = Origin { commit, inputs: super::planning::inputs_of(stack) };
     let (lease, waiter) = take_lease(context, &stack.name, options.wait, origin)?;
-    // A swarm that is too old for leases keeps no revisions either.
-    let swarm_keeps_revisions = lease.is_held();
     let former_backup_gaps = deploy_under_lease(context, lease, &waiter, stack, options, observer)?;
 
     if let Some(former_backup_gaps) = former_backup_gaps {
         let has_remarks = options.stays_up && !options.wait.is_quiet && !context.out.json;
         former_backup_gaps.warn_of_new(context, has_remarks);
     }
-    Ok(if swarm_keeps_revisions { newest_revision(context, &stack.name) } else { None })
+    Ok(newest_revision(context, &stack.name))
 }
 
 /// Writes services that have no tasks. That says nothing about the rest of the stack, so its history stays as it is.
@@ -138,7 +136,7 @@ fn deploy_under_lease(
     let outcome_for_history = run.outcome(&deployed);
     if let Err(RunError { error, blame }) = &mut deployed {
         match blame {
-            Blame::Worse if options.rolls_back => error.add_to_hint(undo::describe_lack(&stack.name, lease.is_held())),
+            Blame::Worse if options.rolls_back => error.add_to_hint(undo::describe_lack(&stack.name)),
             Blame::Unmended => error.add_to_hint("the deploy stays, because nothing has got worse".to_owned()),
             _ => {}
         }
@@ -197,7 +195,6 @@ fn carry_out(
     let services_before_deploy = plan.storage.before_unknown_image.take();
     let is_detached = run.waiter.is_none();
 
-    // `Untouched::find` needs the stack's revisions, and a swarm that is too old for leases keeps none.
     let untouched = if run.lease.is_held() && !is_detached {
         Untouched::find(context, run.lease, &stack.name, &plan)
             .map_err(|failure| cannot_deploy(&stack.name, failure))?

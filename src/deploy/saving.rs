@@ -16,7 +16,7 @@ use crate::command::protections::is_protected;
 use crate::stack::{DeployPlan, name_list};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::Code;
-use skep_base::types::workload::backup::deploy::{DeployBackupProgress, LEVEL};
+use skep_base::types::workload::backup::deploy::DeployBackupProgress;
 use skep_transport::client::ClientError;
 
 /// Makes the backup if `--backup` asks for it, or if the plan endangers the data of a protected stack and there is no
@@ -45,10 +45,6 @@ pub fn save_if_needed(
         warn(json, &clean(&format!("{why}; the deploy goes on without a backup")));
         Ok(())
     };
-    if !context.swarm_has_level(LEVEL)? {
-        without_backup("--backup needs skep 0.6.0 on every manager", "run `skep backup now` instead")?;
-        return Ok(false);
-    }
     let Some(progress) = await_backup(context, lease, options)? else {
         if is_requested {
             without_backup("this swarm makes no backups", "an admin turns them on with `skep backup enable`")?;

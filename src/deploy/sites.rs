@@ -77,7 +77,7 @@ impl<'a> SiteCheck<'a> {
                 Verdict::Watching => {}
                 Verdict::Waiting { obstacle, .. } => {
                     // Services that have converged at the last moment still get their visit.
-                    let had_time = monotonic().since(began) > OLDER_REPORT_TIME + BASELINE_WAIT;
+                    let had_time = monotonic().since(began) > REGULAR_REPORT_TIME + BASELINE_WAIT;
                     if had_time
                         && let Some(waiter) = waiter
                         && waiter.time_left().is_zero()
@@ -147,7 +147,8 @@ impl<'a> SiteCheck<'a> {
     }
 }
 
-/// Stands in for the visits that older nodes do not make, with the failures that their regular tests have shown.
+/// Stands in for the visits that no entry node reports, with the failures that the regular tests have shown. A shim may
+/// be too old for visits, and a report may have no room for a route.
 fn infer_visits(facts: &mut SiteFacts, since_change: Duration) {
     for Site { route, .. } in &mut facts.sites {
         let spec = facts.stack.iter().find(|spec| spec.annotations.name == route.service);
@@ -157,12 +158,12 @@ fn infer_visits(facts: &mut SiteFacts, since_change: Duration) {
         if route.visit.is_none() && is_probed && is_served {
             let problem = errors().find(|problem| problem.scope == Scope::Backend && !problem.closes_login());
             let failure = problem.map(|problem| problem.text.clone());
-            route.visit = Some(SiteVisit { is_fresh: since_change >= OLDER_REPORT_TIME, status: None, failure });
+            route.visit = Some(SiteVisit { is_fresh: since_change >= REGULAR_REPORT_TIME, status: None, failure });
         }
     }
 }
 
-/// Returns `None` for what does not exist, is hidden from this user, or is unknown to an older swarm.
+/// Returns `None` for what does not exist, or is hidden from this user.
 fn if_present<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match read {
         Ok(value) => Ok(Some(value)),
@@ -175,8 +176,8 @@ fn if_present<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError>
 const READ_WAIT: Duration = Duration::from_secs(10);
 /// The longest wait for the visits before a deploy. After it, the last results of the entry nodes count.
 const BASELINE_WAIT: Duration = Duration::from_secs(3);
-/// An entry node of version 0.5.0 reports a failing site within about this time.
-const OLDER_REPORT_TIME: Duration = Duration::from_secs(15);
+/// The regular tests of an entry node show a failing site within about this time.
+const REGULAR_REPORT_TIME: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 const LONGEST_POLL: Duration = Duration::from_secs(1);
 
@@ -188,7 +189,7 @@ mod tests {
     #[test]
     fn a_failed_read_does_not_pass_for_a_swarm_without_routes() {
         let status = |code| Status::new(code, "no");
-        assert_eq!(if_present::<()>(Err(ClientError::Refused(status(Code::Unimplemented)))), Ok(None));
+        assert_eq!(if_present::<()>(Err(ClientError::Refused(status(Code::NotFound)))), Ok(None));
         assert!(if_present::<()>(Err(ClientError::Refused(status(Code::Unavailable)))).is_err());
         assert!(if_present::<()>(Err(ClientError::Lost(status(Code::DeadlineExceeded)))).is_err());
     }

@@ -152,13 +152,9 @@ impl Undo<'_> {
     }
 }
 
-/// Says why a failed deploy has no [`Undo`]. `has_lease` is false in a swarm that is too old for revisions.
-pub fn describe_lack(stack: &str, has_lease: bool) -> String {
-    let why = if has_lease {
-        format!("no earlier revision has run; {}", how_to_inspect(stack))
-    } else {
-        "revisions need this version of skep on every manager".to_owned()
-    };
+/// Says why a failed deploy has no [`Undo`].
+pub fn describe_lack(stack: &str) -> String {
+    let why = format!("no earlier revision has run; {}", how_to_inspect(stack));
     format!("nothing was rolled back, and the services stay as they were deployed: {why}")
 }
 

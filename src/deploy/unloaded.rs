@@ -33,9 +33,6 @@ pub(super) fn review(
     if job.is_none() && plan.storage.rows.is_empty() {
         return Ok(false);
     }
-    if plan.is_of_deployer && !context.swarm_has_level(DEPLOYER_LEVEL).unwrap_or(false) {
-        return Ok(false);
-    }
     let unloaded = find(context, stack, &plan.storage.rows).unwrap_or_default();
     if let Some(warning) = judge(&unloaded, history, job.map(|step| step.name.as_str()))? {
         warn(context.out.json, &clean(&warning));
@@ -134,9 +131,6 @@ fn explain(unloaded: &[Unloaded], history: &StackHistory) -> (String, String) {
     };
     (why, hint)
 }
-
-/// From this feature level, a deployer may read which of its volumes await a dump. Before, the read is a logged denial.
-const DEPLOYER_LEVEL: u32 = 7;
 
 #[cfg(test)]
 mod tests {

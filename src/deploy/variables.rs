@@ -5,19 +5,16 @@ use std::collections::BTreeMap;
 use crate::command::context::CommandContext;
 use crate::command::error::{cannot, repeatable};
 use crate::command::exit::Failure;
-use skep_base::types::record::{UPGRADE_HINT, Versioned};
-use skep_base::types::workload::variables::{LEVEL, StackVariables};
+use skep_base::types::record::Versioned;
+use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::{Code, Expect};
 use skep_transport::client::ClientError;
 
 /// Maps the names of variables to their values.
 pub type Values = BTreeMap<String, String>;
 
-/// Returns the variables of a stack. There are none in an older swarm, and none for the deployer of another stack.
+/// Returns the variables of a stack. There are none for the deployer of another stack.
 pub fn read(context: &mut CommandContext, stack: &str) -> Result<StackVariables, Failure> {
-    if !context.swarm_has_level(LEVEL)? {
-        return Ok(StackVariables::default());
-    }
     let stored = context.client.record::<StackVariables>(stack, context.stale, context.timeout);
     let stored = stored.map_err(cannot("read the variables of stack", stack))?;
     Ok(stored.map(|record| record.value).unwrap_or_default())
@@ -39,10 +36,6 @@ pub fn change<T>(
     stack: &str,
     edit: impl Fn(&mut Values) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    if !context.swarm_has_level(LEVEL)? {
-        let why = "variables in the swarm need skep 0.6.0 on every manager";
-        return Err(Failure::refused(Code::Unimplemented, why).with_hint(UPGRADE_HINT));
-    }
     let mut attempt = 1;
     loop {
         let stored = context.client.record::<StackVariables>(stack, false, context.timeout)?;

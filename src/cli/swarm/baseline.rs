@@ -42,11 +42,7 @@ pub struct Settling {
 impl Services {
     pub fn read(context: &mut CommandContext) -> Result<Self, Failure> {
         let summaries = context.client.services(&Filter::default(), false, context.timeout)?;
-        let routes = match context.client.http_routes(&Filter::default(), false, context.timeout) {
-            // Version 0.3.0 has no routes.
-            Err(error) if error.status().code == Code::Unimplemented => Vec::new(),
-            routes => routes?,
-        };
+        let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
         Ok(Self { summaries, routes })
     }
 

@@ -14,7 +14,6 @@ use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Answer, Filter, QueryKind};
 use skep_base::types::object::{Node, NodeState};
-use skep_base::types::workload::stream::DOCTOR_LEVEL;
 use skep_base::types::{Code, Kind, Object, Role, Status};
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::escape::clean;
@@ -33,13 +32,11 @@ struct Report {
 /// What the manager that was asked knows of the way to a node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Way {
-    has_never_connected: bool,
     was_dropped: bool,
     is_down: bool,
     is_worker: bool,
     has_executors: bool,
     has_leader: bool,
-    has_old_manager: bool,
 }
 
 /// Runs `skep doctor` without `--all` for the swarm of a context. Only an admin may have the nodes checked, so any other
@@ -94,9 +91,9 @@ pub fn run(context: &mut CommandContext) -> Ended {
     let timeout = context.timeout;
     let Answer::Status(status) = client.query(QueryKind::Status, true, timeout)? else { return Err(unexpected()) };
     let attempted = || "cannot ask the nodes".to_owned();
-    if status.voters == 0 || client.hello().feature_level < DOCTOR_LEVEL {
-        let why = if status.voters == 0 { "this node is no running manager" } else { "this manager's skep is too old" };
-        let hint = "use a manager of this version, or log in to a node and run `skep doctor` there";
+    if status.voters == 0 {
+        let why = "this node is no running manager";
+        let hint = "use a manager, or log in to a node and run `skep doctor` there";
         return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint).while_attempting(attempted));
     }
     let as_node = |object| if let Object::Node(node) = object { Some(*node) } else { None };
@@ -104,17 +101,14 @@ pub fn run(context: &mut CommandContext) -> Ended {
         client.list_as(Kind::Node, &Filter::default(), true, timeout, as_node)?.into_iter().flatten().collect();
     // The first that answers speaks for the swarm.
     nodes.order_by_key(|node| (Some(node.id) != status.leader, node.id != status.node_id));
-    let has_old_manager = nodes.iter().any(|node| node.role == Role::Manager && is_old(node));
     let way = |node: &Node| Way {
-        has_never_connected: node.has_never_connected(),
         was_dropped: node.was_dropped(),
         is_down: node.status.state == NodeState::Down,
         is_worker: node.role == Role::Worker,
         has_executors: node.description.instance().is_some(),
         has_leader: status.leader.is_some(),
-        has_old_manager,
     };
-    let asked = nodes.iter().filter(|node| !is_old(node) && !node.has_never_connected()).map(|node| node.id).collect();
+    let asked = nodes.iter().filter(|node| !node.has_never_connected()).map(|node| node.id).collect();
     let mut answers = client.dialer().doctor::<Vec<Finding>>(asked, PATIENCE, context.is_limited.then_some(timeout));
     if let Some(Err(denial)) = answers.get(&status.node_id)
         && denial.code == Code::PermissionDenied
@@ -161,10 +155,6 @@ fn call_from_outside(context: &mut CommandContext) -> Option<Finding> {
     })
 }
 
-fn is_old(node: &Node) -> bool {
-    node.description.feature_level() < Some(DOCTOR_LEVEL)
-}
-
 /// The id, if the hostname does not tell the node from the others.
 fn name(node: &Node, all: &[Node]) -> String {
     let name = &node.description.hostname;
@@ -172,12 +162,12 @@ fn name(node: &Node, all: &[Node]) -> String {
     if name.is_empty() || is_shared { node.id.to_string() } else { name.clone() }
 }
 
-/// Why there is no answer. `error` is `None` for a node that is too old to be asked.
+/// Why there is no answer. `error` is `None` for a node that was not asked, because it has never connected.
 fn silence(way: Way, error: Option<Status>) -> Finding {
     const THERE: &str = "run `skep doctor` on that machine";
-    let Way { has_never_connected, was_dropped, is_down, is_worker, has_executors, has_leader, has_old_manager } = way;
+    let Way { was_dropped, is_down, is_worker, has_executors, has_leader } = way;
     let (severity, text, hint) = match error {
-        _ if has_never_connected => (
+        None => (
             Severity::Warn,
             "not asked: it has begun to join, and has never connected".to_owned(),
             "approve it or repeat its join, or remove it with `skep node rm --force NODE`".to_owned(),
@@ -195,7 +185,6 @@ fn silence(way: Way, error: Option<Status>) -> Finding {
             "the node is down".to_owned(),
             format!("start it, or {THERE}; if it is gone for good, remove it with `skep node rm --force NODE`"),
         ),
-        None => (Severity::Warn, "not asked: its skep is too old".to_owned(), format!("upgrade it, or {THERE}")),
         Some(error) if error.code == Code::Unimplemented => {
             (Severity::Warn, format!("not asked: {}", error.message), THERE.to_owned())
         }
@@ -210,11 +199,6 @@ fn silence(way: Way, error: Option<Status>) -> Finding {
         Some(_) if is_worker && !has_executors => {
             (Severity::Warn, "not asked: a worker without executors takes no requests".to_owned(), THERE.to_owned())
         }
-        Some(_) if is_worker && has_old_manager => (
-            Severity::Warn,
-            "not asked: it is connected to no manager of this version".to_owned(),
-            format!("upgrade the managers, or {THERE}"),
-        ),
         Some(_) => (
             Severity::Fail,
             "the node does not answer".to_owned(),
@@ -331,8 +315,11 @@ mod tests {
             let Finding { severity, text, .. } = silence(way, code.map(|code| Status::new(code, "late")));
             format!("{} {text}", severity.name())
         };
-        assert_eq!(check(NodeState::Down, None, true), "fail the node is down");
-        assert_eq!(check(NodeState::Ready, None, true), "warn not asked: its skep is too old");
+        assert_eq!(check(NodeState::Down, Some(Code::Unavailable), true), "fail the node is down");
+        assert_eq!(
+            check(NodeState::Ready, None, true),
+            "warn not asked: it has begun to join, and has never connected"
+        );
         assert_eq!(check(NodeState::Ready, Some(Code::DeadlineExceeded), true), "fail no result: late");
         assert!(
             check(NodeState::Ready, Some(Code::Unavailable), false).starts_with("warn not asked: without a leader")

@@ -252,11 +252,7 @@ fn ask_through(selected: &Selected, common: &Common) -> Result<(Client, Box<Stat
     if !status.is_in(ReportedState::Ready) {
         return Err(not_ready(&status.state));
     }
-    let standby = match client.record::<Standby>(Standby::KEY, false, common.timeout) {
-        // A manager that is too old for records cannot be on standby.
-        Err(error) if error.status().code == Code::Unimplemented => None,
-        found => found?.map(|record| record.value),
-    };
+    let standby = client.record::<Standby>(Standby::KEY, false, common.timeout)?.map(|record| record.value);
     Ok((client, status, standby))
 }
 

@@ -5,27 +5,25 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use skep_base::sys::time::wall_ms;
+use skep_base::types::MemberRole;
 use skep_base::types::api::{
     Answer, CertificateReport, MemberReport, QueryKind, RaftState, ReportedState, StatusReport,
 };
 use skep_base::types::duration::short_duration;
 use skep_base::types::finding::{Cause, FindingKey, Judgement, SiteState};
-use skep_base::types::{Code, MemberRole};
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit};
 use skep_deploy::command::output::{micros, table, warn, word};
 use skep_deploy::stack::name_list;
 use skep_manager::notify::{judgement, open_alerts};
-use skep_transport::client::ClientError;
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {
     let Answer::Status(report) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
-    // A worker has no findings, nor has a manager that is locked, is joining or is too old.
+    // A worker has no findings, nor has a manager that is locked or is joining.
     let found = (report.voters > 0).then(|| judgement(&mut context.client, &report, context.timeout));
     let found = match found {
-        Some(Err(ClientError::Refused(status))) if status.code == Code::Unimplemented => None,
         Some(Err(error)) if report.is_in(ReportedState::Ready) => {
             warn(context.out.json, &format!("cannot tell whether the sites are up: {error}"));
             None

@@ -23,7 +23,7 @@ use skep_worker::network::input::{self, ClosedPorts, Opening};
 use skep_worker::shim::layout::Layout;
 use skep_worker::{backup, restic};
 
-/// Returns the swarm's findings, or `None` for a manager that is too old for alerts.
+/// Returns the swarm's findings, or `None` if the manager does not report them.
 /// The reads are stale, so no leader is needed.
 pub fn collect_alerts(socket: &Path, manager: &ManagerFacts, timeout: Duration) -> Option<Judgement> {
     let mut client = Client::local(socket, timeout).ok()?;

@@ -47,11 +47,11 @@ impl Access {
     /// Asks the manager each time, because an admin may change a role while the page is open. This needs no leader.
     pub fn read(client: &mut Client, audience: Audience) -> Result<Self, ClientError> {
         if audience == Audience::Anonymous {
-            return Ok(Self { user: None, role: None, parts: parts_of(None, 0) });
+            return Ok(Self { user: None, role: None, parts: parts_of(None) });
         }
         let user = client.read_restricted_user(true, TIMEOUT)?;
         let role = Some(user.as_ref().map_or(UserRole::Admin, |user| user.role));
-        Ok(Self { user: user.map(|user| user.name), role, parts: parts_of(role, client.hello().feature_level) })
+        Ok(Self { user: user.map(|user| user.name), role, parts: parts_of(role) })
     }
 
     pub fn has(&self, part: Part) -> bool {
@@ -68,18 +68,14 @@ impl Access {
     }
 }
 
-/// `level` is the feature level of the manager that answers.
-const fn parts_of(role: Option<UserRole>, level: u32) -> &'static [Part] {
+const fn parts_of(role: Option<UserRole>) -> &'static [Part] {
     use Part::{Backups, Details, Figures, Logs, Machines};
     match role {
         None => &[Figures, Backups, Machines],
         Some(UserRole::Viewer) => &[Figures, Details],
-        Some(UserRole::Deployer) if level < OWN_FIGURES_LEVEL => &[Details, Logs],
         Some(UserRole::Deployer) => &[Figures, Details, Logs],
         Some(UserRole::Admin) => &[Figures, Details, Logs, Backups, Machines],
     }
 }
 
-/// The feature level from which a manager narrows the figures for a deployer. An older one refuses them.
-const OWN_FIGURES_LEVEL: u32 = 8;
 const TIMEOUT: Duration = Duration::from_secs(10);

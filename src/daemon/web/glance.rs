@@ -69,7 +69,7 @@ pub(super) fn read_events(client: &mut Client, audience: Audience, timeout: Dura
     Ok(events(&stored, audience, wall_ms()))
 }
 
-/// Asks the nodes that the page lists. One that is too old, or takes longer than `patience`, has `null` under its id.
+/// Asks the nodes that the page lists. One that takes longer than `patience` has `null` under its id.
 pub(super) fn read_machines(client: &mut Client, timeout: Duration, patience: Duration) -> Result<Value, ClientError> {
     let nodes = client.overview(timeout)?.nodes.iter().map(|node| node.id).collect();
     let answers = client.dialer().machine_usage(nodes, patience);

@@ -15,7 +15,7 @@ use skep_base::types::api::Filter;
 use skep_base::types::preview::Preview;
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{StackHistory, StackLease, StackRevision};
-use skep_base::types::workload::variables::{self, StackVariables};
+use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
 use skep_base::types::{Code, Status};
@@ -109,9 +109,6 @@ fn service_rows(
 /// Returns the names of the variables that the swarm keeps for a stack, each with the stack or the pattern that has it.
 fn stored_variables(client: &mut Client, stack: &str) -> Result<BTreeMap<String, String>, ClientError> {
     let mut names = BTreeMap::new();
-    if client.hello().feature_level < variables::LEVEL {
-        return Ok(names);
-    }
     let pattern = client.record::<Preview>(stack, true, TIMEOUT)?.map(|record| record.value.pattern);
     for owner in pattern.as_deref().into_iter().chain([stack]) {
         let Some(record) = client.record::<StackVariables>(owner, true, TIMEOUT)? else { continue };

@@ -11,9 +11,9 @@ use skep_base::types::object::{Node, NodeState};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::order::{Access, Event, Job, Order, Outcome, Phase, Progress, Reply};
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
-use skep_base::types::workload::backup::{BackupSettings, Cause, Fault, LEVEL};
+use skep_base::types::workload::backup::{BackupSettings, Cause, Fault};
 use skep_base::types::workload::stream::{Message, Request};
-use skep_base::types::{Code, Kind, NodeId, Object, Role, Status, record};
+use skep_base::types::{Code, Kind, NodeId, Object, Role, Status};
 use skep_transport::client::{Dialer, of_manager};
 use skep_transport::stream::backup::interrupted;
 use skep_transport::stream::{Stream, unexpected};
@@ -24,9 +24,6 @@ pub struct Runner {
     pub id: NodeId,
     pub hostname: String,
     dialer: Dialer,
-    /// The manager's feature level. It is checked first, because an older manager would drop the connection without an
-    /// error.
-    feature_level: u32,
     timeout: Duration,
     is_json: bool,
 }
@@ -40,21 +37,12 @@ pub struct OpenJob {
 impl Runner {
     pub fn new(context: &CommandContext, id: NodeId, hostname: &str) -> Self {
         let dialer = context.client.dialer();
-        let feature_level = context.client.hello().feature_level;
-        Self {
-            id,
-            hostname: hostname.to_owned(),
-            dialer,
-            feature_level,
-            timeout: context.timeout,
-            is_json: context.out.json,
-        }
+        Self { id, hostname: hostname.to_owned(), dialer, timeout: context.timeout, is_json: context.out.json }
     }
 
     /// Sends a job to the node, and waits until the node has accepted it. If `access` is `None`, the manager adds it
     /// from the swarm's settings.
     pub fn open(&self, job: Job, access: Option<Access>) -> Result<OpenJob, Status> {
-        record::check_protocol(self.feature_level)?;
         let request = Request::Backup { node: self.id, order: Order { job, access }.to_json() };
         let stream = self.dialer.request(request, self.timeout)?;
         match stream.receive().map_err(of_manager)? {
@@ -174,9 +162,9 @@ pub fn local_directory(context: &mut CommandContext) -> Option<String> {
     local_path(&settings.value.location.shown).map(str::to_owned)
 }
 
-/// Whether a node is up, and new enough to run backup jobs.
+/// Whether a node may answer a request for a backup job.
 pub fn can_be_asked(node: &Node) -> bool {
-    node.status.state != NodeState::Down && node.description.feature_level() >= Some(LEVEL)
+    node.status.state != NodeState::Down && !node.has_never_connected()
 }
 
 /// Turns a node's fault into a command's failure that names the node.

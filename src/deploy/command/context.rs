@@ -13,10 +13,10 @@ use super::heartbeat::{self, Pause};
 use super::output::{Output, warn};
 use super::remote;
 use skep_base::sys::time::monotonic;
-use skep_base::types::api::{Admin, Answer, Call, Filter, QueryKind, RaftState, StatusReport, Write};
+use skep_base::types::api::{Admin, Answer, Call, QueryKind, RaftState, StatusReport, Write};
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::wire::WorkloadWrite;
-use skep_base::types::{Code, Kind, NodeId, Object, Status};
+use skep_base::types::{Code, NodeId, Status};
 use skep_manager::backup::standby;
 use skep_transport::client::{Client, ClientError, SshTarget, Written};
 
@@ -163,13 +163,6 @@ impl CommandContext {
                 result => return result,
             }
         }
-    }
-
-    /// Returns whether all managers have this feature level. The connected manager alone may be newer than its leader.
-    pub fn swarm_has_level(&mut self, level: u32) -> Result<bool, ClientError> {
-        let has_level = |object| matches!(object, Object::Cluster(cluster) if cluster.feature_level >= level);
-        let clusters = self.client.list_as(Kind::Cluster, &Filter::default(), self.stale, self.timeout, has_level)?;
-        Ok(clusters.contains(&true))
     }
 }
 

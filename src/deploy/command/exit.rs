@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use super::escape::clean;
 use skep_base::types::start::{StartError, StartFailure};
-use skep_base::types::workload::legacy::refusals::RefusalCause;
 use skep_base::types::{Code, Status};
 use skep_transport::client::{ClientError, WriteId};
 
@@ -177,11 +176,6 @@ const SAME_COMMAND: &str = "the same command";
 
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
-        // Such a manager's own hint, to use an older command line, would mislead.
-        if RefusalCause::of(&status) == Some(RefusalCause::PredatesServices) {
-            return Self::refused(status.code, "this manager or the leader runs a version of skep without services")
-                .with_hint("upgrade every manager, one at a time; `skep members` lists them");
-        }
         Self::refused(status.code, status.message).with_hint(status.hint)
     }
 }

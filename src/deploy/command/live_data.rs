@@ -11,7 +11,6 @@ pub fn find(context: &mut CommandContext, is_manager: bool) -> Option<Vec<Volume
     if !is_manager {
         return context.client.live_volumes(context.timeout).ok();
     }
-    // A manager filters the full list here, because older managers do not know the request above.
     let mut volumes = context.client.volumes(false, context.timeout).ok()?;
     volumes.retain(|volume| volume.is_live_on(context.client.hello().node_id));
     Some(volumes)

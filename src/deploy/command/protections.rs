@@ -48,11 +48,8 @@ impl<'a> Consent<'a> {
     }
 }
 
-/// Returns the names of the protected stacks that the user may see. An older swarm has none.
+/// Returns the names of the protected stacks that the user may see.
 pub fn protected_stacks(context: &mut CommandContext) -> Result<Vec<String>, ClientError> {
-    if !context.swarm_has_level(ProtectedStack::FEATURE_LEVEL)? {
-        return Ok(Vec::new());
-    }
     let records = context.client.records::<ProtectedStack>("", context.stale, context.timeout)?;
     Ok(records.into_iter().map(|record| record.value.stack).collect())
 }

@@ -16,16 +16,14 @@ use crate::queries::{read_history, services_of, swarm};
 use crate::stack::images::{Declared, image_of};
 use crate::stack::{BuildSecret, BuiltImage, Stack};
 use skep_base::image::platform::Platform;
-use skep_base::types::api::Filter;
+use skep_base::types::Code;
 use skep_base::types::object::{Node, ServiceSpec};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::image::added_digest;
 use skep_base::types::workload::pushed::{self, PushedImage, Version};
 use skep_base::types::workload::volumes::system::volume_targets;
-use skep_base::types::{Code, Kind, Object};
 use skep_manager::constraint::Constraint;
 use skep_manager::constraint::platforms::of_node;
-use skep_transport::client::ClientError;
 
 /// How `skep up` gets the images of the services that have `build`.
 pub struct BuildOptions {
@@ -191,14 +189,7 @@ struct Deployed {
 impl Deployed {
     fn read(context: &mut CommandContext, stack: &str) -> Result<Self, Failure> {
         let specs = services_of(context, Some(stack))?.into_iter().map(|summary| summary.service.spec).collect();
-        let history = match read_history(context, stack) {
-            Ok(history) => history,
-            // The swarm is too old for revisions.
-            Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => {
-                return Ok(Self { specs, began_ms: 0 });
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let history = read_history(context, stack)?;
         // The image of a refused deploy must not pass for one that a person has pushed since the last revision.
         let began = history.revisions.last().map(|revision| revision.began).max(history.built_at);
         let began_ms = began.unwrap_or_default().0;
@@ -320,8 +311,7 @@ fn read_pushed_name(context: &mut CommandContext, name: &str) -> Result<PushedNa
 /// Sets the platforms that each group is built for. They come from `build.platforms` in the Compose file. Without that
 /// key, they are the platforms of the nodes that could run the group's services.
 fn choose_platforms(context: &mut CommandContext, stack: &mut Stack, groups: &mut [BuildGroup]) -> Result<(), Failure> {
-    let nodes = read_nodes(context)?;
-    let scheduler_knows_platforms = swarm(context).nodes_for_platforms()?.is_some();
+    let nodes = swarm(context).nodes()?;
 
     for group in groups {
         let node_platforms = platforms(&group.service_specs(stack), &nodes);
@@ -332,10 +322,6 @@ fn choose_platforms(context: &mut CommandContext, stack: &mut Stack, groups: &mu
         if file_names_no_platforms {
             group.platforms = node_platforms.into_iter().collect();
         } else {
-            // Warn only in an older swarm, whose scheduler may put a task on a node that cannot run its image.
-            if !scheduler_knows_platforms {
-                warn_of_missing_platforms(context.out.json, key, &node_platforms, &build.platforms);
-            }
             group.platforms = build.platforms.clone();
         }
         if group.platforms.is_empty() {
@@ -344,30 +330,6 @@ fn choose_platforms(context: &mut CommandContext, stack: &mut Stack, groups: &mu
         }
     }
     Ok(())
-}
-
-/// Reads all nodes of the swarm.
-fn read_nodes(context: &mut CommandContext) -> Result<Vec<Node>, Failure> {
-    let as_node = |object: Object| match object {
-        Object::Node(node) => Some(*node),
-        _ => None,
-    };
-    let nodes = context.client.list_as(Kind::Node, &Filter::default(), false, context.timeout, as_node)?;
-    Ok(nodes.into_iter().flatten().collect())
-}
-
-/// Warns of each node platform in `needed` that cannot run the image. `built` lists the image's platforms.
-fn warn_of_missing_platforms(json: bool, key: &str, needed: &BTreeSet<String>, built: &[String]) {
-    for platform in needed {
-        let node_platform = Platform::parse(platform);
-        // `rank` returns `None` for an image that the node cannot run.
-        let runs_image =
-            built.iter().any(|image_platform| node_platform.rank(&Platform::parse(image_platform)).is_some());
-        if !runs_image {
-            let advice = "add that platform, or a constraint on node.platform.arch";
-            warn(json, &format!("{key} may be placed on {platform}, for which it is not built; {advice}"));
-        }
-    }
 }
 
 /// Returns the platforms of the nodes that meet the constraints of one of `specs`. If no node does, it returns the

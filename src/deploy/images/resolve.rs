@@ -44,7 +44,7 @@ fn read_declarations(
     deployed: &[ServiceSpec],
     asks_registries: bool,
 ) -> Result<Vec<String>, Failure> {
-    let nodes = swarm(context).nodes_for_platforms()?.unwrap_or_default();
+    let nodes = swarm(context).nodes()?;
     let new_images = stack.unread_images(deployed, &nodes);
     let warnings = swarm(context).read_images(&new_images, asks_registries, &mut stack.known_images)?;
 

@@ -16,11 +16,9 @@ use crate::command::output::warn;
 use crate::queries::services_of;
 use crate::stack::{Project, Stack, Warnings};
 use crate::variables;
-use skep_base::types::api::Filter;
 use skep_base::types::labels::COMPOSE_NAME;
 use skep_base::types::object::{Mount, ServiceSpec};
 use skep_base::types::workload::volumes;
-use skep_base::types::{Kind, Object};
 
 impl LoadedProject {
     /// Replaces the stack name and the mount sources with the ones that version 0.3.0 read from the files, if the swarm
@@ -74,7 +72,7 @@ impl LoadedProject {
     ///
     /// In `stack deploy`, this also makes the services keep the images that `skep up` has built.
     pub fn mark(&self, stack: &mut Stack, context: &mut CommandContext) -> Result<(), Failure> {
-        if !self.project.is_compose() || !knows_label(context)? {
+        if !self.project.is_compose() {
             return Ok(());
         }
         let deployed = specs(context, &self.name)?;
@@ -221,17 +219,6 @@ fn specs(context: &mut CommandContext, stack: &str) -> Result<Vec<ServiceSpec>, 
 fn claims(context: &mut CommandContext) -> Result<BTreeMap<String, Vec<String>>, Failure> {
     let all = context.client.volumes(false, context.timeout)?;
     Ok(all.into_iter().map(|volume| (volume.claim.name, volume.services)).collect())
-}
-
-/// Returns whether the swarm accepts [`COMPOSE_NAME`]. The leader refuses the label until every manager is upgraded.
-fn knows_label(context: &mut CommandContext) -> Result<bool, Failure> {
-    let has_level = |object: Object| match object {
-        Object::Cluster(cluster) => cluster.feature_level >= COMPOSE_NAME.level,
-        _ => false,
-    };
-    // The list has one answer, because a swarm has one cluster object.
-    let answers = context.client.list_as(Kind::Cluster, &Filter::default(), false, context.timeout, has_level)?;
-    Ok(answers.contains(&true))
 }
 
 /// Returns whether the claim `name` exists and no service mounts its volume.

@@ -15,61 +15,28 @@ use super::convert::{ComposeOptions, FixedAddress};
 use super::node::Warnings;
 use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, exposure, up_defaults};
 use skep_base::types::api::Filter;
-use skep_base::types::labels::{
-    BACKUP_DATABASE, CONCURRENT_VOLUMES, DEPENDS_ON, DNS_SELF, FIREWALL, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE,
-    VIRTUAL_IPS,
-};
+use skep_base::types::labels::{DEPENDS_ON, DNS_SELF, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS};
 use skep_base::types::object::{
-    IpamConfig, Network, NodeState, PortConfig, Protocol, PublishMode, ResolutionMode, Service, ServiceMode,
-    ServiceSpec,
+    IpamConfig, Network, PortConfig, Protocol, PublishMode, ResolutionMode, Service, ServiceMode, ServiceSpec,
 };
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::network::{HOST_NETWORK_ID, parse_address};
 use skep_base::types::workload::{Convergence, ServiceSummary};
-use skep_base::types::{Kind, Object, Status};
+use skep_base::types::{Kind, Status};
 use skep_manager::settings;
 use skep_transport::client::{Client, ClientError};
 
 /// The facts about the swarm that decide which defaults a new service gets.
 #[derive(Default)]
 pub(super) struct SwarmProperties {
-    /// Whether the swarm or a ready node is too old for the labels that make a service behave as under Compose.
-    pub has_older_node: bool,
-    /// Whether the swarm is too old for start-first updates of a service with a pinned volume.
-    pub lacks_overlap: bool,
-    /// Whether the swarm or a ready node is too old for the label `skep.firewall`.
-    pub lacks_firewall: bool,
-    /// Whether the swarm is too old for the recipes of databases.
-    pub lacks_recipes: bool,
     pub node_count: usize,
     pub defaults: ServiceDefaults,
 }
 
 impl SwarmProperties {
     pub fn read(client: &mut Client, timeout: Duration) -> Result<Self, ClientError> {
-        let level_if_ready = |object: Object| match object {
-            Object::Node(node) if node.status.state == NodeState::Ready => node.description.feature_level(),
-            _ => None,
-        };
-        let level_of_swarm = |object: Object| match object {
-            Object::Cluster(cluster) => Some(cluster.feature_level),
-            _ => None,
-        };
-        let swarm_levels = client.list_as(Kind::Cluster, &Filter::default(), false, timeout, level_of_swarm)?;
-        // This list has an entry for every node. The entry is `None` for a node that is not ready.
-        let node_levels = client.list_as(Kind::Node, &Filter::default(), false, timeout, level_if_ready)?;
-
-        let is_swarm_below = |needed: u32| swarm_levels.iter().flatten().any(|level| *level < needed);
-        let has_node_below = |needed: u32| node_levels.iter().flatten().any(|level| *level < needed);
-        Ok(Self {
-            has_older_node: is_swarm_below(KEEPS_UNHEALTHY.level) || has_node_below(KEEPS_UNHEALTHY.level),
-            lacks_firewall: is_swarm_below(FIREWALL.level) || has_node_below(FIREWALL.level),
-            // Overlapping tasks depend only on the swarm's feature level. The levels of the nodes do not matter.
-            lacks_overlap: is_swarm_below(CONCURRENT_VOLUMES.level),
-            lacks_recipes: is_swarm_below(BACKUP_DATABASE.level),
-            node_count: node_levels.len(),
-            defaults: client.service_defaults(false, timeout)?,
-        })
+        let node_count = client.list_as(Kind::Node, &Filter::default(), false, timeout, |_| ())?.len();
+        Ok(Self { node_count, defaults: client.service_defaults(false, timeout)? })
     }
 }
 
@@ -126,38 +93,31 @@ impl Adapter<'_> {
         warnings: &mut Warnings,
     ) -> Result<(), Status> {
         self.swarm.defaults.apply(old, &mut service.spec);
-        settings::recipes::add_default(old, &mut service.spec, self.swarm.lacks_recipes);
+        settings::recipes::add_default(old, &mut service.spec, false);
         // The other defaults are only for a service in Compose's dialect.
         let Some(compose_options) = service.compose_options.take() else { return Ok(()) };
 
-        if self.gets_compose_behaviour(old, &service.spec) {
+        if gets_compose_behaviour(old, &service.spec) {
             add_labels(service);
             self.addresses.assign(&mut service.spec, &compose_options.addresses, warnings)?;
             let has_switched_ports = publish_on_host(service, old, &compose_options, &self.shared_ports);
             if has_switched_ports && old.is_none() {
                 self.new_in_host_mode.push(service.spec.annotations.name.clone());
             }
-            exposure::apply_firewall(&mut service.spec, old, &compose_options, !self.swarm.lacks_firewall);
+            exposure::apply_firewall(&mut service.spec, old, &compose_options);
         } else {
-            warn_of_former_behaviour(old.is_none(), &compose_options, warnings);
+            warn_of_former_behaviour(&compose_options, warnings);
         }
-        up_defaults::add_defaults(service, old, &compose_options, self.is_up, self.swarm);
+        up_defaults::add_defaults(service, old, &compose_options, self.is_up);
         Ok(())
     }
+}
 
-    /// Returns whether a service is to behave as under Compose. `old` is its deployed spec, if it has one.
-    fn gets_compose_behaviour(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> bool {
-        // The file can ask for that behaviour by setting the label itself.
-        if is_as_compose(new) {
-            return true;
-        }
-        match old {
-            // A deployed service keeps its behaviour.
-            Some(old) => is_as_compose(old),
-            // A new service gets Compose's behaviour as soon as all nodes support it.
-            None => !self.swarm.has_older_node,
-        }
-    }
+/// Returns whether a service is to behave as under Compose. `old` is its deployed spec, if it has one.
+///
+/// A deployed service keeps its behaviour, unless the file sets the label itself.
+fn gets_compose_behaviour(old: Option<&ServiceSpec>, new: &ServiceSpec) -> bool {
+    is_as_compose(new) || old.is_none_or(is_as_compose)
 }
 
 /// Returns whether a deploy in Compose's dialect restarts this service even if its spec is unchanged.
@@ -186,18 +146,9 @@ fn is_as_compose(spec: &ServiceSpec) -> bool {
 }
 
 /// Warns that a service behaves as in Swarm and not as under Compose, so that its `ipv4_address` has no effect.
-fn warn_of_former_behaviour(is_new: bool, compose_options: &ComposeOptions, warnings: &mut Warnings) {
-    if is_new {
-        warnings.push(
-            "a node of the swarm is too old to run services as Compose does, so new services behave as in Swarm: an \
-             unhealthy container is stopped, and ports are in ingress mode"
-                .to_owned(),
-        );
-    }
+fn warn_of_former_behaviour(compose_options: &ComposeOptions, warnings: &mut Warnings) {
     for FixedAddress { location, .. } in &compose_options.addresses {
-        let why =
-            "has no effect until every node is upgraded and the service has `skep.unhealthy: keep` in deploy.labels";
-        warnings.remark(location, why);
+        warnings.remark(location, "has no effect until the service has `skep.unhealthy: keep` in deploy.labels");
     }
 }
 

@@ -14,14 +14,8 @@ use skep_base::types::workload::host_ports::{self, Port, Reach};
 /// Sets the label `skep.firewall`, which lists the ports that the node's firewall applies to. The label covers only
 /// ports that have no mode in the file, and that skep has switched to host mode.
 ///
-/// If the file sets the label, the label stays unchanged. `is_supported` is false while some node is too old for the
-/// label.
-pub(super) fn apply_firewall(
-    spec: &mut ServiceSpec,
-    old: Option<&ServiceSpec>,
-    compose_options: &ComposeOptions,
-    is_supported: bool,
-) {
+/// If the file sets the label, the label stays unchanged.
+pub(super) fn apply_firewall(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, compose_options: &ComposeOptions) {
     if spec.annotations.labels.contains_key(FIREWALL.key) {
         return;
     }
@@ -35,10 +29,10 @@ pub(super) fn apply_firewall(
         if !ports_without_mode.contains(&port) || !port.can_be_firewalled() {
             continue;
         }
-        // A deployed port keeps its state, whether firewalled or bypassing. A new port is firewalled if possible.
+        // A deployed port keeps its state, whether firewalled or bypassing. A new port is firewalled.
         let was_firewalled = deployed_firewalled.contains(&port);
         let was_bypassing = deployed_bypassing.contains(&port);
-        if was_firewalled || (is_supported && !was_bypassing) {
+        if was_firewalled || !was_bypassing {
             firewalled.insert(port);
         }
     }

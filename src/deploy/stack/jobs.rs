@@ -96,25 +96,6 @@ fn names_awaited_until_completed(plan: &DeployPlan) -> BTreeSet<String> {
     names
 }
 
-/// Returns a warning for each scheduled job that the plan updates, if the leader could still run skep 0.4.0. Such a
-/// leader runs an updated job at once, although the plan shows the job as waiting for its schedule.
-pub(super) fn warnings_of_older_leader(plan: &DeployPlan, feature_level: u32) -> Vec<String> {
-    if feature_level >= SCHEDULE_ONLY_LEVEL {
-        return Vec::new();
-    }
-    let mut warnings = Vec::new();
-    for step in &plan.steps {
-        if matches!(&step.operation, Operation::UpdateService(new) if new.spec.runs_only_on_schedule()) {
-            let name = &step.name;
-            warnings.push(format!("until every manager has skep 0.5.0, a change of the job {name} may run it at once"));
-        }
-    }
-    warnings
-}
-
-/// The first feature level at which updating a project's scheduled job does not run the job at once.
-const SCHEDULE_ONLY_LEVEL: u32 = 6;
-
 #[cfg(test)]
 mod tests {
     use super::*;

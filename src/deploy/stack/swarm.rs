@@ -14,7 +14,6 @@ use super::{DataSpec, NAMESPACE_LABEL, ServiceDefinition, Stack, jobs, misplaced
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Filter, Write};
-use skep_base::types::labels::CONCURRENT_VOLUMES;
 use skep_base::types::object::{ConfigSpec, SecretSpec, Service};
 use skep_base::types::user::User;
 use skep_base::types::workload::https::HttpsSettings;
@@ -81,9 +80,6 @@ impl Swarm<'_> {
                 .map_err(|denial| role::report(self.client, &stack.name, denial, self.timeout))?;
         }
         jobs::describe(&mut plan, &inputs.existing.services, wall_ms());
-        for warning in jobs::warnings_of_older_leader(&plan, inputs.facts.level) {
-            warnings.push(warning);
-        }
 
         // The volumes of an unknown image are checked after the deploy, against the services as they are now.
         storage.before_unknown_image = inputs.image_findings.has_unknown_image.then_some(inputs.existing.services);
@@ -107,8 +103,7 @@ impl Swarm<'_> {
         super::spelling::check(stack, warnings);
 
         // Turn small read-only mounts into secrets, and the other relative paths into paths on the nodes.
-        let properties = SwarmProperties::read(self.client, self.timeout)?;
-        let unsent = travel::pack(stack, &existing.services, properties.has_older_node, warnings);
+        let unsent = travel::pack(stack, &existing.services, warnings);
         let origin = Origin { is_deployer, is_local: options.is_local };
         let kept_data = self.keep_data(stack, &existing.services, origin, warnings)?;
 
@@ -123,7 +118,7 @@ impl Swarm<'_> {
         // Complete the specs with the images' volumes, and then with platforms and defaults.
         let (mut facts, image_findings) = self.read_and_name_image_volumes(stack, &existing.services, warnings)?;
         facts.is_of_deployer = is_deployer;
-        self.add_platforms_and_defaults(stack, &existing, &properties, warnings)?;
+        self.add_platforms_and_defaults(stack, &existing, warnings)?;
         self.check_entry_ports(stack, &existing.services)?;
         Ok(DeployInputs { existing, completed_jobs, unsent, kept_data, facts, image_findings })
     }
@@ -158,12 +153,12 @@ impl Swarm<'_> {
         &mut self,
         stack: &mut Stack,
         existing: &Existing,
-        properties: &SwarmProperties,
         warnings: &mut Warnings,
     ) -> Result<(), ClientError> {
-        let nodes = self.nodes_for_platforms()?;
-        placement::limit_stack(stack, &existing.services, nodes.as_deref(), warnings).map_err(ClientError::Refused)?;
-        existing::adapt(stack, &existing.services, &existing.networks, properties, warnings)
+        let nodes = self.nodes()?;
+        placement::limit_stack(stack, &existing.services, &nodes, warnings).map_err(ClientError::Refused)?;
+        let properties = SwarmProperties::read(self.client, self.timeout)?;
+        existing::adapt(stack, &existing.services, &existing.networks, &properties, warnings)
             .map_err(ClientError::Refused)
     }
 
@@ -187,7 +182,6 @@ impl Swarm<'_> {
         // The claims help to tell whether an update leaves a service without a running task for a while.
         let new_claims = storage.claims.iter().map(|claim| &claim.name);
         existing.gaps.claims = facts.claims.keys().chain(new_claims).cloned().collect();
-        existing.gaps.is_older_swarm = facts.level < CONCURRENT_VOLUMES.level;
         Ok(storage)
     }
 
@@ -199,7 +193,7 @@ impl Swarm<'_> {
         }
         let settings = match self.client.record::<HttpsSettings>(HttpsSettings::KEY, false, self.timeout) {
             Ok(Some(stored)) => stored.value,
-            // A swarm that is too old for HTTPS refuses the read, and has no entry nodes.
+            // If the read is refused, the check is left to the leader.
             Ok(None) | Err(ClientError::Refused(_)) => return Ok(()),
             Err(error) => return Err(error),
         };

@@ -54,14 +54,8 @@ fn writable_bind_source(mount: &Node) -> Option<&str> {
 /// Replaces each small, read-only bind mount of the project by secrets that hold the mount's files. Each replaced
 /// mount is recorded in the field `travelled` of its service. Returns the read-only mounts that stay.
 ///
-/// `services` lists all services of the swarm. `has_older_node` says that some node is too old to unpack an archive.
-/// In that case, a service gets archives only if its deployed spec already uses archives.
-pub(super) fn pack(
-    stack: &mut Stack,
-    services: &[Service],
-    has_older_node: bool,
-    warnings: &mut Warnings,
-) -> Vec<Unsent> {
+/// `services` lists all services of the swarm.
+pub(super) fn pack(stack: &mut Stack, services: &[Service], warnings: &mut Warnings) -> Vec<Unsent> {
     let Some(given_directory) = stack.directory.as_deref().map(Path::new) else { return Vec::new() };
     let real_directory = real_path(given_directory);
     let written = written_paths(stack, given_directory, &real_directory, services);
@@ -76,7 +70,7 @@ pub(super) fn pack(
     for service in &mut stack.services {
         let name = &service.spec.annotations.name;
         let old = services.iter().map(|deployed| &deployed.spec).find(|spec| spec.annotations.name == *name);
-        packer.pack_mounts(service, old, has_older_node, warnings);
+        packer.pack_mounts(service, old, warnings);
     }
     packer.unsent
 }
@@ -172,16 +166,7 @@ impl Packed {
 
 impl Packer<'_> {
     /// Replaces each eligible mount of one service by secrets. `old` is the service's deployed spec.
-    fn pack_mounts(
-        &mut self,
-        service: &mut ServiceDefinition,
-        old: Option<&ServiceSpec>,
-        has_older_node: bool,
-        warnings: &mut Warnings,
-    ) {
-        // An older node cannot unpack an archive, but a service that already has archives keeps getting them.
-        let is_deployed_with_archives = old.is_some_and(|old| SECRET_ARCHIVES.of(&old.annotations.labels));
-        let allows_archive = !has_older_node || is_deployed_with_archives;
+    fn pack_mounts(&mut self, service: &mut ServiceDefinition, old: Option<&ServiceSpec>, warnings: &mut Warnings) {
         let owner = FILES_OWNER.of(&service.spec.annotations.labels);
 
         for mount in mounts(&service.spec).to_vec() {
@@ -190,7 +175,7 @@ impl Packer<'_> {
             }
             let source = real_path(Path::new(&mount.source));
             let is_deployed_as_bind = old.is_some_and(|old| has_bind_at(old, &mount));
-            let packed = match self.pack_source(&source, owner, allows_archive) {
+            let packed = match self.pack_source(&source, owner) {
                 Ok(_) if is_deployed_as_bind => Err(Obstacle::Deployed),
                 packed => packed,
             };
@@ -220,7 +205,7 @@ impl Packer<'_> {
     }
 
     /// Reads `source` into a form that secrets can hold, or returns the reason why it must stay a bind mount.
-    fn pack_source(&mut self, source: &Path, owner: Option<Owner>, allows_archive: bool) -> Result<Packed, Obstacle> {
+    fn pack_source(&mut self, source: &Path, owner: Option<Owner>) -> Result<Packed, Obstacle> {
         // If the project's directory is `/`, no mount is eligible. Every path is inside such a project, so even
         // `/etc/localtime` would be copied from the client's machine.
         if self.directory.parent().is_none() || !source.starts_with(&self.directory) {
@@ -232,10 +217,7 @@ impl Packer<'_> {
         // Each source is read only once, so that all services get the same data.
         let cached =
             self.packed.entry((source.to_owned(), owner)).or_insert_with(|| read(source, owner).map(Packed::of));
-        match cached.clone() {
-            Ok(Packed::Archive(_)) if !allows_archive => Err(Obstacle::OlderNode),
-            result => result,
-        }
+        cached.clone()
     }
 
     /// Replaces `mount` in the service's spec by secrets that hold `packed`, and declares those secrets in the stack.
@@ -459,9 +441,9 @@ mod tests {
     }
 
     /// Packs the stack, and returns the targets of the first service's secrets, followed by the warnings.
-    fn check(mut stack: Stack, existing: &[Service], has_older_node: bool) -> Vec<String> {
+    fn check(mut stack: Stack, existing: &[Service]) -> Vec<String> {
         let mut warnings = Warnings::default();
-        let unsent = pack(&mut stack, existing, has_older_node, &mut warnings);
+        let unsent = pack(&mut stack, existing, &mut warnings);
         travel_advice::warn(&stack, &unsent, |_| false, &mut warnings);
         let secrets = &stack.services[0].spec.task.container().unwrap().secrets;
         secrets.iter().map(|it| it.target.clone().unwrap().name).chain(warnings.messages()).collect()
@@ -474,7 +456,7 @@ mod tests {
     #[test]
     fn only_small_sources_inside_the_project_travel() {
         let top = files();
-        let check = |source: &str| check(load(&top, &service(source)), &[], false);
+        let check = |source: &str| check(load(&top, &service(source)), &[]);
         assert_eq!(check("./file"), ["/t"]);
         assert_eq!(["./conf", "./alias", "./empty"].map(check), [["/t/.skep-archive-0"]; 3]);
         assert_eq!(check("./limit"), ["/t/.skep-archive-0", "/t/.skep-archive-1"]);
@@ -489,7 +471,7 @@ mod tests {
             let mut stack = load(&top, services);
             let existing = deployed(&stack);
             let mut warnings = Warnings::default();
-            let unsent = pack(&mut stack, &existing, false, &mut warnings);
+            let unsent = pack(&mut stack, &existing, &mut warnings);
             travel_advice::warn(&stack, &unsent, |_| true, &mut warnings);
             warnings.messages().join("\n")
         };
@@ -529,7 +511,7 @@ mod tests {
         let top = files();
         let other = "b: {image: i, volumes: ['./conf:/t:ro'], deploy: {labels: {skep.files.owner: '70:71'}}}";
         let mut stack = load(&top, &format!("{}, {other}", service("./conf")));
-        pack(&mut stack, &[], false, &mut Warnings::default());
+        pack(&mut stack, &[], &mut Warnings::default());
         let owner_in = |data: &DataDefinition| Archive::decode(&data.spec.as_ref().unwrap().data.0).unwrap().0[0].uid;
         let owners: BTreeSet<u32> = stack.data.iter().map(owner_in).collect();
         assert_eq!(owners, BTreeSet::from([top.path().metadata().unwrap().uid(), 70]));
@@ -539,7 +521,7 @@ mod tests {
     fn a_source_stays_if_any_service_writes_to_an_overlapping_path() {
         let top = files();
         let travels = |other: &str| {
-            !check(load(&top, &format!("{}, b: {{image: i, {other}}}", service("./conf"))), &[], false).is_empty()
+            !check(load(&top, &format!("{}, b: {{image: i, {other}}}", service("./conf"))), &[]).is_empty()
         };
         assert!(travels("volumes: ['./conf:/t:ro', './config:/u']"));
         for other in ["volumes: ['.:/t']", "volumes: ['./alias/new:/t']", "profiles: [x], volumes: ['./conf:/t']"] {
@@ -547,33 +529,32 @@ mod tests {
         }
         let beside = |source: &str| {
             let others = deployed(&load(&top, &format!("b: {{image: i, volumes: ['{source}:/t']}}")));
-            check(load(&top, &service("./conf")), &others, false).len()
+            check(load(&top, &service("./conf")), &others).len()
         };
         assert_eq!(["./conf/sub", "/"].map(beside), [0, 1]);
     }
 
     #[test]
-    fn a_bind_mount_stays_if_it_is_deployed_or_shared_and_an_older_node_gets_no_archive() {
+    fn a_bind_mount_stays_if_it_is_deployed_or_shared() {
         let top = files();
         let file = || load(&top, &service("./file"));
         let dir = || load(&top, &service("./conf"));
-        assert_eq!(check(file(), &deployed(&file()), false), [""; 0]);
+        assert_eq!(check(file(), &deployed(&file())), [""; 0]);
         let shared = "a: {image: i, volumes: ['./file:/t:ro'], deploy: {labels: {skep.volumes.shared: /t}}}";
-        assert_eq!(check(load(&top, shared), &[], false), [""; 0]);
-        assert_eq!(check(file(), &[], true), ["/t"]);
-        assert!(check(dir(), &[], true).concat().contains("too old"));
+        assert_eq!(check(load(&top, shared), &[]), [""; 0]);
+        assert_eq!(check(file(), &[]), ["/t"]);
         let mut earlier = dir();
-        pack(&mut earlier, &[], false, &mut Warnings::default());
-        assert_eq!(check(dir(), &deployed(&earlier), true), ["/t/.skep-archive-0"]);
+        pack(&mut earlier, &[], &mut Warnings::default());
+        assert_eq!(check(dir(), &deployed(&earlier)), ["/t/.skep-archive-0"]);
         fs::rename(top.path().join("app/large"), top.path().join("app/conf/large")).unwrap();
-        assert!(check(dir(), &deployed(&earlier), false).concat().contains("more than 512000 bytes"));
+        assert!(check(dir(), &deployed(&earlier)).concat().contains("more than 512000 bytes"));
     }
 
     #[test]
     fn the_secret_of_a_mount_is_removed_once_no_spec_needs_it() {
         let top = files();
         let mut earlier = load(&top, &service("./file"));
-        pack(&mut earlier, &[], false, &mut Warnings::default());
+        pack(&mut earlier, &[], &mut Warnings::default());
         let annotations = earlier.data[0].spec.clone().unwrap().annotations;
         let stored =
             |id, annotations| StoredData { kind: Kind::Secret, id: ObjectId(id), annotations, is_current: false };

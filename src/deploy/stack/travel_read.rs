@@ -29,8 +29,6 @@ pub(super) enum Obstacle {
     Special(PathBuf),
     #[error("cannot read {}: {why}", path.display())]
     Unreadable { path: PathBuf, why: String },
-    #[error("a node of the swarm is too old to get a directory or an empty file")]
-    OlderNode,
     #[error("it is outside the project's directory")]
     Outside,
     #[error("the service was deployed with a bind mount there")]

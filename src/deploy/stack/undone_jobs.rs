@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use super::NAMESPACE_LABEL;
 use super::swarm::Swarm;
 use super::up_defaults::is_completed_job;
-use skep_base::types::api::Filter;
+use skep_base::types::ObjectId;
 use skep_base::types::workload::ServiceSummary;
-use skep_base::types::workload::backup::{BackupState, database};
-use skep_base::types::{Kind, Object, ObjectId};
+use skep_base::types::workload::backup::BackupState;
 use skep_transport::client::ClientError;
 
 impl Swarm<'_> {
@@ -22,8 +21,7 @@ impl Swarm<'_> {
             summary.service.spec.annotations.labels.get(NAMESPACE_LABEL).is_some_and(|name| name == stack)
         };
         let jobs: Vec<_> = services.iter().filter(is_own).filter(|summary| is_completed_job(summary)).collect();
-        // An older swarm has no such notes, and may log a deployer's read as a denial.
-        if jobs.is_empty() || self.feature_level()? < database::LEVEL {
+        if jobs.is_empty() {
             return Ok(BTreeSet::new());
         }
 
@@ -36,11 +34,5 @@ impl Swarm<'_> {
             }
         }
         Ok(undone)
-    }
-
-    fn feature_level(&mut self) -> Result<u32, ClientError> {
-        let level_of = |object: Object| if let Object::Cluster(cluster) = object { cluster.feature_level } else { 0 };
-        let levels = self.client.list_as(Kind::Cluster, &Filter::default(), false, self.timeout, level_of)?;
-        Ok(levels.into_iter().max().unwrap_or(0))
     }
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use super::convert::ComposeOptions;
-use super::existing::SwarmProperties;
 use super::plan::DeployPlan;
 use super::step::Action;
 use super::{ServiceDefinition, Stack};
@@ -26,14 +25,13 @@ pub(super) fn add_defaults(
     old: Option<&ServiceSpec>,
     compose_options: &ComposeOptions,
     is_up: bool,
-    swarm: &SwarmProperties,
 ) {
     let needs_one_machine = service.needs_one_machine();
     let spec = &mut service.spec;
 
     // Decide whether the service gets the defaults. The file can set the label itself.
     let had_defaults = old.is_some_and(|old| UP.of(&old.annotations.labels));
-    if had_defaults || (is_up && !swarm.has_older_node) {
+    if had_defaults || is_up {
         spec.annotations.labels.entry(UP.key.to_owned()).or_insert_with(|| true.to_string());
     }
     if !UP.of(&spec.annotations.labels) {
@@ -44,7 +42,7 @@ pub(super) fn add_defaults(
     }
 
     let file_sets_order = compose_options.has_update_order;
-    if !file_sets_order && can_start_first(spec, old, needs_one_machine, swarm) {
+    if !file_sets_order && can_start_first(spec, old, needs_one_machine) {
         let one_at_a_time = UpdateConfig { parallelism: 1, ..UpdateConfig::default() };
         // Only the order is set. All other settings of the file's `update_config` are kept.
         spec.update = Some(UpdateConfig { order: UpdateOrder::StartFirst, ..spec.update.unwrap_or(one_at_a_time) });
@@ -55,12 +53,7 @@ pub(super) fn add_defaults(
 
 /// Returns whether an update of `spec` should start the new task before it stops the old one. `old` is the deployed
 /// spec.
-fn can_start_first(
-    spec: &ServiceSpec,
-    old: Option<&ServiceSpec>,
-    needs_one_machine: bool,
-    swarm: &SwarmProperties,
-) -> bool {
+fn can_start_first(spec: &ServiceSpec, old: Option<&ServiceSpec>, needs_one_machine: bool) -> bool {
     // Only a service with a route starts first.
     if route::ports(&spec.annotations.labels).is_empty() {
         return false;
@@ -71,7 +64,7 @@ fn can_start_first(
     }
     // A service with data on its node starts first only if two tasks can use that data at once.
     if spec.asks_to_pin_volume() || needs_one_machine {
-        let must_stop_first = swarm.lacks_overlap || !can_overlap(spec) || keeps_stopping_first(old, spec);
+        let must_stop_first = !can_overlap(spec) || keeps_stopping_first(old, spec);
         return !must_stop_first;
     }
     // A global service's data is not pinned, but its old and its new task always run on the same node.

@@ -117,8 +117,7 @@ fn unpack(archive: &[u8]) -> Result<Vec<u8>, String> {
     program.ok_or_else(|| "it is an archive without the file skep".to_owned())
 }
 
-/// Copies into the home directory, because `/tmp` often forbids programs. Releases before 0.5.0 have no client build, and
-/// do not print `client_only`.
+/// Copies into the home directory, because `/tmp` often forbids programs.
 ///
 /// A run that is interrupted after the copy leaves its directory. The script removes those that are a day old.
 const COPY: &str = "for old in \"$HOME\"/.skep-add.??????; do \

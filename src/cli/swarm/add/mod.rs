@@ -379,10 +379,9 @@ fn addresses<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<Source> {
     ips.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).map(Source::from).collect()
 }
 
-/// Whether every manager sends the list that the firewalls of the nodes follow.
-fn has_node_list(nodes: &[Node]) -> bool {
-    let is_current = |node: &Node| node.description.feature_level() >= Some(node_list::LEVEL);
-    nodes.len() < node_list::MAX_NODES && nodes.iter().filter(|node| node.role == Role::Manager).all(is_current)
+/// Whether the swarm is small enough for the list that the firewalls of the nodes follow.
+const fn has_node_list(nodes: &[Node]) -> bool {
+    nodes.len() < node_list::MAX_NODES
 }
 
 /// Admits the new nodes in this machine's firewall, if it is the installed node that the command talks to.

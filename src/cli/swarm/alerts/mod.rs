@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use self::receivers::AddArgs;
 use self::silence::ScopeArgs;
+use skep_base::types::Expect;
 use skep_base::types::alert::AlertSettings;
 use skep_base::types::record::Record;
-use skep_base::types::{Expect, receiver};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
@@ -119,12 +119,10 @@ fn update(
         settings.repeat_ms = None;
         lines.push("an open alert is not repeated".to_owned());
     } else if let Some(repeat) = repeat {
-        receiver::check_level(context.client.hello().feature_level, "--repeat")?;
         settings.repeat_ms = Some(repeat.as_millis() as u64);
         lines.push(format!("an open alert is repeated every {}", humantime::format_duration(repeat)));
     }
     if checks_images == Some(true) {
-        receiver::check_level(context.client.hello().feature_level, "--outdated-images")?;
         settings.checks_images = true;
         lines.push("the leader checks the images once a week, and outdated ones get a notice".to_owned());
     } else if checks_images == Some(false) {

@@ -101,7 +101,6 @@ fn read_url() -> Result<Sensitive, Failure> {
 
 /// Runs `skep alert add`, with the receiver that `args` describe.
 pub fn add(context: &mut CommandContext, args: &AddArgs, receiver: &Receiver) -> Ended {
-    receiver.check_level(context.client.hello().feature_level)?;
     let name = &receiver.name;
     match context.client.put_record(receiver, Some(Expect::Absent), context.timeout) {
         Ok(_) => {}

@@ -9,8 +9,8 @@ use super::args::SaveArgs;
 use super::opened::{Opened, describe_info, failed};
 use super::pending_file::{PendingFile, exists};
 use skep_base::sys::entropy::OsEntropy;
+use skep_base::types::Code;
 use skep_base::types::api::BackupInfo;
-use skep_base::types::{Code, Revision};
 use skep_consensus::backup::{Summary, Writer};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
@@ -131,12 +131,6 @@ pub fn check_replaced(there: &std::fs::Metadata) -> Result<(), Failure> {
 /// Copies a backup from the manager to a writer, one piece at a time. With a passphrase, the output is encrypted.
 fn copy<W: Write>(mut stream: client::Backup, to: W, passphrase: Option<&[u8]>) -> Result<(W, Summary), Failure> {
     let write = |error: io::Error| Failure::internal(format!("cannot write: {error}"));
-    // An older manager may send an empty state before it has received the swarm's data. That must not replace a good
-    // backup.
-    if stream.info().members.is_empty() || stream.info().revision == Revision(0) {
-        return Err(Failure::refused(Code::FailedPrecondition, "the manager has not received the swarm's data yet")
-            .with_hint("take the backup from another manager"));
-    }
     let mut writer = Writer::begin(to, stream.info(), passphrase, &mut OsEntropy).map_err(write)?;
     while let Some(part) = stream.next_part()? {
         writer.write(&part).map_err(write)?;

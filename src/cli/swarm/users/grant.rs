@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_base::types::Code;
 use skep_base::types::preview::{self, Preview};
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::user::{self, User, UserRole};
 use skep_base::types::workload::https::route::syntax::Inherited;
 use skep_deploy::command::context::CommandContext;
@@ -68,24 +66,8 @@ pub fn check(role: UserRole, has_stacks: bool, has_hosts: bool) -> Result<(), Fa
     Ok(())
 }
 
-/// Refuses patterns and hosts while a manager is too old to enforce them.
-pub fn check_level(context: &mut CommandContext, user: &User) -> Result<(), Failure> {
-    if !user.host_options.is_empty() && !context.swarm_has_level(preview::OPTIONS_LEVEL)? {
-        let why = "the options of a host need a newer version of skep on every manager";
-        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
-    }
-    if user.has_patterns_or_hosts() && context.client.hello().feature_level < preview::LEVEL {
-        let why = "a pattern of stacks and --host need a newer version of skep on every manager";
-        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
-    }
-    Ok(())
-}
-
 /// Reads the previews that the caller may see.
 pub fn previews(context: &mut CommandContext) -> Result<Vec<Preview>, Failure> {
-    if context.client.hello().feature_level < preview::LEVEL {
-        return Ok(Vec::new());
-    }
     let records = context.client.records::<Preview>("", context.stale, context.timeout)?;
     Ok(records.into_iter().map(|record| record.value).collect())
 }

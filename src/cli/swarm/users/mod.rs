@@ -154,7 +154,6 @@ fn add(
     for host in hosts {
         host.give_to(&mut user);
     }
-    grant::check_level(context, &user)?;
     warn_of_access_to_nodes(context, &user)?;
     key.store_and_print(context, &user, Expect::Absent)
 }
@@ -344,7 +343,7 @@ impl NewKey {
         let name = &user.name;
         let hint = format!("`skep user ls` lists the users, and `skep user renew {name}` makes a new key");
         let roots_before = roots(context)?;
-        store(context, user, expect).map_err(|error| write_failure(error, &hint))?;
+        context.client.put_record(user, Some(expect), context.timeout).map_err(|error| write_failure(error, &hint))?;
 
         // Read the root certificates again, because a root rotation may have finished since the first read. If this is
         // the swarm's first user, the swarm has not recorded that rotation, and a client with the old root could not
@@ -393,16 +392,6 @@ fn print_context(context: &mut CommandContext, user: &User, line: &str) -> Ended
         user.role, user.name, user.expires
     ));
     DONE
-}
-
-fn store(context: &mut CommandContext, user: &User, expect: Expect) -> Result<Written, ClientError> {
-    match context.client.put_record(user, Some(expect), context.timeout) {
-        // Try again without `ttl_ms`, because a leader of feature level 5 refuses a field that it does not know.
-        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => {
-            context.client.put_record(&User { ttl_ms: None, ..user.clone() }, Some(expect), context.timeout)
-        }
-        result => result,
-    }
 }
 
 /// Checks the values of `--manager`, and adds the default port to those that have none.

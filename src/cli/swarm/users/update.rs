@@ -6,8 +6,7 @@ use super::grant::{self, HostGrant, stack};
 use super::{LIST_HINT, document, find, name, role, warn_of_access_to_nodes, write_failure};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::preview::host_pattern;
-use skep_base::types::record::UPGRADE_HINT;
-use skep_base::types::user::{UPDATE_LEVEL, User, UserRole};
+use skep_base::types::user::{User, UserRole};
 use skep_base::types::{Code, Timestamp};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
@@ -47,13 +46,8 @@ pub fn run(context: &mut CommandContext, args: &UpdateArgs) -> Ended {
 }
 
 fn update(context: &mut CommandContext, args: &UpdateArgs) -> Ended {
-    if context.client.hello().feature_level < UPDATE_LEVEL {
-        let why = "this needs a newer version of skep on every manager";
-        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
-    }
     let old = find(context, &args.name)?;
     let user = changed(&old.value, args)?;
-    grant::check_level(context, &user)?;
     let has_other_options = user.host_options != old.value.host_options;
 
     // Warn only about the stacks that the user gains.

@@ -5,13 +5,13 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::key::KeyFile;
+use super::list;
 use super::source::SourceArgs;
 use super::trial::Trial;
-use super::{list, tried};
+use skep_base::types::Expect;
 use skep_base::types::labels::schedule::{Schedule, time_zone};
 use skep_base::types::workload::backup::repository::Location;
-use skep_base::types::workload::backup::{APPEND_ONLY_LEVEL, BackupSettings, HOURLY_LEVEL, Retention, trial};
-use skep_base::types::{Code, Expect};
+use skep_base::types::workload::backup::{BackupSettings, Retention, trial};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
@@ -74,25 +74,16 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     let is_json = context.out.json;
     let stored = context.client.record::<BackupSettings>(BackupSettings::KEY, false, context.timeout)?;
     let (location, key) = args.read_files(stored.is_some(), is_json)?;
-    if args.append_only && !context.swarm_has_level(APPEND_ONLY_LEVEL)? {
-        return Err(Failure::refused(Code::FailedPrecondition, "--append-only needs skep 0.6.0 on all managers")
-            .with_hint("`skep cluster upgrade` upgrades them"));
-    }
     let old_settings = stored.as_ref().map(|stored| stored.value.clone()).unwrap_or_default();
     let mut settings = args.apply(old_settings.clone());
     // The default schedule is chosen when backups are first enabled, and again when the schedule is unset.
     if stored.is_none() || args.unset.contains(&Setting::Schedule) {
-        settings.is_hourly = context.swarm_has_level(HOURLY_LEVEL)?;
+        settings.is_hourly = true;
     }
     match args.test_up_to {
         Some(0) => settings.trial_limit_bytes = None,
-        Some(bytes) => {
-            tried::check_level(context)?;
-            settings.trial_limit_bytes = Some(bytes);
-        }
-        None if stored.is_none() && context.swarm_has_level(trial::LEVEL)? => {
-            settings.trial_limit_bytes = Some(trial::DEFAULT_LIMIT_BYTES);
-        }
+        Some(bytes) => settings.trial_limit_bytes = Some(bytes),
+        None if stored.is_none() => settings.trial_limit_bytes = Some(trial::DEFAULT_LIMIT_BYTES),
         None => {}
     }
 

@@ -86,9 +86,6 @@ fn request(
     is_forced: bool,
 ) -> Result<Vec<PartStatus>, Failure> {
     let status = context.client.backup_status(false, context.timeout)?;
-    if work == Work::Trial {
-        tried::check_level(context)?;
-    }
     let parts = choose(&status, &args.names, work)?;
     // A user who asks for a backup of everything is warned about the data that it will not include.
     let saves_everything = args.names.is_empty() && work == Work::Save;

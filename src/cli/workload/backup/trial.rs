@@ -14,7 +14,7 @@ use skep_base::types::workload::backup::repository::{Location, Part};
 use skep_base::types::workload::backup::status::BackupStatus;
 use skep_base::types::workload::backup::{Cause, Fault, Limits};
 use skep_base::types::{Code, Role};
-use skep_deploy::command::backup_jobs::{self, Runner, can_be_asked, failure_on};
+use skep_deploy::command::backup_jobs::{self, Runner, failure_on};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
@@ -368,18 +368,10 @@ fn check_is_shared(nodes: &[Tried], shown: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns why a node cannot take part in the test: it is down, or its skep is too old. Returns `None` if it can.
+/// Returns a fault for a node that cannot take part in the test, because it is down.
 fn obstacle(node: &Node) -> Option<Fault> {
-    if node.status.state == NodeState::Down {
-        Some(Fault::new(Cause::NodeDown, "it is down").with_hint("`skep backup enable` tries all nodes again"))
-    } else if !can_be_asked(node) {
-        Some(
-            Fault::new(Cause::Other, "its version of skep is too old")
-                .with_hint("run `skep install` of this version there"),
-        )
-    } else {
-        None
-    }
+    let is_down = node.status.state == NodeState::Down;
+    is_down.then(|| Fault::new(Cause::NodeDown, "it is down").with_hint("`skep backup enable` tries all nodes again"))
 }
 
 /// The largest number of nodes that are asked at the same time. Each needs a stream, and a manager limits its streams.

@@ -4,16 +4,9 @@ use super::with_hint;
 use skep_base::types::duration::{ago, short_duration};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
-use skep_base::types::workload::backup::trial::{LEVEL, Trial, TrialResult};
+use skep_base::types::workload::backup::trial::{Trial, TrialResult};
 use skep_base::types::workload::backup::{Attempt, BackupSettings, Cause};
 use skep_deploy::command::backup_jobs::describe_progress;
-use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::exit::Failure;
-
-/// Fails if the swarm is too old for trials.
-pub fn check_level(context: &mut CommandContext) -> Result<(), Failure> {
-    if context.swarm_has_level(LEVEL)? { Ok(()) } else { Err(skep_manager::backup::lacks_trials().into()) }
-}
 
 /// Says which backups are tried without a request.
 pub fn setting(settings: &BackupSettings) -> String {

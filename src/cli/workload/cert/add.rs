@@ -8,11 +8,9 @@ use zeroize::Zeroizing;
 use super::changes::{self, Changes, Usage};
 use skep_base::pki::site::{Assembled, Parts, subject_of};
 use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
 use skep_base::types::api::Filter;
-use skep_base::types::record::UPGRADE_HINT;
-use skep_base::types::workload::https::FRONT_LIMITS_LEVEL;
 use skep_base::types::workload::https::certificate::{Certificate, Source};
-use skep_base::types::{Code, Timestamp};
 use skep_deploy::command::context::{CommandContext, read_data};
 use skep_deploy::command::exit::{Ended, Failure};
 use skep_deploy::command::output::{tell, warn};
@@ -94,13 +92,8 @@ pub fn run(
     let services: Vec<_> = summaries.into_iter().map(|summary| summary.service).collect();
     let roots = changes::system_roots();
     let usage = Usage { services: &services, stored: &certificates, roots: &roots, now: Timestamp(wall_ms()) };
-    if context.swarm_has_level(FRONT_LIMITS_LEVEL)? {
-        certificate.is_untrusted = !usage.is_trusted(&certificate);
-        certificate.is_for_front = front.unwrap_or_else(|| usage.is_meant_for_front(&certificate));
-    } else if front == Some(true) {
-        let why = "--front needs a newer version of skep on every manager";
-        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
-    }
+    certificate.is_untrusted = !usage.is_trusted(&certificate);
+    certificate.is_for_front = front.unwrap_or_else(|| usage.is_meant_for_front(&certificate));
     let changes = usage.changes(&certificate);
     let is_answered = confirm(context, &changes, is_confirmed)?;
     context.client.put_record(&certificate, None, context.timeout)?;

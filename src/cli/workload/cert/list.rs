@@ -33,12 +33,12 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     let certificates: Vec<_> =
         client.records::<Certificate>("", stale, timeout)?.into_iter().map(|record| record.value).collect();
     let mut advice = BTreeMap::new();
-    for record in newer_records::<RenewalAdvice>(client, stale, timeout)? {
+    for record in visible_records::<RenewalAdvice>(client, stale, timeout)? {
         advice.insert(record.host.clone(), record);
     }
     // The certificate of a `--wildcard` is renewed even while nothing uses it.
     let mut listed = BTreeSet::new();
-    for dns in newer_records::<DnsSettings>(client, stale, timeout)? {
+    for dns in visible_records::<DnsSettings>(client, stale, timeout)? {
         listed.extend(dns.wildcards.iter().map(|wildcard| Certificate::managed_name(wildcard)));
     }
 
@@ -118,12 +118,11 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     out.flush().and(DONE)
 }
 
-/// Reads the records of a kind that an older manager does not know. Such a manager has none.
-fn newer_records<R: Record>(client: &mut Client, stale: bool, timeout: Duration) -> Result<Vec<R>, ClientError> {
+/// Reads the records of a kind. A user who may not read that kind gets none.
+fn visible_records<R: Record>(client: &mut Client, stale: bool, timeout: Duration) -> Result<Vec<R>, ClientError> {
     match client.records::<R>("", stale, timeout) {
         Ok(records) => Ok(records.into_iter().map(|record| record.value).collect()),
-        // Only an admin is told that a kind is unknown.
-        Err(error) if matches!(error.status().code, Code::Unimplemented | Code::PermissionDenied) => Ok(Vec::new()),
+        Err(error) if error.status().code == Code::PermissionDenied => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }

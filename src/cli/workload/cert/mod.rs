@@ -131,8 +131,7 @@ fn remove_one(context: &mut CommandContext, name: &str) -> Result<(), ClientErro
     if let Some(host) = name.strip_prefix("auto:") {
         match context.client.remove_record::<FormerCertificates>(host, None, context.timeout) {
             Ok(_) => had_former = true,
-            // A manager that does not know the record has none.
-            Err(error) if matches!(error.status().code, Code::NotFound | Code::Unimplemented) => {}
+            Err(error) if error.status().code == Code::NotFound => {}
             Err(error) => return Err(error),
         }
     }

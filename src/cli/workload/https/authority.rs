@@ -8,13 +8,11 @@ use clap::Args;
 
 use super::NAMED_SITES;
 use skep_base::sys::time::wall_ms;
+use skep_base::types::Timestamp;
 use skep_base::types::api::Filter;
 use skep_base::types::object::Sensitive;
-use skep_base::types::workload::https::certificate::{
-    AUTHORITY_LEVEL, AcmeAccount, Certificate, ExternalAccount, is_staging,
-};
+use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, is_staging};
 use skep_base::types::workload::https::{HttpsSettings, mounted};
-use skep_base::types::{Kind, Object, Timestamp};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
@@ -73,11 +71,7 @@ pub fn confirm_change(
     } else {
         "and clients that do not trust it will refuse them"
     };
-    let way_back = if keeps_certificates(context)? {
-        "the present certificates are kept, and return if you go back"
-    } else {
-        "going back orders new ones, because not all managers have this version of skep"
-    };
+    let way_back = "the present certificates are kept, and return if you go back";
 
     let is_json = context.out.json;
     let is_person = !is_json && io::stdin().is_terminal() && io::stderr().is_terminal();
@@ -92,16 +86,6 @@ pub fn confirm_change(
     }
     lines.push(format!("Note: {way_back}."));
     question::ask_admin(context, &lines.join("\n"), false)
-}
-
-/// Whether the leader keeps the certificates of a former authority.
-fn keeps_certificates(context: &mut CommandContext) -> Result<bool, Failure> {
-    let has_level = |object: Object| match object {
-        Object::Cluster(cluster) => cluster.feature_level >= AUTHORITY_LEVEL,
-        _ => false,
-    };
-    let answers = context.client.list_as(Kind::Cluster, &Filter::default(), false, context.timeout, has_level)?;
-    Ok(answers.contains(&true))
 }
 
 /// Returns the routed and the mounted hosts that have a valid certificate from another authority than the one at `url`.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::Args;
 
 use super::super::credentials::{Credentials, Meaning, Reader};
+use skep_base::types::Expect;
 use skep_base::types::duration::short_duration;
-use skep_base::types::record::{UPGRADE_HINT, Versioned};
+use skep_base::types::record::Versioned;
 use skep_base::types::workload::https::dns::{self, DnsSettings, DnsStatus};
 use skep_base::types::workload::https::status::{Cause, Problem, Severity};
-use skep_base::types::{Code, Expect};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::output::warn;
@@ -62,10 +62,6 @@ impl DnsArgs {
     pub fn prepare(&self, context: &mut CommandContext, unset: Unset) -> Result<Option<Change>, Failure> {
         if !self.is_given() && unset == Unset::default() {
             return Ok(None);
-        }
-        if context.client.hello().feature_level < dns::LEVEL {
-            let why = "DNS-01 needs this version of skep on every manager";
-            return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
         }
         let mut credentials = None;
         if let Some(path) = &self.dns_env_file {
@@ -149,11 +145,7 @@ impl Change {
 
 /// Removes the settings of DNS-01 with their credentials, if there are any.
 pub fn forget(context: &mut CommandContext) -> Result<(), Failure> {
-    let stored = match context.client.record::<DnsSettings>(DnsSettings::KEY, false, context.timeout) {
-        // A manager that does not know the record has none.
-        Err(error) if error.status().code == Code::Unimplemented => None,
-        found => found?,
-    };
+    let stored = context.client.record::<DnsSettings>(DnsSettings::KEY, false, context.timeout)?;
     if stored.is_some() {
         context.client.remove_record::<DnsSettings>(DnsSettings::KEY, None, context.timeout)?;
     }

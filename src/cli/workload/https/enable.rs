@@ -11,10 +11,9 @@ use clap::{Args, ValueEnum};
 use super::authority::{self, BindingArgs};
 use super::{dns, status};
 use skep_base::sys::time::monotonic;
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::https::certificate::PRIVATE_DOMAINS;
 use skep_base::types::workload::https::status::{Cause, HttpsStatus, Problem, Severity};
-use skep_base::types::workload::https::{Cidr, FRONT_LIMITS_LEVEL, FloatingIp, HttpsSettings, forwarding_header};
+use skep_base::types::workload::https::{Cidr, FloatingIp, HttpsSettings, forwarding_header};
 use skep_base::types::{Code, Expect};
 use skep_deploy::command::args::boolean;
 use skep_deploy::command::context::CommandContext;
@@ -185,7 +184,7 @@ fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSetting
     }
 
     let mut settings = args.apply(old_settings.clone(), acme_ca_file.map(|file| file.pem()))?;
-    limit_headers(context, &old_settings, &mut settings)?;
+    limit_headers(&old_settings, &mut settings);
     let binding = args.binding.read(&settings)?;
     confirm_distrust(context, &old_settings, &settings, args.yes)?;
     authority::confirm_change(context, &old_settings, &settings, args.yes)?;
@@ -208,19 +207,12 @@ fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSetting
 }
 
 /// Makes a swarm's first proxy vouch for no further headers. Behind a proxy that is trusted already, a site may depend on them.
-fn limit_headers(context: &mut CommandContext, old: &HttpsSettings, new: &mut HttpsSettings) -> Result<(), Failure> {
+fn limit_headers(old: &HttpsSettings, new: &mut HttpsSettings) {
     let gains_first_proxy = old.trusted_proxies.is_empty() && !new.trusted_proxies.is_empty();
     let is_asked_for = new.trusted_headers != old.trusted_headers;
-    if !gains_first_proxy && !is_asked_for {
-        return Ok(());
-    }
-    if context.swarm_has_level(FRONT_LIMITS_LEVEL)? {
+    if gains_first_proxy || is_asked_for {
         new.trusted_headers.get_or_insert_default();
-    } else if is_asked_for {
-        let why = "--trusted-header needs a newer version of skep on every manager";
-        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
     }
-    Ok(())
 }
 
 /// Asks a person before a proxy is no longer trusted. A script is not asked, because scripts depend on replacing the list.

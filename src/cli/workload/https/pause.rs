@@ -7,9 +7,8 @@ use serde_json::{Value, json};
 
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::https::entry::EntryReport;
-use skep_base::types::workload::https::maintenance::{LEVEL, Pause};
+use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::https::{Cidr, route};
 use skep_base::types::{Code, Revision};
@@ -28,7 +27,6 @@ pub fn host(text: &str) -> Result<String, String> {
 }
 
 pub fn pause(context: &mut CommandContext, hosts: &[String], allowed: &[Cidr]) -> Ended {
-    check_level(context)?;
     let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
     hosts.iter().try_for_each(|host| check_host(&routes, host))?;
     let is_of_deployer = context.client.restricted_user(context.timeout)?.is_some();
@@ -48,7 +46,6 @@ pub fn pause(context: &mut CommandContext, hosts: &[String], allowed: &[Cidr]) -
 }
 
 pub fn resume(context: &mut CommandContext, hosts: &[String]) -> Ended {
-    check_level(context)?;
     let mut last_revision = None;
     let mut not_paused = Vec::new();
     for host in hosts {
@@ -88,14 +85,6 @@ fn open_hosts<'a>(routes: &'a [RouteStatus], hosts: &[String]) -> BTreeSet<&'a s
     others.retain(|route| route.redirect.is_none() && !route.is_paused());
     others.retain(|route| named.iter().any(|own| own.service_id == route.service_id));
     others.into_iter().map(RouteStatus::host).collect()
-}
-
-fn check_level(context: &mut CommandContext) -> Result<(), Failure> {
-    if context.swarm_has_level(LEVEL)? {
-        return Ok(());
-    }
-    let why = "this needs a newer version of skep on every manager";
-    Err(Failure::refused(Code::Unimplemented, why).with_hint(UPGRADE_HINT))
 }
 
 /// Waits until each entry node that serves has applied the revision, so that a script can rely on the change.

@@ -14,13 +14,12 @@ use crate::workload::project_args::ProjectArgs;
 use skep_base::sys::signal::is_ignored;
 use skep_base::sys::thread;
 use skep_base::types::Status;
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::size::binary_size;
-use skep_base::types::workload::stream::{COPY_LEVEL, CopyAction, Message, TaskAction};
+use skep_base::types::workload::stream::{CopyAction, Message, TaskAction};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::exit::{DONE, Ended, Failure, refusal};
+use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::output::{Output, tell, warn};
 use skep_transport::client::of_manager;
 use skep_transport::stream::files::{self, Copied};
@@ -95,9 +94,6 @@ fn copy(
     action: &CopyAction,
     destination: &str,
 ) -> Result<(Target, Copied), Failure> {
-    if !context.swarm_has_level(COPY_LEVEL)? {
-        return Err(refusal("this needs a newer version of skep on every manager", UPGRADE_HINT));
-    }
     let target = Target::find(context, word)?;
     let stream = context.client.dialer().reach(&target.task.task, TaskAction::Copy(action.clone()), context.timeout)?;
     if stream.receive().map_err(of_manager)? != Message::Accepted {

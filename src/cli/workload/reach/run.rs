@@ -10,9 +10,8 @@ use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::object::{ContainerSpec, Task, TaskState};
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::TaskSummary;
-use skep_base::types::workload::one_off::{DETACH_LEVEL, LEASE_MS, Overrides, Step};
+use skep_base::types::workload::one_off::{LEASE_MS, Overrides, Step};
 use skep_base::types::workload::stream::TaskAction;
 use skep_base::types::{Code, ObjectId};
 use skep_deploy::command::args::Common;
@@ -63,10 +62,7 @@ pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failu
 }
 
 /// Starts a task that outlives this command, and prints its id.
-fn detach(mut context: CommandContext, service: &str, overrides: Overrides) -> Result<(), Failure> {
-    if !context.swarm_has_level(DETACH_LEVEL)? {
-        return Err(refused("--detach needs a newer version of skep on every manager").with_hint(UPGRADE_HINT));
-    }
+fn detach(context: CommandContext, service: &str, overrides: Overrides) -> Result<(), Failure> {
     let CommandContext { client, timeout, mut out, .. } = context;
     let mut lease = Lease::take(client, service, Step::CreateDetached(overrides.into()), timeout)?;
     let id = lease.await_start(out.json)?.id;

@@ -9,12 +9,12 @@ use super::spec::{Edit, image, networks};
 use super::{data, sites};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
-use skep_base::types::labels::{CONCURRENT_VOLUMES, FIREWALL};
+use skep_base::types::labels::FIREWALL;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::https::route::{self, protection};
 use skep_base::types::workload::wire::WorkloadWrite;
-use skep_base::types::{Code, Kind, Object, ObjectId, Revision};
+use skep_base::types::{Code, Kind, ObjectId, Revision};
 use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{CommandError, cannot};
@@ -133,11 +133,6 @@ fn gaps(context: &mut CommandContext, spec: &ServiceSpec) -> Result<Gaps, Failur
     if has_mounts {
         let volumes = context.client.volumes(false, context.timeout)?;
         gaps.claims = volumes.into_iter().map(|volume| volume.claim.name).collect();
-    }
-    if has_mounts || route::is_routed(&spec.annotations.labels) {
-        let is_older = |object| matches!(object, Object::Cluster(it) if it.feature_level < CONCURRENT_VOLUMES.level);
-        let clusters = context.client.list_as(Kind::Cluster, &Filter::default(), false, context.timeout, is_older)?;
-        gaps.is_older_swarm = clusters.contains(&true);
     }
     Ok(gaps)
 }

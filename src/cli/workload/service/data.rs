@@ -221,11 +221,8 @@ fn exists(context: &mut CommandContext, service: &str) -> bool {
 fn remove_old(context: &mut CommandContext, all: &[StoredData], family: &[&StoredData]) -> Result<(), ClientError> {
     let [_, old @ .., _] = family else { return Ok(()) };
     let mut needed = versions::needed(all, &services(context)?);
-    match context.client.records::<StackHistory>("", false, context.timeout) {
-        // An older swarm has no revisions.
-        Err(ClientError::Refused(status)) if status.code == Code::Unimplemented => {}
-        histories => needed.extend(histories?.iter().flat_map(|history| history.value.kept_data())),
-    }
+    let histories = context.client.records::<StackHistory>("", false, context.timeout)?;
+    needed.extend(histories.iter().flat_map(|history| history.value.kept_data()));
     // A version that a stack has created is left to that stack's deploys, because it may be what the stack's file
     // holds.
     for version in old.iter().filter(|version| version.is_followed() && !needed.contains(&version.id)) {

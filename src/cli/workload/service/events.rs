@@ -83,7 +83,7 @@ pub fn events(context: &mut CommandContext, args: &EventsArgs) -> Ended {
     failure.map_or(DONE, Err)
 }
 
-/// Returns the last events of a service. There are none if the history cannot be read, as in an older swarm.
+/// Returns the last events of a service. There are none if the history cannot be read.
 pub(super) fn last_of(context: &mut CommandContext, service: &str) -> Vec<Event> {
     let timeout = context.timeout.min(LAST_EVENTS_TIMEOUT);
     let name = name_of(context, service, timeout);

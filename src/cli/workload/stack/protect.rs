@@ -3,7 +3,6 @@
 use serde_json::json;
 
 use skep_base::types::Code;
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{cannot, repeatable};
@@ -33,10 +32,6 @@ pub fn set(context: &mut CommandContext, stack: &str, protects: bool) -> Result<
 
 fn turn_on(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
     let services = require(context, stack)?;
-    if !context.swarm_has_level(ProtectedStack::FEATURE_LEVEL)? {
-        let why = "this needs a newer version of skep on every manager";
-        return Err(Failure::refused(Code::Unimplemented, why).with_hint(UPGRADE_HINT));
-    }
     let record = ProtectedStack { stack: stack.to_owned() };
     context.client.put_record(&record, None, context.timeout).map_err(repeatable)?;
 

@@ -4,9 +4,9 @@ use serde_json::json;
 
 use super::{nodes, print_result};
 use skep_base::types::Code;
-use skep_base::types::workload::survey::{self, Query};
+use skep_base::types::api::OLDEST_LEVEL;
+use skep_base::types::workload::survey::Query;
 use skep_base::types::workload::volumes::Claim;
-use skep_base::types::workload::volumes::loss::SHRINK_LEVEL;
 use skep_base::types::workload::volumes::paths::Absence;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_deploy::command::context::CommandContext;
@@ -24,7 +24,7 @@ pub fn run(context: &mut CommandContext, reference: &str) -> Result<(), Failure>
     };
     let claim = stored.value.clone();
     if let Some(loss) = claim.loss {
-        let may_shrink = loss.kind.is_of_size() && context.swarm_has_level(SHRINK_LEVEL)?;
+        let may_shrink = loss.kind.is_of_size();
         let accept = |claim: &mut Claim| {
             claim.loss = None;
             claim.may_shrink |= may_shrink;
@@ -53,7 +53,7 @@ pub fn run(context: &mut CommandContext, reference: &str) -> Result<(), Failure>
 /// Asks the claim's node whether the data is missing there.
 fn is_gone(context: &mut CommandContext, claim: &Claim) -> Result<bool, Failure> {
     let query = Query { sources: [claim.name.clone()].into(), ..Query::default() };
-    let levels = [(claim.node, survey::LEVEL)].into();
+    let levels = [(claim.node, OLDEST_LEVEL)].into();
     let mut answers = context.client.dialer().survey(&query, &levels, context.timeout);
     let Some(Ok(answer)) = answers.remove(&claim.node) else {
         let why = format!("node {} has not said what the volume holds", clean(&claim.hostname));

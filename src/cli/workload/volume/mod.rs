@@ -19,14 +19,14 @@ use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
-use skep_base::types::api::{Answer, Filter, QueryKind};
+use skep_base::types::api::{Answer, Filter, OLDEST_LEVEL, QueryKind};
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::stream::VolumeAction;
 use skep_base::types::workload::survey::Query;
-use skep_base::types::workload::volumes::{Claim, VolumeSummary, path_of, transfer};
+use skep_base::types::workload::volumes::{Claim, VolumeSummary, path_of};
 use skep_base::types::workload::wire::WorkloadWrite;
-use skep_base::types::{Code, Kind, NodeId, Object, record};
+use skep_base::types::{Code, Kind, NodeId, Object};
 use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::error::cannot;
@@ -217,7 +217,6 @@ pub fn measure(context: &CommandContext, volumes: &[VolumeSummary]) -> BTreeMap<
 
 /// Runs `skep volume claim`. An operator uses it to name the node that has a volume, when the swarm cannot find out.
 fn claim(context: &mut CommandContext, name: &str, node: &str, args: &WriteArgs) -> Result<(), Failure> {
-    record::check_protocol(context.client.hello().feature_level)?;
     let wanted = resolve_self(context, node)?;
     let Answer::Object(object) = context.query(QueryKind::Inspect(Kind::Node, wanted))? else {
         return Err(unexpected());
@@ -225,7 +224,7 @@ fn claim(context: &mut CommandContext, name: &str, node: &str, args: &WriteArgs)
     let Object::Node(node) = &*object else { return Err(unexpected()) };
 
     let query = Query { sources: [name.to_owned()].into(), ..Query::default() };
-    let levels = [(node.id, node.description.feature_level().unwrap_or(0))].into();
+    let levels = [(node.id, OLDEST_LEVEL)].into();
     let mut answers = context.client.dialer().survey(&query, &levels, context.timeout);
     let generation = match answers.remove(&node.id) {
         Some(Ok(survey)) => survey.found.get(name).map(|found| found.generation),
@@ -371,8 +370,7 @@ fn check_removable(context: &mut CommandContext, claim: &Claim) -> Result<(), Fa
     if find_unused(&all, &claim.name)?.claim.node != claim.node {
         return Err(Failure::refused(Code::Aborted, "it has moved to another node meanwhile"));
     }
-    let knows_holds = context.client.hello().feature_level >= transfer::LEVEL;
-    if knows_holds && nodes::history(context, &claim.name)?.is_some_and(|stored| stored.hold.is_some()) {
+    if nodes::history(context, &claim.name)?.is_some_and(|stored| stored.hold.is_some()) {
         return Err(under_way(&claim.name).into());
     }
     Ok(())

@@ -10,10 +10,9 @@ use skep_base::sys::order::Order as _;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::repository::Part;
-use skep_base::types::workload::volumes::transfer::{Action, COPY_LEVEL, Replaced, Retired, Step, Subject};
+use skep_base::types::workload::volumes::transfer::{Action, Replaced, Retired, Step, Subject};
 use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX};
-use skep_base::types::{Code, Role, Timestamp};
-use skep_deploy::command::backup_jobs::nodes;
+use skep_base::types::{Code, Timestamp};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::escape::clean;
@@ -170,7 +169,7 @@ pub fn remove(
     let mut copies = copies(context, peers);
     copies.retain(|(_, copy)| names.contains(&copy.name));
     if let Some(id) = id {
-        copies = vec![with_id(context, copies, id)?];
+        copies = vec![with_id(copies, id)?];
     }
     warn_of_awaited_dumps(context, &names)?;
     let lines: Vec<String> = copies.iter().map(|(peer, copy)| describe_deletion(peer, copy)).collect();
@@ -244,7 +243,7 @@ pub fn choose(
     let mut own = copies(context, peers);
     own.retain(|(_, copy)| copy.name == name && !copy.is_unfinished);
     if let Some(id) = id {
-        return with_id(context, own, id);
+        return with_id(own, id);
     }
     if own.len() > 1 {
         let text = format!("this is the newest of {} replaced copies; {LISTED}, and --id chooses one", own.len());
@@ -253,18 +252,11 @@ pub fn choose(
     own.pop().ok_or_else(|| Failure::refused(Code::NotFound, "it has no replaced copy").with_hint(LISTED))
 }
 
-/// Returns the copy with this id. Fails if its node or a manager is too old to handle a single copy.
-fn with_id(context: &mut CommandContext, copies: Vec<(Peer, Replaced)>, id: &str) -> Result<(Peer, Replaced), Failure> {
-    let (peer, copy) = copies.into_iter().find(|(_, copy)| copy.id() == id).ok_or_else(|| {
+/// Returns the copy with this id.
+fn with_id(copies: Vec<(Peer, Replaced)>, id: &str) -> Result<(Peer, Replaced), Failure> {
+    copies.into_iter().find(|(_, copy)| copy.id() == id).ok_or_else(|| {
         Failure::refused(Code::NotFound, format!("it has no replaced copy with the id {id:.40}")).with_hint(LISTED)
-    })?;
-    let mut involved = nodes(context)?.into_iter().filter(|node| node.id == peer.id || node.role == Role::Manager);
-    if let Some(old) = involved.find(|node| node.description.feature_level() < Some(COPY_LEVEL)) {
-        let why = format!("node {} has a skep too old for --id", old.description.hostname);
-        let hint = format!("upgrade it; the copy is in {} on {}", copy.path, peer.hostname);
-        return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint));
-    }
-    Ok((peer, copy))
+    })
 }
 
 /// Returns the replaced copies on these nodes, in order of name and then oldest first. It warns of each node that does

@@ -14,7 +14,7 @@ use skep_base::types::access::Permission::{Exec, Read};
 use skep_base::types::access::Principal;
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::PROCESS_EXECUTOR;
-use skep_base::types::workload::stream::{LEVEL, TaskAction};
+use skep_base::types::workload::stream::TaskAction;
 use skep_transport::client::{Client, ClientError};
 
 /// The route of a request for such a container, with the id of its task. If the store cannot be read, the request is
@@ -43,7 +43,7 @@ pub fn find(
     let known = client.take().filter(|client| client.hello().raft_id.is_some());
     let connect = || Client::acting_for(&options.control_socket, principal, LOOKUP_TIMEOUT).ok();
     let client = client.insert(known.or_else(connect)?);
-    let hello = Some(client.hello()).filter(|hello| hello.raft_id.is_some() && hello.feature_level >= LEVEL)?;
+    let hello = Some(client.hello()).filter(|hello| hello.raft_id.is_some())?;
     let here = hello.node_id;
     let task = client.task_of_container(container, LOOKUP_TIMEOUT).ok()??.task;
     let is_remote = task.node_id.is_some_and(|node| node != here || task.spec.executor() == PROCESS_EXECUTOR);

@@ -88,9 +88,6 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
                            returns to the spec before the last change";
             return Ok(Reply::json(200, &json!({ "Warnings": [warning] })));
         }
-        "previous" if super::swarm::cluster(call, true)?.feature_level < VERSIONED_ROLLBACK_LEVEL => {
-            call.manager()?.rollback_service(&id, TIMEOUT)?
-        }
         // Of two rollbacks at once, the second would undo the first.
         "previous" => sequence::write(call, &id, version, |version| WorkloadWrite::RollbackVersion {
             service: id.clone(),
@@ -175,7 +172,6 @@ fn read_spec(call: &mut Call<'_>) -> Result<(stored::ServiceSpec, Option<Vec<Str
     let names_bridge = spec.task.networks.extract_if(.., |network| network.target == bridge::ID).count() > 0;
     let mut warnings = settings::warnings::of_service(&spec);
     warnings.extend(settings::gaps::Gaps::default().without_effect(&spec));
-    // An older manager refuses the label itself.
     if route::is_routed(&spec.annotations.labels)
         && matches!(call.manager()?.record::<HttpsSettings>(HttpsSettings::KEY, true, TIMEOUT), Ok(None))
     {
@@ -218,5 +214,3 @@ fn add_node_addresses(call: &mut Call<'_>, summaries: &mut [ServiceSummary]) -> 
     }
     Ok(())
 }
-
-const VERSIONED_ROLLBACK_LEVEL: u32 = 5;

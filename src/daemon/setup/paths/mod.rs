@@ -17,7 +17,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::NodeId;
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Kind, Node, Object};
-use skep_base::types::workload::node_list::{self, ListedNode, NodeList};
+use skep_base::types::workload::node_list::{ListedNode, NodeList};
 use skep_base::types::workload::path_test::{PathReport, PathTest};
 use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_deploy::command::exit::Failure;
@@ -37,10 +37,6 @@ pub fn nodes(client: &mut Client) -> Result<Vec<Node>, Failure> {
 
 /// Has all nodes probe each other. `client` talks to a manager, and `joined` are the nodes that have just joined.
 pub fn test_all(client: &mut Client, joined: &BTreeSet<NodeId>, patience: Duration, json: bool) -> Result<(), Failure> {
-    if client.hello().feature_level < node_list::LEVEL {
-        warn(json, "the paths between the nodes were not tested, because this manager's skep is too old");
-        return Ok(());
-    }
     let began = monotonic();
     let round = || {
         let mut nodes = nodes(client)?;
@@ -48,8 +44,7 @@ pub fn test_all(client: &mut Client, joined: &BTreeSet<NodeId>, patience: Durati
         nodes.order_by_key(|node| !joined.contains(&node.id));
         let whole = dispatcher::node_list::of(nodes.iter(), encryption(client)?);
         let list = participants(&whole);
-        let is_current = |node: &&Node| node.description.feature_level() >= Some(node_list::LEVEL);
-        let senders = nodes.iter().filter(is_current).map(|node| node.id).filter(|id| list.get(*id).is_some());
+        let senders = nodes.iter().map(|node| node.id).filter(|id| list.get(*id).is_some());
         let test = PathTest { tag: OsEntropy.next_u64(), senders: senders.collect(), list };
         let reports = ask(client, &test)?;
         // A node reports itself and connects to its manager a moment after it has joined.

@@ -168,8 +168,8 @@ impl Verdict {
         }
         (!names.is_empty()).then(|| {
             format!(
-                "the paths from {names} were not tested: a node takes no part if it is down, does not answer or has an \
-                 older skep, or if the swarm is large"
+                "the paths from {names} were not tested: a node takes no part if it is down or does not answer, \
+                 or if the swarm is large"
             )
         })
     }
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_node_is_probed_and_named_as_untested() {
+    fn a_node_without_a_report_is_probed_and_named_as_untested() {
         let with = |reply| {
             check(|_, reports| {
                 reports.remove(&B);

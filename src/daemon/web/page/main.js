@@ -146,7 +146,7 @@ function showPage(overview) {
   switch (page.kind) {
     case "services":
       showSwarmServices(overview);
-      return access.latest && !has("figures") && "This list needs skep 0.7.0 on the manager. Open a stack instead.";
+      return null;
     case "nodes":
       showNodes(overview);
       return null;

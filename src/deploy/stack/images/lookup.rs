@@ -7,11 +7,12 @@ use super::{Declared, KnownImages};
 use crate::stack::{Swarm, stack_labels};
 use skep_base::image::lookup::{self, Answers, FoundImage, ask_at_once};
 use skep_base::image::platform::Platform;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{ContainerSpec, Sensitive};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::image::{is_pinned, without_digest};
 use skep_base::types::workload::pushed::ImageSummary;
-use skep_base::types::workload::survey::{self, Query};
+use skep_base::types::workload::survey::Query;
 use skep_base::types::workload::volumes::system::volume_targets;
 use skep_transport::client::ClientError;
 use skep_transport::manager_slot::ManagerSlot;
@@ -27,9 +28,6 @@ impl Swarm<'_> {
         timeout: Duration,
     ) -> Answers<FoundImage> {
         let mut answers = lookup::look_up(images.clone(), reads_config, timeout);
-        if self.client.hello().feature_level < lookup::LEVEL {
-            return answers;
-        }
         let failed: Vec<_> = images.into_iter().filter(|(name, _)| answers[name].is_err()).collect();
         for batch in failed.chunks(lookup::MAX_IMAGES) {
             let of_manager =
@@ -143,7 +141,7 @@ impl Swarm<'_> {
         let filter = TaskFilter::default().with_labels(stack_labels(Some(stack)));
         let task_nodes = self.client.tasks_as(&filter, false, self.timeout, |listed| listed.task.node_id)?;
         let assigned_nodes = task_nodes.into_iter().flatten();
-        let level_by_node = assigned_nodes.map(|node| (node, survey::LEVEL)).collect();
+        let level_by_node = assigned_nodes.map(|node| (node, OLDEST_LEVEL)).collect();
         let images = containers.iter().map(|container| container.image.clone()).collect();
         let query = Query { stack: Some(stack.to_owned()), images, ..Query::default() };
         for (_, answer) in self.client.dialer().survey(&query, &level_by_node, TIMEOUT) {

@@ -14,28 +14,19 @@ use skep_manager::constraint::{Constraint, has_platform, platforms};
 use skep_transport::client::ClientError;
 
 impl Swarm<'_> {
-    /// Returns the nodes, or `None` if the swarm's feature level is too low to place tasks by their images.
-    pub fn nodes_for_platforms(&mut self) -> Result<Option<Vec<Node>>, ClientError> {
-        let mut nodes = Vec::new();
-        for kind in [Kind::Cluster, Kind::Node] {
-            for object in self.client.list(kind, &Filter::default(), false, self.timeout)? {
-                match object {
-                    Object::Cluster(cluster) if cluster.feature_level < platforms::LEVEL => return Ok(None),
-                    Object::Node(node) => nodes.push(*node),
-                    _ => {}
-                }
-            }
-        }
-        Ok(Some(nodes))
+    /// Reads all nodes of the swarm.
+    pub fn nodes(&mut self) -> Result<Vec<Node>, ClientError> {
+        let as_node = |object| if let Object::Node(node) = object { Some(*node) } else { None };
+        let nodes = self.client.list_as(Kind::Node, &Filter::default(), false, self.timeout, as_node)?;
+        Ok(nodes.into_iter().flatten().collect())
     }
 }
 
-/// Limits each service of a stack to the platforms that can run it. `nodes` is `None` if the swarm's feature level is
-/// too low to place tasks by their images.
+/// Limits each service of a stack to the platforms that can run it.
 pub fn limit_stack(
     stack: &mut Stack,
     deployed: &[Service],
-    nodes: Option<&[Node]>,
+    nodes: &[Node],
     warnings: &mut Warnings,
 ) -> Result<(), Status> {
     for service in &mut stack.services {
@@ -45,11 +36,7 @@ pub fn limit_stack(
             keep_digest(old, &mut service.spec);
         }
 
-        if let Some(nodes) = nodes {
-            limit_service(service, old_with_same_image, chosen, nodes, &stack.known_images, warnings)?;
-        } else if chosen.is_some() {
-            warnings.add(&service.location, "platform limits the nodes only when every manager is upgraded");
-        }
+        limit_service(service, old_with_same_image, chosen, nodes, &stack.known_images, warnings)?;
     }
     Ok(())
 }

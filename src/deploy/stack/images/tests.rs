@@ -59,7 +59,7 @@ fn deploy_with(facts: &Facts, old: Option<&ServiceSpec>, mut stack: Stack) -> Re
     let services: Vec<Service> = deployed.into_iter().map(|spec| Service { spec, ..Service::default() }).collect();
     let warnings = &mut Warnings::default();
     let findings = name_image_volumes(&mut stack, &services, facts);
-    placement::limit_stack(&mut stack, &services, Some(&facts.nodes), warnings)
+    placement::limit_stack(&mut stack, &services, &facts.nodes, warnings)
         .and_then(|()| findings.check(facts))
         .map_err(|status| format!("{} ({})", status.message, status.hint))?;
     Ok(stack.services.remove(0).spec)

@@ -6,23 +6,21 @@ use std::time::Duration;
 
 use super::old_spec;
 use super::sources::claimable;
-use crate::stack::{Dialect, IMAGE_LABEL, Stack, stack_labels};
+use crate::stack::{Dialect, IMAGE_LABEL, Stack, Swarm, stack_labels};
 use skep_base::sys::order::Order as _;
-use skep_base::types::api::Filter;
+use skep_base::types::NodeId;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Node, NodeState, Service, Task, TaskState};
-use skep_base::types::workload::survey::{self, Found, Query, Survey};
+use skep_base::types::workload::survey::{Found, Query, Survey};
 use skep_base::types::workload::volumes::paths::{Absence, has_only_placeholders};
 use skep_base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
 use skep_base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
-use skep_base::types::{Kind, NodeId, Object};
-use skep_manager::volumes::search::{can_be_asked, may_have_volumes};
+use skep_manager::volumes::search::may_have_volumes;
 use skep_transport::client::{Client, ClientError};
 
 /// The claims of the swarm, and the nodes' answers about the volumes and paths of one stack.
 #[derive(Default)]
 pub struct Facts {
-    /// The swarm's feature level.
-    pub level: u32,
     /// The node of the manager to which the client is connected.
     pub here: NodeId,
     /// Whether the client's context lists several managers, of which the client has picked one. If so, the node `here`
@@ -69,26 +67,11 @@ impl Facts {
     /// Reads the nodes, the claims and the stack's tasks, whether or not the stack needs them.
     pub(super) fn read_all(client: &mut Client, stack: &Stack, timeout: Duration) -> Result<Self, ClientError> {
         let mut facts = Self::of_client(client);
-        for kind in [Kind::Cluster, Kind::Node] {
-            for object in client.list(kind, &Filter::default(), false, timeout)? {
-                match object {
-                    Object::Cluster(cluster) => facts.level = cluster.feature_level,
-                    Object::Node(node) => facts.nodes.push(*node),
-                    _ => {}
-                }
-            }
-        }
+        facts.nodes = Swarm { client, timeout }.nodes()?;
         facts.nodes.order_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
 
-        if facts.level >= survey::LEVEL {
-            for record in client.records::<Claim>("", false, timeout)? {
-                facts.claims.insert(record.value.name.clone(), record.value);
-            }
-        } else {
-            // An older swarm does not store claims as records. Its list of volumes has each volume's claim.
-            for volume in client.volumes(false, timeout)? {
-                facts.claims.insert(volume.claim.name.clone(), volume.claim);
-            }
+        for record in client.records::<Claim>("", false, timeout)? {
+            facts.claims.insert(record.value.name.clone(), record.value);
         }
 
         let filter = TaskFilter::default().with_labels(stack_labels(Some(&stack.name)));
@@ -186,13 +169,11 @@ impl Facts {
     fn survey(&mut self, client: &Client, query: Query, is_asked: impl Fn(NodeId) -> bool, timeout: Duration) {
         // Choose the nodes. A node that was silent before is not asked again.
         let mut level_by_node = BTreeMap::new();
-        for node in self.nodes.iter().filter(|node| can_be_asked(node) && is_asked(node.id)) {
+        for node in self.nodes.iter().filter(|node| may_have_volumes(node) && is_asked(node.id)) {
             if node.status.state == NodeState::Down {
                 self.silent.insert(node.id, "it is down".to_owned());
             } else if !self.silent.contains_key(&node.id) {
-                // The query may use only features that both the node and the swarm support.
-                let node_level = node.description.feature_level().unwrap_or(0);
-                level_by_node.insert(node.id, node_level.min(self.level));
+                level_by_node.insert(node.id, OLDEST_LEVEL);
             }
         }
 
@@ -240,12 +221,9 @@ impl Facts {
         })
     }
 
-    /// Returns whether the node has reported which paths and devices it has. An older node reports only volumes.
-    pub(super) fn knows_paths(&self, id: NodeId) -> bool {
-        let Some(node_level) = self.node(id).and_then(|node| node.description.feature_level()) else { return false };
-        let can_report_paths = node_level >= survey::LEVEL && self.level >= survey::LEVEL;
-        let has_answered = self.surveys.contains_key(&id) && !self.silent.contains_key(&id);
-        can_report_paths && has_answered
+    /// Returns whether the node has answered every query that it was sent, and at least one.
+    pub(super) fn has_answered(&self, id: NodeId) -> bool {
+        self.surveys.contains_key(&id) && !self.silent.contains_key(&id)
     }
 
     /// Returns `None` unless the data of the claimed path `name` has vanished. If the data has vanished, returns the
@@ -253,7 +231,7 @@ impl Facts {
     pub(super) fn absence(&self, name: &str) -> Option<(Absence, &str)> {
         let claim = self.claim(name)?;
         let is_used_path = !volumes::is_name(name) && claim.exists;
-        let has_node_answered = self.was_asked(name) && self.knows_paths(claim.node);
+        let has_node_answered = self.was_asked(name) && self.has_answered(claim.node);
         if !is_used_path || !has_node_answered {
             return None;
         }
@@ -263,10 +241,6 @@ impl Facts {
 
     pub(super) fn was_asked(&self, source: &str) -> bool {
         self.asked.contains(source)
-    }
-
-    pub(super) fn too_old_to_ask(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter(|node| may_have_volumes(node) && !can_be_asked(node))
     }
 
     pub(super) fn node(&self, id: NodeId) -> Option<&Node> {

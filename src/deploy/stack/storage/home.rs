@@ -136,7 +136,7 @@ impl StoragePlanner<'_> {
             return !has_device;
         }
         // The node's description does not tell, so its answer to the survey decides.
-        let has_answered = self.facts.was_asked(path) && self.facts.knows_paths(node.id);
+        let has_answered = self.facts.was_asked(path) && self.facts.has_answered(node.id);
         has_answered && self.facts.found(node.id, path).is_none()
     }
 
@@ -189,23 +189,7 @@ impl StoragePlanner<'_> {
         if !is_path_found {
             self.check_silent_nodes(name, evidence, warnings)?;
         }
-        let is_path_missing = source.path.is_some() && !is_path_found;
-        self.warn_of_old_nodes(is_path_missing, warnings);
         self.add_evidence(source, location, evidence)
-    }
-
-    /// Warns of each node that is too old to report its volumes. If `is_path_missing` is set, this also warns of each
-    /// node that is too old to report its paths. A path counts as missing unless it was found on exactly one node.
-    fn warn_of_old_nodes(&self, is_path_missing: bool, warnings: &mut Warnings) {
-        let facts = self.facts;
-        for node in facts.too_old_to_ask() {
-            warnings.push(format!("node {} is too old to be asked which volumes it has", node.description.hostname));
-        }
-        if is_path_missing {
-            for node in facts.surveys.keys().filter(|node| !facts.knows_paths(**node)) {
-                warnings.push(format!("node {} is too old to be asked which paths it has", facts.hostname(*node)));
-            }
-        }
     }
 
     /// Adds the `location` of a volume or path to `evidence`. It fails if several nodes have data, or if no node has
@@ -571,7 +555,7 @@ impl StoragePlanner<'_> {
 
     /// Returns whether `node` is known to lack the data of a path. A path that a task uses never counts as missing.
     fn is_missing_on(&self, node: NodeId, source: &DataSource) -> bool {
-        if self.is_used_by_task(source) || !self.facts.knows_paths(node) {
+        if self.is_used_by_task(source) || !self.facts.has_answered(node) {
             return false;
         }
         let Some(copy) = self.facts.found(node, source.sought()) else { return true };

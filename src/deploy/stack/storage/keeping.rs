@@ -8,8 +8,7 @@ use super::{Facts, StoragePlan, losses};
 use crate::stack::node::Warnings;
 use crate::stack::{Action, Stack, Step, Swarm};
 use skep_base::types::object::Service;
-use skep_base::types::workload::survey::Survey;
-use skep_base::types::workload::volumes::paths::{self, Absence, StackData};
+use skep_base::types::workload::volumes::paths::{Absence, StackData};
 use skep_base::types::workload::volumes::{self, STACK_LABEL};
 use skep_base::types::{Code, Kind, Status};
 use skep_manager::volumes::stacks::data_mounts;
@@ -46,13 +45,13 @@ impl Swarm<'_> {
         }
 
         let mut facts = self.read_facts_for_origin(stack, origin)?;
-        let records = self.read_path_records(facts.level)?;
+        let records = self.read_path_records()?;
         let past = EarlierDeploys::new(&stack.name, services, records);
-        self.ask_about_relative_paths(stack, &past, origin, &mut facts);
+        self.ask_about_relative_paths(stack, &past, &mut facts);
 
         // Choose the paths, and write them into the stack's mounts.
         let places = Placer { stack, past: &past, facts: &facts }.decide(warnings).map_err(ClientError::Refused)?;
-        places.apply(stack, facts.level, warnings);
+        places.apply(stack, warnings);
         Ok(KeptData { facts, past, places })
     }
 
@@ -68,25 +67,17 @@ impl Swarm<'_> {
         Ok(facts)
     }
 
-    /// Reads each stack's record of its paths. A swarm with an older feature level has no such records.
-    fn read_path_records(&mut self, swarm_level: u32) -> Result<Vec<StackData>, ClientError> {
-        if swarm_level < paths::LEVEL {
-            return Ok(Vec::new());
-        }
+    /// Reads each stack's record of its paths.
+    fn read_path_records(&mut self) -> Result<Vec<StackData>, ClientError> {
         let records = self.client.records::<StackData>("", false, self.timeout)?;
         Ok(records.into_iter().map(|record| record.value).collect())
     }
 
     /// Asks the nodes about each absolute path that a relative path of the stack might stand for. The answers are added
     /// to `facts`.
-    fn ask_about_relative_paths(&mut self, stack: &Stack, past: &EarlierDeploys, origin: Origin, facts: &mut Facts) {
+    fn ask_about_relative_paths(&mut self, stack: &Stack, past: &EarlierDeploys, facts: &mut Facts) {
         let (names, is_anywhere) = Placer { stack, past, facts }.paths_to_ask_about();
         facts.ask_for_paths(self.client, stack, names, is_anywhere, self.timeout);
-        if origin.is_local
-            && let Some(survey) = facts.surveys.get_mut(&facts.here)
-        {
-            correct_placeholders(survey);
-        }
     }
 }
 
@@ -104,20 +95,6 @@ fn has_mounts(stack: &Stack, services: &[Service]) -> bool {
     let deployed_specs = all_specs.filter(|spec| spec.annotations.labels.get(STACK_LABEL) == Some(&stack.name));
     let declared_specs = stack.services.iter().map(|service| &service.spec);
     deployed_specs.chain(declared_specs).any(|spec| mounts(spec).next().is_some())
-}
-
-/// Marks a path as empty if the path holds only placeholders, such as the `.keep` file of a freshly cloned project.
-/// A node that runs skep 0.4.0 mistakes such a file for data.
-///
-/// `local_survey` is the answer of the node on the client's own machine.
-fn correct_placeholders(local_survey: &mut Survey) {
-    for (name, found) in &mut local_survey.found {
-        if let Some(path) = volumes::path_of(name)
-            && paths::has_only_placeholders(path.as_ref())
-        {
-            found.is_empty = true;
-        }
-    }
 }
 
 impl KeptData {

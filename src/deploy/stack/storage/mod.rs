@@ -51,7 +51,7 @@ use self::sources::Group;
 use super::node::{Location, Warnings};
 use super::{Loss, ServiceDefinition, Stack};
 use skep_base::types::object::{Service, ServiceSpec};
-use skep_base::types::workload::survey::{self, Adoption};
+use skep_base::types::workload::survey::Adoption;
 use skep_base::types::workload::volumes::paths::StackData;
 use skep_base::types::{NodeId, Status};
 
@@ -191,11 +191,7 @@ impl StoragePlan {
             }
         }
         self.adoptions.extend(adoptions);
-
-        let deploy_makes_claims = planner.facts.level >= survey::LEVEL;
-        if deploy_makes_claims {
-            self.claims.extend(planner.new_claims(group, node));
-        }
+        self.claims.extend(planner.new_claims(group, node));
     }
 }
 

@@ -12,14 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::Facts;
-use super::past::{EarlierDeploys, PlaceMap, joined, place_by_child, place_by_parent, relative_to, without_end};
+use super::past::{EarlierDeploys, PlaceMap, joined, place_by_child, place_by_parent, relative_to};
 use crate::stack::node::Warnings;
 use crate::stack::{ServiceDefinition, Stack};
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Mount, MountKind, Runtime};
 use skep_base::types::workload::survey::Found;
+use skep_base::types::workload::volumes;
 use skep_base::types::workload::volumes::paths::{self, DataMount, MANAGED_ROOT, StackData, has_parent_step, quoted};
-use skep_base::types::workload::volumes::{self, DIRECTORY_LABEL};
 use skep_base::types::{Code, NodeId, Status};
 use skep_manager::volumes::mounts::host_path;
 
@@ -364,7 +364,7 @@ impl<'a> Placer<'a> {
     /// answered.
     fn old_path_may_have_data(&self, copies: &Copies<'_>) -> bool {
         let has_answered = match copies.node {
-            Some(node) => self.facts.knows_paths(node),
+            Some(node) => self.facts.has_answered(node),
             None => self.facts.silent.is_empty(),
         };
         let has_data = copies.at_old_path.is_some_and(|copy| !copy.is_empty);
@@ -404,12 +404,7 @@ impl<'a> Placer<'a> {
         }
         // A path that a node already has stays where it is.
         let is_reported = facts.copies(&self.claim_name(usage.checkout)).next().is_some();
-        if is_reported || self.is_in_use(usage.checkout) {
-            return true;
-        }
-        // An older swarm has no managed directory.
-        let mut node_levels = facts.nodes.iter().filter_map(|node| node.description.feature_level());
-        facts.level < paths::LEVEL || node_levels.any(|level| level < paths::LEVEL)
+        is_reported || self.is_in_use(usage.checkout)
     }
 
     /// Returns the node path for a read-only mount. Returns `None` if the mount holds code, because code is mounted
@@ -460,10 +455,9 @@ impl<'a> Placer<'a> {
     /// stack mounts no paths, or if this client cannot write records.
     fn record(&self, decided: &PlaceMap) -> Option<StackData> {
         let directory = self.stack.directory.as_ref()?;
-        let may_write = self.facts.level >= paths::LEVEL && !self.facts.is_of_deployer;
         let mut mounts = self.stack.services.iter().flat_map(|service| super::owners::mounts(&service.spec));
         let has_paths = mounts.any(|mount| host_path(mount).is_some());
-        if !may_write || !has_paths {
+        if self.facts.is_of_deployer || !has_paths {
             return None;
         }
 
@@ -527,7 +521,7 @@ impl<'a> Placer<'a> {
 
 impl Places {
     /// Replaces the relative sources of the stack's mounts by the paths that were chosen on the nodes.
-    pub fn apply(&self, stack: &mut Stack, level: u32, warnings: &mut Warnings) {
+    pub fn apply(&self, stack: &mut Stack, warnings: &mut Warnings) {
         // The services are taken out during the loop, so that they can change while the rest of `stack` is read.
         let mut services = std::mem::take(&mut stack.services);
         for ServiceDefinition { spec, .. } in &mut services {
@@ -537,13 +531,6 @@ impl Places {
                 let Some(relative) = stack.relative_path(source) else { continue };
                 let Some(node_path) = self.by_path.get(&relative) else { continue };
                 set_host_path(mount, text(node_path));
-                // Older managers back up only what lies below the directory in this label. So in an older swarm, the
-                // label must name the directory that contains the data.
-                if level < paths::LEVEL
-                    && let Some(directory) = directory_outside_checkout(stack, node_path, &relative)
-                {
-                    spec.annotations.labels.insert(DIRECTORY_LABEL.to_owned(), text(&directory));
-                }
             }
             self.warn_of_hidden_data(stack, &spec.annotations.name, &container.mounts, warnings);
         }
@@ -596,14 +583,6 @@ impl RelativeMount<'_> {
 fn guess_place_by_ending(old_mount: &DataMount, relative: &Path) -> Option<PathBuf> {
     let mounted_path = old_mount.path.as_ref()?;
     if mounted_path.ends_with(relative) { Some(mounted_path.clone()) } else { None }
-}
-
-/// Removes `relative` from the end of `node_path`. For example, `/old/data` without `data` is `/old`. Returns `None` if
-/// the result is the project directory, or if `node_path` does not end with `relative`.
-fn directory_outside_checkout(stack: &Stack, node_path: &Path, relative: &Path) -> Option<PathBuf> {
-    let directory = without_end(node_path, relative)?;
-    let is_checkout = stack.directory.as_deref().map(Path::new) == Some(directory.as_path());
-    if is_checkout { None } else { Some(directory) }
 }
 
 /// Sets the path on the node: the source of a bind mount, or the `device` of a volume that binds a directory.

@@ -147,14 +147,11 @@ impl StoragePlanner<'_> {
             return if facts.silent.is_empty() { MountState::Empty } else { MountState::Unknown };
         };
 
-        // An older node reports its volumes, but not its paths.
-        let is_volume = volumes::is_name(name);
-        let has_reported = facts.knows_paths(node) || (is_volume && facts.surveys.contains_key(&node));
-        if !has_reported {
+        if !facts.has_answered(node) {
             return MountState::Unknown;
         }
         let had_data = facts.claim(name).is_some_and(|claim| claim.exists);
-        if is_volume && had_data && facts.found(node, name).is_none() {
+        if volumes::is_name(name) && had_data && facts.found(node, name).is_none() {
             return MountState::Vanished;
         }
         MountState::Empty

@@ -10,7 +10,7 @@ use skep_base::types::labels::CONCURRENT_VOLUMES;
 use skep_base::types::object::{Mount, MountKind, Runtime, Service, ServiceMode, ServiceSpec, UpdateOrder};
 use skep_base::types::workload::devices::HostAccess;
 use skep_base::types::workload::network::HOST_NETWORK_ID;
-use skep_base::types::workload::survey::{self, SourceKind};
+use skep_base::types::workload::survey::SourceKind;
 pub(super) use skep_base::types::workload::volumes::system::{is_data, is_on_every_node};
 use skep_base::types::workload::volumes::{self, Claim};
 use skep_manager::records::Rules as _;
@@ -209,26 +209,12 @@ impl StoragePlanner<'_> {
 
     /// Returns whether the service at `index` needs a node constraint, because no claim keeps it on its node.
     pub(super) fn needs_constraint(&self, group: &Group, index: usize) -> bool {
-        let deploy_makes_claims = self.facts.level >= survey::LEVEL;
-        if !deploy_makes_claims {
-            return self.needs_constraints_in_older_swarm(group);
-        }
-
         let service = &self.stack.services[index];
         if !self.must_stay_on_one_node(service) {
             return false;
         }
         let has_nothing_to_claim = group.sources.is_empty();
         has_nothing_to_claim || self.stays_unclaimed(service)
-    }
-
-    /// Returns whether the group's services need node constraints in a swarm that is too old for a deploy to make
-    /// claims.
-    fn needs_constraints_in_older_swarm(&self, group: &Group) -> bool {
-        let mut members = group.services.iter().map(|index| &self.stack.services[*index]);
-        let needs_one_node = members.any(|service| self.must_stay_on_one_node(service));
-        let has_unclaimed_source = group.sources.keys().any(|name| self.facts.claim(name).is_none());
-        needs_one_node || has_unclaimed_source
     }
 
     /// Returns the node to which an earlier deploy has tied the service, by adding a constraint. Returns `None` if that
@@ -303,9 +289,6 @@ impl StoragePlanner<'_> {
 
     /// Returns whether a service can keep its start-first updates if its paths get claims.
     fn can_start_first_with_claims(&self, old_spec: &ServiceSpec, new_spec: &ServiceSpec) -> bool {
-        if self.facts.level < CONCURRENT_VOLUMES.level {
-            return false;
-        }
         // An earlier deploy might have pinned the service with a constraint instead of claims. Such a service gets no
         // claims until its Compose file sets the label `CONCURRENT_VOLUMES`.
         let had_constraint = !constraints(old_spec).is_empty();

@@ -52,18 +52,15 @@ fn a_new_service_behaves_as_under_compose_and_goes_on_doing_so() {
     assert_eq!(web["skep.depends-on"], "s_db:ready");
     let network = first.networks.iter().find(|it| it.name == "s_n").unwrap().spec.as_ref().unwrap();
     assert_eq!(network.ipam.as_ref().unwrap().configs[0].reserved["skep.s_db"], "172.20.0.2");
-    let older = SwarmProperties { has_older_node: true, ..SwarmProperties::default() };
-    assert_eq!(definitions(&adapted(converted(PROJECT), Some(&first), &older).unwrap().0), definitions(&first));
+    assert_eq!(definitions(&deployed(PROJECT, Some(&first))), definitions(&first));
 }
 
 #[test]
-fn a_service_that_exists_or_meets_an_older_node_gets_nothing_new() {
+fn a_service_that_exists_gets_nothing_new() {
     let former = converted(PROJECT);
-    assert_eq!(definitions(&deployed(PROJECT, Some(&former))), definitions(&former));
-    let older = SwarmProperties { has_older_node: true, ..SwarmProperties::default() };
-    let (stack, warnings) = adapted(converted(PROJECT), None, &older).unwrap();
+    let (stack, warnings) = adapted(converted(PROJECT), Some(&former), &SwarmProperties::default()).unwrap();
     assert_eq!(definitions(&stack), definitions(&former));
-    assert!(warnings.contains("too old") && warnings.contains("ipv4_address: has no effect"), "{warnings}");
+    assert!(warnings.contains("ipv4_address: has no effect"), "{warnings}");
 }
 
 #[test]
@@ -168,8 +165,8 @@ fn a_deploy_repeats_a_failed_job_unless_it_has_a_schedule() {
 }
 
 /// Returns the label `skep.firewall` of a service with a volume and these keys.
-fn firewalled(keys: &str, old: Option<&Stack>, swarm: &SwarmProperties) -> (Stack, String) {
-    let stack = adapted(converted(&format!("a: {{image: a, volumes: ['v:/v'], {keys}}}")), old, swarm).unwrap().0;
+fn firewalled(keys: &str, old: Option<&Stack>) -> (Stack, String) {
+    let stack = deployed(&format!("a: {{image: a, volumes: ['v:/v'], {keys}}}"), old);
     let label = stack.services[0].spec.annotations.labels.get("skep.firewall").cloned().unwrap_or_default();
     (stack, label)
 }
@@ -183,22 +180,19 @@ fn the_firewall_applies_to_the_ports_that_are_in_host_mode_by_skeps_choice() {
         ("ports: ['80:80'], scale: 2", ""),
         ("ports: ['80:80'], deploy: {labels: {skep.firewall: none}}", "none"),
     ] {
-        let (first, found) = firewalled(keys, None, &SwarmProperties::default());
+        let (first, found) = firewalled(keys, None);
         assert_eq!(found, label, "{keys}");
-        let older = SwarmProperties { lacks_firewall: true, ..SwarmProperties::default() };
-        assert_eq!(definitions(&firewalled(keys, Some(&first), &older).0), definitions(&first), "{keys}");
+        assert_eq!(definitions(&firewalled(keys, Some(&first)).0), definitions(&first), "{keys}");
     }
 }
 
 #[test]
 fn a_port_that_passes_the_firewall_goes_on_doing_so_and_a_new_one_does_not() {
-    let older = SwarmProperties { lacks_firewall: true, ..SwarmProperties::default() };
     let keys = "ports: ['80:80', '127.0.0.1:81:81']";
-    let (former, label) = firewalled(keys, None, &older);
-    assert_eq!(label, "");
-    let upgraded = SwarmProperties::default();
-    assert_eq!(definitions(&firewalled(keys, Some(&former), &upgraded).0), definitions(&former));
-    assert_eq!(firewalled("ports: ['80:80', '81:81', '82:82']", Some(&former), &upgraded).1, "81,82");
+    let (mut former, _) = firewalled(keys, None);
+    former.services[0].spec.annotations.labels.remove("skep.firewall").unwrap();
+    assert_eq!(definitions(&firewalled(keys, Some(&former)).0), definitions(&former));
+    assert_eq!(firewalled("ports: ['80:80', '81:81', '82:82']", Some(&former)).1, "81,82");
 }
 
 #[test]

@@ -29,12 +29,10 @@ pub fn follow(
     if known.is_empty() {
         return Ok(warnings);
     }
-    let mut swarm = Swarm { client: &mut context.client, timeout: context.timeout };
-    if let Some(nodes) = swarm.nodes_for_platforms()? {
-        placement::limit(spec, None, &known)?;
-        placement::check(spec, &nodes, placement::OTHER_IMAGE)?;
-        check_nodes_of_data(context, spec, &nodes)?;
-    }
+    let nodes = Swarm { client: &mut context.client, timeout: context.timeout }.nodes()?;
+    placement::limit(spec, None, &known)?;
+    placement::check(spec, &nodes, placement::OTHER_IMAGE)?;
+    check_nodes_of_data(context, spec, &nodes)?;
     if let Some(old) = old.filter(|old| volumes::is_guarded(old)) {
         follow_volumes(context, old, spec, asks_registries, known)?;
     }

@@ -28,7 +28,6 @@ use skep_deploy::command::heartbeat::{self, Heartbeat};
 use skep_deploy::command::output::warn;
 use skep_deploy::command::{protections, question};
 use skep_deploy::lease::Lease;
-use skep_deploy::pauses::PausedHosts;
 use skep_deploy::queries::{is_preview, swarm, tasks_of};
 use skep_deploy::removal::wait_for_tasks_to_end;
 use skep_deploy::wait::{WaitOptions, Waiter};
@@ -113,11 +112,9 @@ fn remove_under_lease(
 ) -> Result<(), Failure> {
     let waiter = Waiter::new(context, WaitOptions { is_quiet: target.is_quiet, ..WaitOptions::default() });
     let lease = Lease::take(context, target.stack, Purpose::Remove, &waiter)?;
-    let paused = PausedHosts::read(context, target.stack);
     let mut removal = Removal { context, target, lease: &lease, waiter, rows: Vec::new() };
     let result = removal.carry_out(inventory, volumes);
     let rows = removal.rows;
-    paused.resume_unrouted(context);
     lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted });
     if context.out.json {
         context.out.document(&Value::Array(rows))?;

@@ -13,14 +13,14 @@ use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::backup::coverage::Commands;
-use skep_base::types::workload::backup::database::{self, empty_start_limit_ms};
+use skep_base::types::workload::backup::database::empty_start_limit_ms;
 use skep_base::types::workload::backup::order::Job;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupState, Cause, Fault, Standby};
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::transfer::{Intent, Plan};
 use skep_base::types::{Code, Expect};
-use skep_deploy::command::backup_jobs::{failure_on, nodes};
+use skep_deploy::command::backup_jobs::failure_on;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_manager::orchestrator::isolation;
@@ -136,8 +136,8 @@ pub(super) fn mark(
     copy: &GoodCopy,
     generation: u64,
 ) -> Result<(), Failure> {
-    // The load is checked against the census, which an older leader would refuse to store.
-    let census = if session.context.swarm_has_level(database::LEVEL)? { copy.census.clone() } else { None };
+    // The load is checked against the census.
+    let census = &copy.census;
     change(&mut session.context.client, session.context.timeout, name, |state| {
         // An earlier attempt may have emptied the volume already, so the lower generation stays.
         state.awaits_load_from = Some(state.awaits_load_from.map_or(generation, |earlier| earlier.min(generation)));
@@ -226,10 +226,6 @@ fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, pee
     session.await_services(&[service.clone()].into())?;
     let spec = session.context.client.service(service, false, session.context.timeout)?.service.spec;
     let start_limit = Duration::from_millis(empty_start_limit_ms(&spec.annotations.labels));
-    // An older node reports a refused login as any other failure.
-    let node = nodes(session.context)?.into_iter().find(|node| node.id == peer.id);
-    let reports_logins =
-        *is_of_recipe && node.and_then(|node| node.description.feature_level()) >= Some(database::LEVEL);
     let known = settings::backup::database(&spec).filter(|(_, database)| database.has_recipe);
     let count = known.map(|(_, database)| Recipe::of(database.kind).count());
     let began = monotonic();
@@ -248,7 +244,8 @@ fn feed(session: &mut Session<'_>, name: &str, part: &Part, copy: &GoodCopy, pee
         };
         let Err(fault) = outcome else { return Ok(service.clone()) };
         let is_retried = match fault.cause {
-            Cause::DumpFailed if reports_logins => monotonic().since(starting_at) < STARTED_WAIT,
+            // A recipe reports a refused login as `NoLogin`, so this one has logged in.
+            Cause::DumpFailed if *is_of_recipe => monotonic().since(starting_at) < STARTED_WAIT,
             Cause::DumpFailed | Cause::NoLogin | Cause::Other => {
                 starting_at = monotonic();
                 starting_at.since(began) < start_limit

@@ -23,7 +23,7 @@ pub fn stage(session: &mut Session<'_>, name: &str, peer: &Peer, job: Job) -> Re
         Ok(_) => return Err(unexpected().into()),
         Err(fault) => {
             if fault.cause == Cause::Damaged {
-                // A leader before 0.6.0 refuses the mark. The user learns of the damage from this failure anyway.
+                // Even without the mark, the user learns of the damage from this failure.
                 let _ = mark_damaged(session.context, &parts[0], &fault);
             }
             let message = format!("{}; nothing was replaced", fault.message);

@@ -8,7 +8,6 @@ use skep_base::sys::queue::{Received, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
 use skep_base::types::Timestamp;
-use skep_base::types::workload::volumes::transfer::RELOAD_LEVEL;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::steps::milliseconds;
@@ -19,9 +18,9 @@ pub struct Loading {
 }
 
 impl Loading {
-    /// Returns `None` if there are no `names`, or if the swarm is too old to be told.
+    /// Returns `None` if there are no `names`.
     pub fn announce(context: &mut CommandContext, names: Vec<String>) -> Result<Option<Self>, Failure> {
-        if names.is_empty() || !context.swarm_has_level(RELOAD_LEVEL)? {
+        if names.is_empty() {
             return Ok(None);
         }
         let connect = context.client.connector();

@@ -5,7 +5,6 @@ use super::super::past::EarlierDeploys;
 use super::super::places::Placer;
 use super::*;
 use crate::stack::LossKind;
-use skep_base::types::workload::volumes::paths;
 use skep_manager::volumes::mounts::host_path;
 use skep_manager::volumes::stacks::written_mounts;
 
@@ -18,7 +17,6 @@ impl Deploy {
     /// The services run on `n2` as 0.4.0 has deployed them.
     fn after(services: &str) -> Self {
         let mut swarm = Swarm::new();
-        swarm.facts.level = paths::LEVEL;
         for mut definition in stack(&services.replace("./", "/old/")).services {
             definition.spec.annotations.labels.insert(DIRECTORY_LABEL.to_owned(), "/old".to_owned());
             for mount in written_mounts(&definition.spec) {
@@ -44,7 +42,7 @@ impl Deploy {
             Ok(places) => places,
             Err(status) => return vec![status.message],
         };
-        places.apply(&mut stack, facts.level, &mut Warnings::default());
+        places.apply(&mut stack, &mut Warnings::default());
         let mounts = stack.services.iter().flat_map(|it| owners::mounts(&it.spec));
         let lost = losses(&stack, &past, &places, facts).into_iter().map(|loss| loss.text);
         let outcome = mounts.filter_map(host_path).cloned().chain(lost).collect();
@@ -125,15 +123,6 @@ fn a_path_into_another_project_leads_to_the_place_of_that_stack() {
         mounts: Vec::new(),
     });
     assert_eq!(deploy.check(&app("'../shop/up:/a', './up:/b'")), ["/srv/skep/shop/up", "/srv/skep/s/up"]);
-}
-
-#[test]
-fn below_level_6_the_label_keeps_the_directory_and_no_record_is_written() {
-    let mut deploy = Deploy::after(FILES);
-    deploy.swarm.facts.level = 5;
-    assert_eq!(deploy.check(&app("'./data:/d', './new:/n'")), ["/old/data", "/srv/app/new"]);
-    assert_eq!(deploy.swarm.stack.unwrap().services[0].spec.annotations.labels[DIRECTORY_LABEL], "/old");
-    assert_eq!(deploy.records, []);
 }
 
 #[test]

@@ -21,7 +21,7 @@ struct Swarm {
 
 impl Swarm {
     fn new() -> Self {
-        let mut facts = Facts { level: survey::LEVEL, here: NodeId(1), ..Facts::default() };
+        let mut facts = Facts { here: NodeId(1), ..Facts::default() };
         for number in 1..=3 {
             let mut node = Node::new(NodeId(number), Role::Worker);
             node.status.state = NodeState::Ready;
@@ -249,14 +249,6 @@ fn a_claim_takes_the_place_of_the_constraint_that_an_earlier_deploy_has_added() 
     let spread =
         "app: {image: i, volumes: ['./data:/d'], deploy: {replicas: 2, placement: {constraints: [node.role==worker]}}}";
     Swarm::new().running(spread, &[1, 2]).check(spread, &[]);
-}
-
-#[test]
-fn below_level_5_a_constraint_does_the_work_of_a_claim() {
-    let mut swarm = Swarm::new().has(3, "s_v");
-    swarm.facts.level = 4;
-    swarm.check(&format!("{FILES}, {DB}"), &[]);
-    assert_eq!(swarm.constraints(), [1, 3].map(|node| format!("node.id=={}", NodeId(node))));
 }
 
 #[test]

@@ -10,9 +10,8 @@ use crate::workload::volume::session::{Session, check_writers};
 use skep_base::types::Code;
 use skep_base::types::workload::backup::Method;
 use skep_base::types::workload::backup::repository::GoodCopy;
-use skep_base::types::workload::volumes::transfer::{Intent, RELOAD_LEVEL, Subject};
+use skep_base::types::workload::volumes::transfer::{Intent, Subject};
 use skep_base::types::workload::volumes::{Claim, path_of};
-use skep_deploy::command::backup_jobs::nodes;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::rewound::Rewound;
@@ -32,7 +31,7 @@ impl Group {
         let up = Peer::up(session.context)?;
         let mut group = Self {
             considered: plan.claims.iter().map(|claim| claim.name.clone()).collect(),
-            is_reversible: can_reload(session.context, &target)?,
+            is_reversible: true,
             intent,
             plan,
             target,
@@ -158,12 +157,6 @@ impl Group {
 
     /// Fails if no task could load a dump into the volume `name`.
     fn check_loadable(&self, context: &mut CommandContext, name: &str) -> Result<(), Failure> {
-        if matches!(self.mode, Mode::From(_)) && !can_reload(context, &self.target)? {
-            let why =
-                format!("another volume's dump needs skep 0.6.0 on every manager and on {}", self.target.hostname);
-            return Err(Failure::refused(Code::FailedPrecondition, why)
-                .with_hint("upgrade them, or get the dump as a file with --as"));
-        }
         if matches!(self.mode, Mode::Rollback) || dump::is_postponed(context, &self.plan, name)? {
             return Ok(());
         }
@@ -193,11 +186,4 @@ impl Group {
             _ => Ok(true),
         }
     }
-}
-
-/// Returns whether the managers and the node `target` have [`RELOAD_LEVEL`].
-fn can_reload(context: &mut CommandContext, target: &Peer) -> Result<bool, Failure> {
-    let node = nodes(context)?.into_iter().find(|node| node.id == target.id);
-    let level = node.and_then(|node| node.description.feature_level());
-    Ok(level >= Some(RELOAD_LEVEL) && context.swarm_has_level(RELOAD_LEVEL)?)
 }
