@@ -11,11 +11,11 @@ use serde::de::DeserializeOwned;
 use super::DecodeError;
 use crate::types::access::Principal;
 
-/// The version of everything that is stored in the state, and of the calls of feature level 2.
+/// The version of everything that is stored in the state, and of the calls outside `types::workload`.
 pub const VERSION: u8 = 1;
-/// The version of the log entries and calls of feature level 3: `types::workload`.
+/// The version of the log entries and calls of `types::workload`.
 const VERSION_2: u8 = 2;
-/// The version of a call of feature level 5 that names its principal. The call's own envelope follows the principal.
+/// The version of a call that names its principal. The call's own envelope follows the principal.
 const VERSION_3: u8 = 3;
 
 /// Enough for most requests, answers and objects.

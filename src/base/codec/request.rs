@@ -65,11 +65,9 @@ pub struct Ping {
 }
 
 impl Ping {
-    /// Flag bit in the index of `mark`: the hash is XXH3. Older managers use another hash function and do not set the
-    /// bit. The decoder ignores their marks, so a rolling upgrade never compares the two kinds of hash.
+    /// Flag bit in the index of `mark`: the hash is XXH3. The decoder ignores a mark without it.
     const XXH3: u64 = 1 << 63;
-    /// Flag bit in `sync_us`: the disk is full, not merely low on space. Older managers read the value as a very slow
-    /// disk, which works as well for them.
+    /// Flag bit in `sync_us`: the disk is full, not merely low on space.
     const FULL: u64 = 1 << 63;
 
     /// The bytes of a ping or pong body.
@@ -137,12 +135,12 @@ mod tests {
             ping.disk = level;
             assert_eq!(Ping::decode(&ping.encode()), Ok(ping));
         }
-        let mut from_older_manager = ping.encode();
-        from_older_manager[31] = 0;
+        let mut without_flag = ping.encode();
+        without_flag[31] = 0;
         assert_eq!(
-            Ping::decode(&from_older_manager),
+            Ping::decode(&without_flag),
             Ok(Ping { mark: None, ..ping }),
-            "that hash is compared with none of today"
+            "a hash of another kind is never compared"
         );
         assert_eq!(Ping::decode(&[0; 47]), Err(DecodeError::Truncated));
         assert_eq!(Ping::decode(&[0; 50]), Err(DecodeError::Trailing(1)));

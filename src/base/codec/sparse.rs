@@ -8,9 +8,6 @@
 
 use super::{DecodeError, Reader};
 
-/// From this feature level on, a manager reads Raft frames in this form.
-pub const LEVEL: u32 = 9;
-
 /// Returns `None` if the body is too long for this form, or would not get shorter.
 pub fn pack(body: &[u8]) -> Option<Vec<u8>> {
     let length = u8::try_from(body.len()).ok()?;

@@ -30,8 +30,6 @@ pub struct AssignmentStream {
     reports: BTreeSet<u32>,
     /// When the manager last sent anything.
     heard: Instant,
-    /// The manager supports [`NodeCall::Confirm`].
-    can_confirm: bool,
     /// The newest request for a lease to start tasks: its stream, and the caller's number for it.
     lease_request: Option<(u32, u64)>,
     /// The caller's number of the answered lease request, and whether the lease was granted.
@@ -47,16 +45,11 @@ pub struct AssignmentStream {
 impl AssignmentStream {
     /// `instance` is the one that the node states in its description.
     pub fn open(client: Client, instance: Option<Instance>) -> Result<Self, ClientError> {
-        let instance = if client.hello().feature_level >= INSTANCE_LEVEL { instance } else { None };
         Self::begin(client, &instance.map_or(NodeCall::Assignments, NodeCall::AssignmentsOf))
     }
 
     /// Opens the stream of [`NodeCall::Routing`]. [`Self::call`] must not be used on it, because a call counts as a heartbeat.
     pub fn open_routing(client: Client, instance: Instance) -> Result<Self, ClientError> {
-        if client.hello().feature_level < ROUTING_LEVEL {
-            let status = Status::new(Code::FailedPrecondition, "its version of skep is too old for this");
-            return Err(ClientError::Unreachable(status));
-        }
         Self::begin(client, &NodeCall::Routing(instance))
     }
 
@@ -73,7 +66,6 @@ impl AssignmentStream {
             ungranted: 0,
             reports: BTreeSet::new(),
             heard: monotonic(),
-            can_confirm: client.hello().feature_level >= CONFIRM_LEVEL,
             lease_request: None,
             lease_answer: None,
             record_report: None,
@@ -150,12 +142,8 @@ impl AssignmentStream {
         self.lease_answer.take()
     }
 
-    /// Asks the manager to confirm that the assignments are current ([`Assignment::Confirmed`]). An older manager
-    /// confirms only new streams. With such a manager this returns an error, which makes the caller reconnect.
+    /// Asks the manager to confirm that the assignments are current ([`Assignment::Confirmed`]).
     pub fn confirm(&mut self, request: u64) -> Result<(), ClientError> {
-        if !self.can_confirm {
-            return Err(ClientError::Lost(Status::new(Code::Unavailable, "this manager confirms only a new stream")));
-        }
         self.call(&NodeCall::Confirm { request })
     }
 
@@ -186,7 +174,7 @@ impl AssignmentStream {
         self.record_report.is_none() && self.record_retry_at.is_none()
     }
 
-    /// As [`Client::report_record`], without waiting. Only for a manager that has sent something of feature level 5.
+    /// As [`Client::report_record`], without waiting.
     pub fn report_record<R: Record>(&mut self, record: &R) -> Result<(), ClientError> {
         let record = ReportedRecord { kind: R::KIND.to_owned(), json: record.to_json() };
         let report = NodeReport::Record { change: ChangeId(OsEntropy.next_u128()), record };
@@ -249,9 +237,6 @@ fn call_deadline_ms(lease_ms: u64) -> u32 {
 /// The connection is given up if a send blocks for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(500);
-const CONFIRM_LEVEL: u32 = 4;
-const INSTANCE_LEVEL: u32 = 5;
-const ROUTING_LEVEL: u32 = 6;
 const MAX_OPEN_REPORTS: usize = 8;
 /// A report has at most 32 KiB.
 const MAX_FAILED_TASKS: usize = 1000;

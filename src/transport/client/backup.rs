@@ -11,7 +11,6 @@ use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::workload::backup::repository::RecoveryKey;
 use skep_base::types::workload::backup::status::BackupStatus;
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use skep_base::types::{Code, Status, record};
 
 /// A backup of a manager's state, received as a stream of bytes. The backup is complete only once [`Self::next_part`]
 /// has returned `None`.
@@ -87,7 +86,6 @@ impl Backup {
 impl Client {
     #[doc(hidden)]
     pub fn backup_status(&mut self, stale: bool, timeout: Duration) -> Result<BackupStatus, ClientError> {
-        record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)?;
         let mut parts = Vec::new();
         loop {
             let read = WorkloadRead::BackupStatus { skip: parts.len() as u32 };
@@ -104,15 +102,9 @@ impl Client {
 
     #[doc(hidden)]
     pub fn recovery_key(&mut self, stale: bool, timeout: Duration) -> Result<RecoveryKey, ClientError> {
-        if self.hello.feature_level < RECOVERY_KEY_LEVEL {
-            let status = Status::new(Code::Unimplemented, "this node's version of skep is too old");
-            return Err(ClientError::Refused(status.with_hint("upgrade the managers with `skep cluster upgrade`")));
-        }
         match self.read_workload(WorkloadRead::RecoveryKey, stale, timeout)? {
             WorkloadAnswer::RecoveryKey(key) => Ok(RecoveryKey(key)),
             _ => Err(self.unexpected()),
         }
     }
 }
-
-const RECOVERY_KEY_LEVEL: u32 = 6;

@@ -22,7 +22,6 @@ use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::Hello;
 use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::session::LONGEST_KEEPALIVE_IDLE;
-use skep_base::types::workload::stream;
 use skep_base::types::{Code, Status};
 
 /// One connection: frames in, frames out. Answers pings by itself.
@@ -176,14 +175,10 @@ impl Connection {
         may_be_worker: bool,
         deadline: Instant,
     ) -> Result<Stream, ClientError> {
-        let unfit = |why, hint| ClientError::Unreachable(Status::new(Code::FailedPrecondition, why).with_hint(hint));
-        if hello.feature_level < stream::LEVEL {
-            let hint = "upgrade it, or use the socket of another manager";
-            return Err(unfit("the manager's version of skep is too old for this", hint));
-        }
-        if hello.raft_id.is_none() && !(may_be_worker && hello.feature_level >= stream::OWN_TASKS_LEVEL) {
-            let hint = "run the command on a manager; `skep status` shows what this node is";
-            return Err(unfit("this node is not a running manager", hint));
+        if hello.raft_id.is_none() && !may_be_worker {
+            let status = Status::new(Code::FailedPrecondition, "this node is not a running manager")
+                .with_hint("run the command on a manager; `skep status` shows what this node is");
+            return Err(ClientError::Unreachable(status));
         }
         self.send(FrameKind::Hello, 0, pki::tls::STREAM_PROTOCOL, deadline)?;
         let socket = self.socket().try_clone_to_owned().map_err(|error| self.lost(&error))?;

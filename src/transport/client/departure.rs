@@ -19,12 +19,9 @@ impl Client {
         Ok(self.shutdown_state(true, timeout)? == ShutdownState::Done)
     }
 
-    /// Tells the local node that its tasks must not resume after a boot. An older node resumes none anyway.
+    /// Tells the local node that its tasks must not resume after a boot.
     #[doc(hidden)]
     pub fn stop_booting_alone(&mut self, timeout: Duration) -> Result<(), ClientError> {
-        if self.hello().feature_level < BOOT_ALONE_LEVEL {
-            return Ok(());
-        }
         let body = envelope::encode_v2(&NodeCall::StopBootingAlone);
         self.read(timeout, |client, deadline| client.attempt_with(Call::Session, &body, deadline, envelope::decode_v2))
     }
@@ -70,5 +67,3 @@ impl Client {
         self.read(timeout, |client, deadline| client.attempt_with(Call::Session, &body, deadline, envelope::decode_v2))
     }
 }
-
-const BOOT_ALONE_LEVEL: u32 = 8;

@@ -7,9 +7,9 @@ use super::streams::of_manager;
 use super::{Client, ClientError, Retries};
 use crate::stream::unexpected;
 use skep_base::sys::time::monotonic;
-use skep_base::types::event::{self, Event, Gap, Item, Query, Reading, Reply};
+use skep_base::types::Code;
+use skep_base::types::event::{Event, Gap, Item, Query, Reading, Reply};
 use skep_base::types::workload::stream::{Message, Request};
-use skep_base::types::{Code, Status};
 
 impl Client {
     /// Calls `each` until it breaks or the query is answered. Needs no leader.
@@ -23,10 +23,6 @@ impl Client {
         timeout: Duration,
         mut each: impl FnMut(Item) -> ControlFlow<()>,
     ) -> Result<(), ClientError> {
-        if self.hello.feature_level < event::LEVEL {
-            let status = Status::new(Code::Unimplemented, "this manager's version of skep keeps no history of events");
-            return Err(ClientError::Refused(status.with_hint("upgrade the managers; until then, read their logs")));
-        }
         let mut progress = Progress::new(query);
         let mut retry = None;
         loop {

@@ -13,7 +13,7 @@ use skep_base::types::workload::https::entry::{AccessPage, Traffic};
 use skep_base::types::workload::https::status::{HttpsStatus, RouteStatus};
 use skep_base::types::workload::stream::{AccessQuery, EntryAction, Message, Request};
 use skep_base::types::workload::wire::{Page, WorkloadAnswer, WorkloadRead};
-use skep_base::types::{NodeId, Status, record};
+use skep_base::types::{NodeId, Status};
 
 impl Client {
     #[doc(hidden)]
@@ -43,7 +43,6 @@ impl Client {
         stale: bool,
         timeout: Duration,
     ) -> Result<Page<T>, ClientError> {
-        record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)?;
         let WorkloadAnswer::Https(Page { items, after }) = self.read_workload(what, stale, timeout)? else {
             return Err(self.unexpected());
         };

@@ -1,4 +1,4 @@
-//! The calls of `skep map`. Each fails with `Unimplemented` if the manager is too old for maps.
+//! The calls of `skep map`.
 
 use std::time::Duration;
 
@@ -19,7 +19,6 @@ impl Client {
         stale: bool,
         timeout: Duration,
     ) -> Result<Option<Versioned<Sensitive>>, ClientError> {
-        self.check_knows_maps()?;
         map::check_name(map).and_then(|()| map::check_key(key)).map_err(ClientError::Refused)?;
         match self.read_workload(WorkloadRead::MapEntry { map: map.to_owned(), key: key.to_owned() }, stale, timeout)? {
             WorkloadAnswer::MapEntry(entry) => Ok(entry),
@@ -30,7 +29,6 @@ impl Client {
     /// Returns the version of the keys that were written.
     #[doc(hidden)]
     pub fn write_map(&mut self, write: MapWrite, timeout: Duration) -> Result<Revision, ClientError> {
-        self.check_knows_maps()?;
         write.check().map_err(ClientError::Refused)?;
         Ok(self.write_workload(WorkloadWrite::Map(write), None, timeout)?.revision)
     }
@@ -38,14 +36,9 @@ impl Client {
     /// Watches the entries of one map or of all, as resources. It begins with a snapshot of the manager's own copy.
     #[doc(hidden)]
     pub fn watch_map(&self, map: Option<&str>, timeout: Duration) -> Result<Watch, ClientError> {
-        self.check_knows_maps()?;
         self.watch(
             WatchRequest { kinds: vec![Kind::Resource], filter: map::filter(map), ..Default::default() },
             timeout,
         )
-    }
-
-    fn check_knows_maps(&self) -> Result<(), ClientError> {
-        map::check_level(self.hello.feature_level).map_err(ClientError::Refused)
     }
 }

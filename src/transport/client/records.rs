@@ -1,6 +1,4 @@
-//! Records of any kind. What is read is redacted. Each call fails with `Unimplemented` if the manager is too old for it.
-
-#![cfg_attr(not(test), allow(dead_code, reason = "claims and pushed images keep the calls that older managers know"))]
+//! Records of any kind. What is read is redacted.
 
 use std::time::Duration;
 
@@ -11,12 +9,12 @@ use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::order::Order as _;
 use skep_base::types::api::Call;
 use skep_base::types::object::Sensitive;
-use skep_base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
+use skep_base::types::record::{Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, Versioned};
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::revision::{DeniedDeploy, DeployStep};
 use skep_base::types::workload::wire::{NodeReport, Page, WorkloadAnswer, WorkloadRead, WorkloadWrite};
-use skep_base::types::{ChangeId, Code, Expect, Revision};
+use skep_base::types::{ChangeId, Expect, Revision};
 
 impl Client {
     #[doc(hidden)]
@@ -29,22 +27,18 @@ impl Client {
         Ok(self.read_records(Keys::One(key.to_owned()), stale, timeout)?.items.pop())
     }
 
-    /// What the swarm adds to new services. A manager that is too old for records adds nothing.
+    /// What the swarm adds to new services.
     #[doc(hidden)]
     pub fn service_defaults(&mut self, stale: bool, timeout: Duration) -> Result<ServiceDefaults, ClientError> {
-        match self.record::<ServiceDefaults>(ServiceDefaults::KEY, stale, timeout) {
-            Err(error) if error.status().code == Code::Unimplemented => Ok(ServiceDefaults::default()),
-            found => Ok(found?.map(|record| record.value).unwrap_or_default()),
-        }
+        let record = self.record::<ServiceDefaults>(ServiceDefaults::KEY, stale, timeout)?;
+        Ok(record.map(|record| record.value).unwrap_or_default())
     }
 
-    /// Returns the swarm's failover settings. A manager that is too old for them starts no early successors.
+    /// Returns the swarm's failover settings.
     #[doc(hidden)]
     pub fn failover_settings(&mut self, stale: bool, timeout: Duration) -> Result<FailoverSettings, ClientError> {
-        match self.record::<FailoverSettings>(FailoverSettings::KEY, stale, timeout) {
-            Err(error) if error.status().code == Code::Unimplemented => Ok(FailoverSettings::default()),
-            found => Ok(found?.map(|record| record.value).unwrap_or_default()),
-        }
+        let record = self.record::<FailoverSettings>(FailoverSettings::KEY, stale, timeout)?;
+        Ok(record.map(|record| record.value).unwrap_or_default())
     }
 
     /// The records whose keys begin with `prefix`, in order of key.
@@ -100,7 +94,6 @@ impl Client {
     /// Stores a record in the name of the calling node. The call takes less than 32 KiB.
     #[doc(hidden)]
     pub fn report_record<R: Record>(&mut self, record: &R, timeout: Duration) -> Result<(), ClientError> {
-        self.check_knows_records()?;
         self.read(timeout, |client, deadline| {
             let record = ReportedRecord { kind: R::KIND.to_owned(), json: record.to_json() };
             let body = envelope::encode_v2(&NodeReport::Record { change: ChangeId(OsEntropy.next_u128()), record });
@@ -108,10 +101,8 @@ impl Client {
         })
     }
 
-    /// Fails with `Unimplemented` unless all managers know revisions.
     #[doc(hidden)]
     pub fn deploy_step(&mut self, stack: &str, step: &DeployStep, timeout: Duration) -> Result<(), ClientError> {
-        self.check_knows_records()?;
         let write = WorkloadWrite::Deploy { stack: stack.to_owned(), step: serde_json::json!(step).to_string() };
         self.write_workload(write, None, timeout).map(drop)
     }
@@ -137,7 +128,6 @@ impl Client {
         stale: bool,
         timeout: Duration,
     ) -> Result<Page<Versioned<R>>, ClientError> {
-        self.check_knows_records()?;
         let what = WorkloadRead::Records(RecordRead { kind: R::KIND.to_owned(), keys });
         let WorkloadAnswer::Records(Page { items, after }) = self.read_workload(what, stale, timeout)? else {
             return Err(self.unexpected());
@@ -154,12 +144,7 @@ impl Client {
         edit: Edit,
         timeout: Duration,
     ) -> Result<Written, ClientError> {
-        self.check_knows_records()?;
         let write = RecordWrite { kind: R::KIND.to_owned(), key, expect, edit };
         self.write_workload(WorkloadWrite::Record(write), None, timeout)
-    }
-
-    fn check_knows_records(&self) -> Result<(), ClientError> {
-        record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)
     }
 }

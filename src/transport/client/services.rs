@@ -10,10 +10,9 @@ use super::{Client, ClientError, Retries, WriteId, Written};
 use skep_base::codec::envelope;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Call, Filter};
-use skep_base::types::finding::{self, Judgement};
+use skep_base::types::finding::Judgement;
 use skep_base::types::object::{Sensitive, ServiceSpec, TaskState};
-use skep_base::types::workload::legacy::sentences;
-use skep_base::types::workload::readiness::{self, Readiness};
+use skep_base::types::workload::readiness::Readiness;
 use skep_base::types::workload::wire::{
     Page, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
@@ -141,34 +140,24 @@ impl Client {
     /// The reasons of [`Self::explain_service`] with their kinds, as the connected manager knows them.
     #[doc(hidden)]
     pub fn reasons(&mut self, service: &str, timeout: Duration) -> Result<Vec<(ReasonKind, Reason)>, ClientError> {
-        if self.hello.feature_level < REASONS_LEVEL {
-            let reasons = self.explain_service(service, true, timeout)?.reasons;
-            return Ok(reasons.into_iter().map(|reason| (sentences::read_reason(&reason.text), reason)).collect());
-        }
         match self.read_workload(WorkloadRead::Reasons(service.to_owned()), true, timeout)? {
             WorkloadAnswer::Reasons(reasons) => Ok(reasons),
             _ => Err(self.unexpected()),
         }
     }
 
-    /// What a deploy must know of the service's new tasks. `None` if the connected manager is too old to say.
+    /// What a deploy must know of the service's new tasks.
     #[doc(hidden)]
     pub fn readiness(&mut self, service: &str, timeout: Duration) -> Result<Option<Readiness>, ClientError> {
-        if self.hello.feature_level < readiness::LEVEL {
-            return Ok(None);
-        }
         match self.read_workload(WorkloadRead::Readiness(service.to_owned()), false, timeout)? {
             WorkloadAnswer::Readiness(json) => serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected()),
             _ => Err(self.unexpected()),
         }
     }
 
-    /// Returns what the connected manager finds in its own copy of the store, or `None` if it is too old to say.
+    /// Returns what the connected manager finds in its own copy of the store.
     #[doc(hidden)]
     pub fn findings(&mut self, timeout: Duration) -> Result<Option<Judgement>, ClientError> {
-        if self.hello.feature_level < finding::LEVEL {
-            return Ok(None);
-        }
         match self.read_workload(WorkloadRead::Findings, true, timeout)? {
             WorkloadAnswer::Findings(json) => serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected()),
             _ => Err(self.unexpected()),
@@ -328,6 +317,3 @@ const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// The minimum timeout of each read in [`Client::wait_for_service`], even just before the deadline.
 const SHORTEST_READ: Duration = Duration::from_secs(1);
-
-/// The feature level of [`WorkloadRead::Reasons`].
-const REASONS_LEVEL: u32 = 5;

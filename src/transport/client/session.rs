@@ -12,7 +12,6 @@ use skep_base::codec::{envelope, request};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::{Call, Hello, SessionItem, SessionRequest};
 use skep_base::types::limits::MAX_FRAME_BYTES;
-use skep_base::types::session::usable_period;
 use skep_base::types::{Code, Status};
 
 /// A stream of [`SessionItem`]s. It ends with its connection, and the caller then chooses the next manager.
@@ -38,10 +37,9 @@ impl Session {
         Ok(Self { client, stream, ungranted: 0, pings, clock_offset_ms: None, manager_time_ms: None })
     }
 
-    /// Sets the ping interval to the swarm's heartbeat period, as far as the manager allows.
+    /// Sets the ping interval to the swarm's heartbeat period.
     #[doc(hidden)]
     pub fn set_heartbeat(&mut self, period: Duration) {
-        let period = usable_period(period, self.hello().feature_level);
         if self.pings.period() != period {
             // Restart the idle timer: the last ping may have been sent under a longer interval.
             self.pings = PingSchedule::new(monotonic(), period);

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use super::{Client, ClientError};
-use skep_base::types::record;
 use skep_base::types::workload::pushed::ImageSummary;
-use skep_base::types::workload::stream::LEVEL;
 use skep_base::types::workload::volumes::VolumeSummary;
 use skep_base::types::workload::volumes::transfer::{Intent, Plan};
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
@@ -13,7 +11,6 @@ use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 impl Client {
     #[doc(hidden)]
     pub fn plan_transfer(&mut self, intent: &Intent, timeout: Duration) -> Result<Plan, ClientError> {
-        record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)?;
         match self.read_workload(WorkloadRead::PlanTransfer(intent.clone()), false, timeout)? {
             WorkloadAnswer::TransferPlan(json) => {
                 serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected())
@@ -22,45 +19,43 @@ impl Client {
         }
     }
 
-    /// All claims, in order of name. An older manager has none.
+    /// All claims, in order of name.
     #[doc(hidden)]
     pub fn volumes(&mut self, stale: bool, timeout: Duration) -> Result<Vec<VolumeSummary>, ClientError> {
         let mut all = Vec::<VolumeSummary>::new();
-        while self.hello.feature_level >= LEVEL {
+        loop {
             let after = all.last().map(|volume| volume.claim.name.clone()).unwrap_or_default();
             match self.read_workload(WorkloadRead::Volumes { after }, stale, timeout)? {
-                WorkloadAnswer::Volumes(page) if page.is_empty() => break,
+                WorkloadAnswer::Volumes(page) if page.is_empty() => return Ok(all),
                 WorkloadAnswer::Volumes(page) => all.extend(page),
                 _ => return Err(self.unexpected()),
             }
         }
-        Ok(all)
     }
 
-    /// All versions of all pushed images, in order of name and newest first. An older manager has none.
+    /// All versions of all pushed images, in order of name and newest first.
     #[doc(hidden)]
     pub fn images(&mut self, stale: bool, timeout: Duration) -> Result<Vec<ImageSummary>, ClientError> {
         let mut all = Vec::<ImageSummary>::new();
-        while self.hello.feature_level >= LEVEL {
+        loop {
             let after = all.last().map(|image| image.name.clone()).unwrap_or_default();
             match self.read_workload(WorkloadRead::Images { after }, stale, timeout)? {
-                WorkloadAnswer::Images(page) if page.is_empty() => break,
+                WorkloadAnswer::Images(page) if page.is_empty() => return Ok(all),
                 WorkloadAnswer::Images(page) => all.extend(page),
                 _ => return Err(self.unexpected()),
             }
         }
-        Ok(all)
     }
 
-    /// For each reference, the pushed image that it means. An older manager has none.
+    /// For each reference, the pushed image that it means.
     #[doc(hidden)]
     pub fn find_images(
         &mut self,
         references: Vec<String>,
         timeout: Duration,
     ) -> Result<Vec<Option<ImageSummary>>, ClientError> {
-        if references.is_empty() || self.hello.feature_level < LEVEL {
-            return Ok(vec![None; references.len()]);
+        if references.is_empty() {
+            return Ok(Vec::new());
         }
         match self.read_workload(WorkloadRead::FindImages(references), false, timeout)? {
             WorkloadAnswer::FoundImages(found) => Ok(found),

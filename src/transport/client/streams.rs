@@ -14,6 +14,7 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Sensitive, Task};
 use skep_base::types::workload::stream::{MachineUsage, Message, Request, TaskAction, TaskUsage, VolumeAction};
 use skep_base::types::workload::survey::{Query, Survey};
@@ -86,7 +87,7 @@ impl Dialer {
         receive_json(&self.request(Request::Volumes { node, action }, timeout)?)
     }
 
-    /// Asks nodes for their data, each at its feature level, and waits at most `timeout` for them all.
+    /// Asks the nodes that are the keys of `levels` for their data, and waits at most `timeout` for them all.
     pub fn survey(
         &self,
         query: &Query,
@@ -95,10 +96,9 @@ impl Dialer {
     ) -> BTreeMap<NodeId, Result<Survey, String>> {
         let dialer = self.clone();
         let query = query.clone();
-        let levels = levels.clone();
         ask_nodes("survey", levels.keys().copied().collect(), timeout, move |node| {
-            let json = dialer.ask_for_volumes::<serde_json::Value>(node, query.action(levels[&node]), timeout)?;
-            Survey::decode(levels[&node], &json.to_string()).ok_or_else(unexpected)
+            let json = dialer.ask_for_volumes::<serde_json::Value>(node, query.action(OLDEST_LEVEL), timeout)?;
+            Survey::decode(OLDEST_LEVEL, &json.to_string()).ok_or_else(unexpected)
         })
     }
 

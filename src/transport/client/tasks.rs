@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use super::services::all_pages;
 use super::{Client, ClientError};
+use skep_base::types::ObjectId;
 use skep_base::types::workload::TaskSummary;
 use skep_base::types::workload::one_off::Step;
 use skep_base::types::workload::wire::{RunningTask, WorkloadAnswer, WorkloadRead, WorkloadWrite};
-use skep_base::types::{ObjectId, record};
 
 impl Client {
     /// Returns the id of a task that the step creates.
     #[doc(hidden)]
     pub fn write_one_off(&mut self, service: &str, step: Step, timeout: Duration) -> Result<ObjectId, ClientError> {
-        record::check_protocol(self.hello.feature_level).map_err(ClientError::Refused)?;
         Ok(self.write_workload(WorkloadWrite::OneOff { service: service.to_owned(), step }, None, timeout)?.id)
     }
 

@@ -14,7 +14,7 @@ use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use skep_base::codec::{envelope, request, sparse};
 use skep_base::sys::time::Instant;
 use skep_base::types::NodeId;
-use skep_base::types::access::{PRINCIPAL_LEVEL, Principal};
+use skep_base::types::access::Principal;
 use skep_base::types::api::{Call, Forwarded};
 use skep_base::types::error::{Code, Status};
 use skep_base::types::limits::MAX_FRAME_BYTES;
@@ -98,10 +98,9 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// The principal for which a call is made, if the callee can read one. [`Forwarded`] already names a node or a stranger.
+    /// The principal for which a call is made over a link. [`Forwarded`] already names a node or a stranger.
     fn principal_to_name(&self, token: u64, to: &Target) -> Option<Principal> {
-        let Target::Node(node) = to else { return None };
-        self.connections.get(self.peers.best(*node)?).filter(|link| link.feature_level >= PRINCIPAL_LEVEL)?;
+        let Target::Node(_) = to else { return None };
         let origin = self.handler.origin(token)?;
         let open = self.connections.get(origin.connection)?.incoming.get(&origin.stream)?;
         Some(open.entry.as_ref()?.principal())
@@ -320,9 +319,7 @@ impl<H: Handler> Net<H> {
         }
         if !urgent {
             lanes.push(FrameKind::Raft, 0, 0, body);
-        } else if connection.feature_level >= sparse::LEVEL
-            && let Some(packed) = sparse::pack(&body)
-        {
+        } else if let Some(packed) = sparse::pack(&body) {
             lanes.push_urgent(FrameKind::Raft, END, 0, packed.into());
         } else {
             lanes.push_urgent(FrameKind::Raft, 0, 0, body);

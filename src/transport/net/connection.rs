@@ -75,8 +75,6 @@ pub(super) struct Connection {
     /// On the local socket: the process at the other end, or the principal for which the daemon has connected. On TLS:
     /// a user.
     pub principal: Option<Principal>,
-    /// From the hello of a manager at the other end; otherwise zero.
-    pub feature_level: u32,
     /// The other end's `host:port`; empty on the local socket.
     pub addr: String,
     /// The key for the per-source limit. Set on accepted TCP connections.
@@ -138,7 +136,6 @@ impl Connection {
             class,
             caller: None,
             principal: None,
-            feature_level: 0,
             addr: String::new(),
             source: None,
             next_stream: if dial.is_some() { 1 } else { 2 },

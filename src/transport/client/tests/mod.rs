@@ -14,7 +14,7 @@ use skep_base::pki;
 use skep_base::sys::entropy::SeededEntropy;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{
-    Action, FORGOTTEN, Filter, PROTOCOL, Query, QueryKind, WatchEvent, WatchItem, Write, WriteRequest,
+    Action, FEATURE_LEVEL, FORGOTTEN, Filter, PROTOCOL, Query, QueryKind, WatchEvent, WatchItem, Write, WriteRequest,
 };
 use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::log::Position;
@@ -41,7 +41,7 @@ fn hello() -> Hello {
         nonce: 1,
         last: Position { term: Term(1), index: Index(1) },
         advertise: "127.0.0.1:1".to_owned(),
-        feature_level: 1,
+        feature_level: FEATURE_LEVEL,
         revision: Revision(41),
     }
 }
@@ -681,25 +681,4 @@ fn a_trickling_server_cannot_extend_the_deadline() {
     });
     let error = Client::tls(target, 5 * SHORT).unwrap_err();
     assert_eq!(error.status().code, Code::DeadlineExceeded, "{error:?}");
-}
-
-#[test]
-fn an_older_manager_is_sent_no_call_for_records() {
-    use skep_base::types::workload::volumes::Claim;
-    let (_dir, path, server) = serve(vec![Box::new(|served| {
-        let mut served = served.greet();
-        let (stream, request) = served.write_request();
-        assert_eq!(request.write, write());
-        served.answer(stream, &WRITTEN);
-    })]);
-    let mut client = Client::local(&path, TIMEOUT).unwrap();
-    let claim = Claim { name: "db".to_owned(), node: NODE, exists: true, ..Claim::default() };
-    let errors = [
-        client.records::<Claim>("", false, TIMEOUT).unwrap_err(),
-        client.put_record(&claim, None, TIMEOUT).unwrap_err(),
-        client.report_record(&claim, TIMEOUT).unwrap_err(),
-    ];
-    assert_eq!(errors.map(|error| error.status().code), [Code::Unimplemented; 3]);
-    client.write(write(), TIMEOUT).unwrap();
-    server.join().unwrap();
 }

@@ -7,7 +7,6 @@ use crate::access::audit::{self, Action};
 use crate::access::witness::Witness;
 use crate::access::{authorize, delegate};
 use skep_base::types::access::Principal;
-use skep_base::types::event;
 
 /// An authorized call.
 pub(super) struct Admitted<'a> {
@@ -28,7 +27,7 @@ impl<H: Handler> Net<H> {
         request: &request::Request<'a>,
     ) -> Result<Admitted<'a>, Status> {
         let sender = connection.principal(by);
-        let is_recorded = request.forwarded.is_some() && by.is_manager() && connection.feature_level >= event::LEVEL;
+        let is_recorded = request.forwarded.is_some() && by.is_manager() && connection.class == Class::Manager;
         let witness = if is_recorded { None } else { self.inbox.witness.get() };
         let deny_action = |principal: Principal, action: Option<&Action>, status: &Status| {
             audit::denied(principal, &connection.addr, status);

@@ -259,7 +259,6 @@ impl<H: Handler> Net<H> {
         let Some(connection) = self.connections.get_mut(id) else { return };
         connection.stage = Stage::Open;
         connection.shown = shown;
-        connection.feature_level = hello.feature_level;
         match connection.dial.as_ref().map(|dial| dial.purpose) {
             Some(Purpose::Call(token)) => return self.send_waiting_call(id, token),
             Some(Purpose::Peer(attempt)) => {

@@ -11,7 +11,7 @@ use skep_base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use skep_base::codec::request::Ping;
 use skep_base::codec::{envelope, sparse};
 use skep_base::pki::{self, LinkSettings};
-use skep_base::types::api::{Call, FEATURE_LEVEL, Forwarded, Hello};
+use skep_base::types::api::{Call, Forwarded};
 use skep_base::types::{Caller, Code, NodeId, RaftId, Role, Status};
 
 fn call(token: u64, to: NodeId, call: Call, body: &[u8]) -> Command {
@@ -187,10 +187,6 @@ fn a_call_that_takes_too_long_is_lost_and_cancelled() {
 
 /// Connects a raw client as a manager and exchanges hellos. Its socket has a small receive buffer.
 fn manual_manager(swarm: &Authority, net: &mut Running, node: NodeId) -> Client<Secure> {
-    manual_manager_at_level(swarm, net, node, FEATURE_LEVEL)
-}
-
-fn manual_manager_at_level(swarm: &Authority, net: &mut Running, node: NodeId, feature_level: u32) -> Client<Secure> {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(32 << 10).unwrap();
     socket.connect(&net.addr.into()).unwrap();
@@ -199,7 +195,7 @@ fn manual_manager_at_level(swarm: &Authority, net: &mut Running, node: NodeId, f
     let config = swarm.client(Some(&swarm.identity(node, Role::Manager)));
     let tls = rustls::ClientConnection::new(config, pki::tls::server_name(net.id)).unwrap();
     let mut client = Client::over(rustls::StreamOwned::new(tls, socket));
-    client.send(FrameKind::Hello, 0, 0, &envelope::encode(&Hello { feature_level, ..hello(swarm.cluster, node) }));
+    client.send(FrameKind::Hello, 0, 0, &envelope::encode(&hello(swarm.cluster, node)));
     assert_eq!(client.receive().unwrap().0.kind, FrameKind::Hello);
     net.wait_connected(node);
     client
@@ -344,18 +340,16 @@ fn urgent_messages_use_the_other_connection_while_one_is_full() {
 }
 
 #[test]
-fn only_a_manager_that_can_read_them_gets_packed_heartbeats() {
+fn a_manager_gets_packed_heartbeats() {
     let swarm = Authority::new(44);
     let heartbeat = vec![0; 95];
     let packed = sparse::pack(&heartbeat).unwrap();
-    for (level, flags, expected) in [(sparse::LEVEL - 1, 0, &heartbeat), (sparse::LEVEL, END, &packed)] {
-        let mut net = Running::start(&swarm, 1);
-        let mut peer = manual_manager_at_level(&swarm, &mut net, NodeId(2), level);
-        assert!(net.handle().send_raft(NodeId(2), heartbeat.clone(), true));
-        let raft = std::iter::from_fn(|| peer.receive()).find(|(header, _)| header.kind == FrameKind::Raft);
-        let (header, body) = raft.expect("it stays open");
-        assert_eq!((header.flags, &body[..]), (flags, &expected[..]));
-    }
+    let mut net = Running::start(&swarm, 1);
+    let mut peer = manual_manager(&swarm, &mut net, NodeId(2));
+    assert!(net.handle().send_raft(NodeId(2), heartbeat, true));
+    let raft = std::iter::from_fn(|| peer.receive()).find(|(header, _)| header.kind == FrameKind::Raft);
+    let (header, body) = raft.expect("it stays open");
+    assert_eq!((header.flags, &body[..]), (END, &packed[..]));
 }
 
 #[test]
