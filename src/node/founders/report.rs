@@ -27,12 +27,14 @@ impl Report {
         for (address, answer) in addresses.iter().zip(answers) {
             let host = host_of(address);
             let who = match answer {
-                Answer::Swarm { swarm: Some(swarm), .. } if swarm.node() == own.node() && swarm.is_same_swarm(own) => {
+                Answer::Swarm { swarm: Some(swarm), .. }
+                    if swarm.details.node == own.details.node && swarm.is_same_swarm(own) =>
+                {
                     is_listed = true;
                     "is this box".to_owned()
                 }
                 Answer::Swarm { swarm: Some(swarm), .. } if swarm.is_same_swarm(own) => {
-                    format!("is {} of this swarm", name(swarm))
+                    format!("is {} of this swarm", swarm.details.name)
                 }
                 Answer::Silent(_) if worker_hosts.iter().any(|worker| worker == host) => {
                     "is a worker of this swarm".to_owned()
@@ -77,7 +79,7 @@ pub fn clearing_advice() -> String {
 
 /// Says what a swarm holds, so that a person can choose.
 pub fn contents(swarm: &Membership) -> String {
-    let Some(details) = &swarm.details else { return "that runs an older skep".to_owned() };
+    let details = &swarm.details;
     let services = match details.services {
         0 => "no service".to_owned(),
         1 => "1 service".to_owned(),
@@ -88,7 +90,9 @@ pub fn contents(swarm: &Membership) -> String {
 
 fn describe_stranger(answer: &Answer) -> String {
     match answer {
-        Answer::Swarm { swarm: Some(swarm), .. } => format!("is {} of another swarm {}", name(swarm), contents(swarm)),
+        Answer::Swarm { swarm: Some(swarm), .. } => {
+            format!("is {} of another swarm {}", swarm.details.name, contents(swarm))
+        }
         Answer::Swarm { swarm: None, .. } => "is a box that is joining a swarm".to_owned(),
         Answer::Empty(_) | Answer::Founding(_) => "is an empty box that waits to join".to_owned(),
         Answer::Mismatch(what) | Answer::Silent(what) => what.clone(),
@@ -110,10 +114,6 @@ fn two_swarms(answers: &[Answer], own: &Membership) -> Option<String> {
         contents(own),
         clearing_advice()
     ))
-}
-
-fn name(swarm: &Membership) -> &str {
-    swarm.details.as_ref().map_or("a manager", |details| &details.name)
 }
 
 const GIVE_ADDRESS: &str = "give it a free one of them, or give every box the new list with `skep install --founders`";

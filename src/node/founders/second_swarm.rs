@@ -16,9 +16,7 @@ use skep_consensus::store::{ERA, State};
 pub struct Membership {
     pub id: ClusterId,
     pub is_alone: bool,
-    /// `None` from a founder that runs 0.7.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub details: Option<Details>,
+    pub details: Details,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,30 +40,16 @@ impl Membership {
             services: state.count(Kind::Service),
             was_recovered: state.revision().0 >= ERA,
         };
-        Some(Self { id, is_alone: state.members().len() == 1, details: Some(details) })
-    }
-
-    /// What to tell a founder that runs 0.7.0. It would stop for a spare that is earlier in the list, whatever it has itself.
-    pub fn for_older_founder(self) -> Option<Self> {
-        (!self.is_spare()).then_some(Self { details: None, ..self })
-    }
-
-    pub fn node(&self) -> Option<NodeId> {
-        self.details.as_ref().map(|details| details.node)
+        Some(Self { id, is_alone: state.members().len() == 1, details })
     }
 
     pub fn is_same_swarm(&self, other: &Self) -> bool {
-        let is_same_lineage = match (&self.details, &other.details) {
-            (Some(one), Some(other)) => one.lineage == other.lineage,
-            // A manager that is alone shares its swarm with nobody.
-            _ => self.is_alone == other.is_alone,
-        };
-        self.id == other.id && is_same_lineage
+        self.id == other.id && self.details.lineage == other.details.lineage
     }
 
     /// Whether the box is alone, has no service, and was never recovered or restored.
-    fn is_spare(&self) -> bool {
-        self.is_alone && self.details.as_ref().is_some_and(|details| details.services == 0 && !details.was_recovered)
+    pub fn is_spare(&self) -> bool {
+        self.is_alone && self.details.services == 0 && !self.details.was_recovered
     }
 }
 
@@ -90,9 +74,9 @@ pub fn groups<'a>(memberships: &[Option<&'a Membership>]) -> Vec<Group<'a>> {
         }
     }
     for group in &mut groups {
-        let nodes: Vec<NodeId> = group.places.iter().filter_map(|place| memberships[*place]?.node()).collect();
-        let repeats = nodes.len() - nodes.iter().collect::<BTreeSet<_>>().len();
-        group.is_majority = !group.swarm.is_alone && group.places.len() - repeats > memberships.len() / 2;
+        let members = group.places.iter().filter_map(|place| memberships[*place]);
+        let nodes: BTreeSet<NodeId> = members.map(|member| member.details.node).collect();
+        group.is_majority = !group.swarm.is_alone && nodes.len() > memberships.len() / 2;
     }
     groups
 }
@@ -108,7 +92,7 @@ impl Membership {
     pub fn sample(swarm: u128, node: u128, is_alone: bool) -> Self {
         let name = format!("b{node}");
         let details = Details { node: NodeId(node), name, lineage: Lineage(swarm), services: 0, was_recovered: false };
-        Self { id: ClusterId(swarm), is_alone, details: Some(details) }
+        Self { id: ClusterId(swarm), is_alone, details }
     }
 }
 
@@ -127,7 +111,7 @@ mod tests {
     }
 
     fn with(mut membership: Membership, change: impl FnOnce(&mut Details)) -> Membership {
-        change(membership.details.as_mut().unwrap());
+        change(&mut membership.details);
         membership
     }
 
@@ -141,19 +125,5 @@ mod tests {
         assert!(!gives_way(&Membership::sample(1, 1, false), [&first, &second]));
         assert!(!gives_way(&spare, [&first, &first]));
         assert!(!gives_way(&spare, [&first, &with(second, |it| it.lineage = Lineage(9))]));
-    }
-
-    #[test]
-    fn founders_of_the_last_release_count_and_never_hear_of_a_spare() {
-        let spare = Membership::sample(1, 1, true);
-        let newer = Membership::sample(2, 2, false);
-        let older = newer.clone().for_older_founder().unwrap();
-        assert_eq!(older, Membership { id: ClusterId(2), is_alone: false, details: None });
-        assert!(gives_way(&spare, [&older, &older]));
-        assert!(gives_way(&spare, [&older, &newer]));
-        let recovered = Membership { is_alone: true, ..older };
-        assert!(!gives_way(&spare, [&recovered, &newer]));
-        assert!(!gives_way(&spare, [&recovered, &recovered]));
-        assert_eq!(spare.for_older_founder(), None);
     }
 }

@@ -139,14 +139,14 @@ impl World {
         let Swarm { id, members, services, was_recovered } = self.swarms[&number];
         let node = NodeId(index as u128);
         let details = Details { node, name: String::new(), lineage: Lineage(number.into()), services, was_recovered };
-        Some(Membership { id: ClusterId(id.into()), is_alone: members == 1, details: Some(details) })
+        Some(Membership { id: ClusterId(id.into()), is_alone: members == 1, details })
     }
 
     /// Acts on the complete round of a manager.
     fn look(&mut self, index: usize, round: &[Answer]) -> Process {
         let mut own = self.membership(index).unwrap();
-        if let (Some(Planted::ContentsIgnored), Some(details)) = (self.fault, &mut own.details) {
-            details.services = 0;
+        if matches!(self.fault, Some(Planted::ContentsIgnored)) {
+            own.details.services = 0;
         }
         if second_swarm::gives_way_to(&own, &machine::groups(round)).is_some() {
             self.stops.push(self.swarms[&self.disks[index].unwrap()]);

@@ -124,7 +124,7 @@ impl Watch {
     /// Does the next chore. Returns true if there is none.
     fn tidy(&self, answers: &[Answer]) -> bool {
         let addresses = self.founders.addresses();
-        let is_own = |answer: &Answer| answer.swarm().and_then(Membership::node) == Some(self.own.node);
+        let is_own = |answer: &Answer| answer.swarm().is_some_and(|swarm| swarm.details.node == self.own.node);
         let Some(place) = answers.iter().position(is_own) else { return true };
         let next = |state: &State| newcomer::next_chore(state, self.own.node, &addresses[place], addresses.len());
         let Some(chore) = self.own.view(next).flatten() else { return true };

@@ -12,7 +12,6 @@ use std::time::Duration;
 use super::event_sink::Completion;
 use crate::common::founders::Founders;
 use crate::founders::protocol::{self, MOST_CONNECTIONS, Question, Reply};
-use crate::founders::second_swarm::Membership;
 use crate::founders::watch::OwnSwarm;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, Sender, bounded};
@@ -75,9 +74,7 @@ impl Admission {
     fn reply(&self, question: Question) -> Reply {
         let (id, place) = match question {
             Question::State => return Reply::Swarm { leads: self.leads() },
-            Question::Membership => {
-                return Reply::Membership(self.own.membership().and_then(Membership::for_older_founder));
-            }
+            Question::Membership => return Reply::Membership(self.own.membership().filter(|own| !own.is_spare())),
             Question::DetailedMembership => return Reply::Membership(self.own.membership()),
             Question::Admission { id, place } => (id, place),
         };
@@ -148,16 +145,10 @@ impl Admission {
         let find = |state: &State| {
             let node = state.nodes().filter(|node| is_predecessor(node)).max_by_key(|node| node.meta.created_at)?;
             let labels = node.spec.annotations.labels.clone();
-            Some((Vacancy { address: address.to_owned(), predecessor: node.id, labels }, state.feature_level()))
+            Some(Vacancy { address: address.to_owned(), predecessor: node.id, labels })
         };
-        match self.own.view(find).flatten().filter(|(vacancy, _)| !vacancy.labels.is_empty()) {
-            Some((vacancy, level)) if level >= Vacancy::FEATURE_LEVEL => {
-                client.put_record(&vacancy, None, TIMEOUT)?;
-            }
-            Some((Vacancy { labels, .. }, _)) => {
-                warn!("the swarm is not upgraded yet, so give the founder at {address} its labels by hand: {labels:?}");
-            }
-            None => {}
+        if let Some(vacancy) = self.own.view(find).flatten().filter(|vacancy| !vacancy.labels.is_empty()) {
+            client.put_record(&vacancy, None, TIMEOUT)?;
         }
         Ok(())
     }
