@@ -21,7 +21,7 @@ use skep_base::types::object::TaskState;
 use skep_base::types::record::Record;
 use skep_base::types::workload::disk::{Content, Disk, DiskReport};
 use skep_base::types::workload::volumes::path_of;
-use skep_base::types::{Code, NodeId, ObjectId, Status, finding};
+use skep_base::types::{NodeId, ObjectId, Status};
 use skep_transport::client::{Client, ClientError};
 use skep_worker::data::disks::{Directories, directories, measure};
 use skep_worker::data::usage;
@@ -190,8 +190,6 @@ impl Runner {
         let report = DiskReport { node: parts.node, full };
         let is_stored = match parts.report(&report) {
             Ok(()) => true,
-            // A swarm that is too old for reports has none to remove.
-            Err(status) if status.code == Code::Unimplemented && report.full.is_empty() => true,
             Err(status) => {
                 debug!("cannot report the node's disks: {status}");
                 false
@@ -226,9 +224,6 @@ impl Parts {
             return true;
         }
         let Ok(mut manager) = (self.connect)() else { return false };
-        if manager.hello().feature_level < finding::LEVEL {
-            return false;
-        }
         let Ok(volumes) = manager.live_volumes(TIMEOUT) else { return false };
         let paths: BTreeSet<String> =
             volumes.iter().filter_map(|volume| path_of(&volume.claim.name)).map(str::to_owned).collect();

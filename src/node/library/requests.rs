@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::core::{Core, read};
+use super::core::Core;
 use super::error::Error;
 use crate::manager::Manager;
 use skep_base::codec::{digest128, envelope};
@@ -21,7 +21,6 @@ use skep_base::types::workload::wire::{
     WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
 use skep_base::types::{ChangeId, Code, Revision, Status};
-use skep_consensus::store::State;
 use skep_transport::client::retry::{FailedAttempt, NextStep, WriteRetries};
 use skep_transport::client::{ClientError, GRACE, WriteId};
 use skep_transport::net::requests::may_overtake_refusal;
@@ -69,9 +68,6 @@ impl Core {
     pub fn write(&self, write: MapWrite, deadline: Instant) -> Result<Option<u64>, Error> {
         write.check().map_err(|status| Error::Invalid(status.message))?;
         let is_fenced = write.fence.is_some();
-        // An older leader could not even decode the write.
-        let level = read(&self.await_manager(deadline)?.store, |store| store.view(State::feature_level))?;
-        map::check_level(level).map_err(|status| Error::Unavailable(status.message))?;
         let mut request =
             WorkloadWriteRequest { change: ChangeId(0), after: Revision(0), write: WorkloadWrite::Map(write) };
         let mut retries = WriteRetries::with_own_ids().repeating_conflicts();

@@ -39,9 +39,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many other managers are tried for one request.
 const ATTEMPTS: usize = 3;
-/// The feature level from which a manager also reports its connected peers to the leader as alive. An older leader
-/// would conclude that a manager reported by two peers runs on two machines.
-const VOUCH_FOR_PEERS_LEVEL: u32 = 4;
 
 pub struct LocalSwarm {
     pub own: SharedIdentity,
@@ -154,9 +151,7 @@ impl LocalSwarm {
         self.tasks.set_managers(peers.clone());
         peers.retain(|(peer, _)| reachable.contains(peer));
         let mut here = self.attendance.responsive(now, period);
-        if self.store.view(State::feature_level) >= VOUCH_FOR_PEERS_LEVEL {
-            here.extend(peers.iter().map(|(peer, _)| *peer));
-        }
+        here.extend(peers.iter().map(|(peer, _)| *peer));
         self.tasks.set_fallback(if self.attendance.refusal(now).is_some() { peers } else { Vec::new() });
         // Report to the leader even if no node is connected.
         let round = self.store.view(dispatcher::presence::round_length);

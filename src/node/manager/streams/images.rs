@@ -30,7 +30,7 @@ impl Server {
 
     fn receive_blobs(&self, stream: &Stream, blobs: &[Blob], entry: &mut audit::Entry) -> Result<(), Status> {
         let _session = self.claim_session()?;
-        self.store.view(names::check_level).and_then(|()| names::check_blobs(blobs))?;
+        names::check_blobs(blobs)?;
         let _hold = self.blobs.hold(blobs);
         let missing = self.missing(blobs)?;
         stream.send(&Message::Missing(missing.iter().map(|blob| blob.digest.clone()).collect()))?;
@@ -169,7 +169,7 @@ impl Server {
         let peers = self.ask(Vec::new())?.peers;
         if relays {
             for peer in &peers {
-                let opening = self.opening(peer.0, by.principal, Request::Collect);
+                let opening = self.opening(by.principal, Request::Collect);
                 // A manager that misses this deletes the blobs within the hour.
                 let _ = self.request(peer, &opening).and_then(|stream| stream.receive());
             }

@@ -54,7 +54,7 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{monotonic, wall_ms};
-use skep_base::types::access::{PRINCIPAL_LEVEL, Principal};
+use skep_base::types::access::Principal;
 use skep_base::types::workload::stream::{Message, Request};
 use skep_base::types::workload::wire::Assignment;
 use skep_base::types::{Code, NodeId, ObjectId, Role, Standing, Status};
@@ -393,12 +393,9 @@ impl Server {
         Ok(stream)
     }
 
-    /// The message that passes a request on to the node `to`. An older node could not read the principal.
-    fn opening(&self, to: NodeId, principal: Principal, request: Request) -> Message {
-        match self.store.view(|state| state.node(to)?.description.feature_level()) {
-            Some(PRINCIPAL_LEVEL..) => Message::OpenFor(principal.passed_on_by(self.here), request),
-            _ => Message::Open(request),
-        }
+    /// The message that passes on a request of `principal` to another node.
+    fn opening(&self, principal: Principal, request: Request) -> Message {
+        Message::OpenFor(principal.passed_on_by(self.here), request)
     }
 
     fn name(&self, node: NodeId) -> String {

@@ -12,7 +12,7 @@ use skep_base::types::access::Principal;
 use skep_base::types::object::NodeState;
 use skep_base::types::workload::https::certificate::Certificate;
 use skep_base::types::workload::https::entry::{LATENCY_BOUNDS_MS, RouteTraffic, Traffic};
-use skep_base::types::workload::https::{LEVEL, route};
+use skep_base::types::workload::https::route;
 use skep_base::types::workload::stream::{EntryAction, Message, Request};
 use skep_base::types::{NodeId, Status, Timestamp};
 use skep_consensus::store::State;
@@ -31,14 +31,11 @@ impl Server {
         let routes = services_by_route(&state);
         let nodes = entry_nodes(&state);
         let names: Vec<_> = nodes.iter().map(|node| (node.id, node.description.hostname.clone())).collect();
-        let able = nodes
-            .iter()
-            .filter(|it| it.status.state != NodeState::Down && it.description.feature_level() >= Some(LEVEL));
-        let able: Vec<_> = able.map(|node| node.id).collect();
+        let up: Vec<_> = nodes.iter().filter(|node| node.status.state != NodeState::Down).map(|node| node.id).collect();
         let mut text = expiries(&state, &routes);
         drop(state);
         let server = self.this();
-        let mut answers = ask_nodes("traffic", able, timeout, move |node| server.traffic(node));
+        let mut answers = ask_nodes("traffic", up, timeout, move |node| server.traffic(node));
         let traffic = names.into_iter().map(|(id, name)| (name, answers.remove(&id).and_then(Result::ok)));
         write_traffic(&mut text, &routes, &traffic.collect());
         text

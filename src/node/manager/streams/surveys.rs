@@ -6,6 +6,7 @@ use super::{Admitted, Requester, Server};
 use crate::manager::leader::LeaderHandle;
 use skep_base::sys::thread;
 use skep_base::types::access::Principal;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::workload::stream::{Message, Request};
 use skep_base::types::workload::survey::{Query, Survey};
 use skep_base::types::{Code, NodeId, Status};
@@ -32,19 +33,12 @@ pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, controllers: Weak<L
 
 impl Server {
     fn survey(&self, node: NodeId, query: &Query) -> Result<Survey, Status> {
-        let level = self.level_towards(node);
-        let request = Request::Volumes { node, action: query.action(level) };
+        let request = Request::Volumes { node, action: query.action(OLDEST_LEVEL) };
         let by = Admitted { requester: Requester::Local, principal: Principal::DAEMON, action: None };
         match self.open(None, node, &request, &by)? {
-            Some((_, Message::Json(text))) => Survey::decode(level, &text).ok_or_else(unexpected),
+            Some((_, Message::Json(text))) => Survey::decode(OLDEST_LEVEL, &text).ok_or_else(unexpected),
             Some(_) => Err(unexpected()),
             None => Err(Status::new(Code::Unavailable, "it is not connected to a manager")),
         }
-    }
-
-    /// Another manager may have to pass the request on.
-    fn level_towards(&self, node: NodeId) -> u32 {
-        let of_node = self.store.view(|state| state.node(node)?.description.feature_level());
-        of_node.unwrap_or(0).min(self.store.view(|state| state.feature_level()))
     }
 }

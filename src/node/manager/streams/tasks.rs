@@ -10,12 +10,9 @@ use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
 use skep_base::types::access::Principal;
 use skep_base::types::object::NodeState;
-use skep_base::types::workload::stream::{
-    COPY_LEVEL, DOCTOR_LEVEL, EntryAction, LEVEL, MACHINE_LEVEL, Message, Request, TaskAction, TaskUsage,
-};
-use skep_base::types::workload::trend;
+use skep_base::types::workload::backup;
+use skep_base::types::workload::stream::{EntryAction, Message, Request, TaskUsage};
 use skep_base::types::workload::wire::Assignment;
-use skep_base::types::workload::{backup, https, node_list};
 use skep_base::types::{Code, NodeId, Status};
 use skep_manager::control::scope;
 use skep_manager::https::entry_nodes;
@@ -35,10 +32,6 @@ impl Server {
         let mut entry = self.begin_entry(module_path!(), &mut by);
         let mut reach = || {
             let _session = self.claim_session()?;
-            if self.is_too_old_for(node, request) {
-                return Err(Status::new(Code::Unimplemented, format!("{node_name}: its version of skep is too old"))
-                    .with_hint("upgrade that node"));
-            }
             // Without a leader, a manager that the store shows as down may be back.
             let is_alone = node == self.here && request.needs_no_leader() && !self.ask(Vec::new())?.has_leader;
             let obstacle =
@@ -129,8 +122,7 @@ impl Server {
             }
             return stream.receive().map(|first| Some((stream, first)));
         }
-        let relays = by.relays();
-        let opening = |to| self.opening(to, by.principal, request.clone());
+        let opening = self.opening(by.principal, request.clone());
         let ticket = self.rendezvous.expect_stream(node);
         let asked = self.ask(vec![(node, Assignment::OpenStream { ticket: ticket.number })])?;
         let is_here = asked.here.contains(&node);
@@ -140,30 +132,31 @@ impl Server {
             if let Some(client) = client {
                 client.on_close(move || closing.close());
             }
-            stream.send(&opening(node))?;
+            stream.send(&opening)?;
             return stream.receive().map(|first| Some((stream, first)));
         }
         drop(ticket);
+        if !by.relays() {
+            return Ok(None);
+        }
         // The node may have left this manager without closing its connection.
-        for peer in asked.peers.iter().filter(|peer| relays && !self.is_too_old_for(peer.0, request)) {
-            let Ok(stream) = self.request(peer, &opening(peer.0)) else { continue };
+        for peer in &asked.peers {
+            let Ok(stream) = self.request(peer, &opening) else { continue };
             match stream.receive().map_err(|it| naming(&format!("manager {}", self.name(peer.0)), it))? {
                 Message::NotHere => {}
                 first => return Ok(Some((stream, first))),
             }
         }
-        match is_here && relays {
+        match is_here {
             true => Err(Status::new(Code::DeadlineExceeded, format!("node {} did not answer", self.name(node)))),
             false => Ok(None),
         }
     }
 
-    /// An older node would drop its connection at a record that it cannot read.
     fn obstacle(&self, node: NodeId) -> Option<&'static str> {
         self.store.view(|state| match state.node(node) {
             None => Some("it is not in the swarm"),
             Some(node) if node.status.state == NodeState::Down => Some("it is down"),
-            Some(node) if node.description.feature_level() < Some(LEVEL) => Some("its version of skep is too old"),
             Some(_) => None,
         })
     }
@@ -172,23 +165,6 @@ impl Server {
     fn entry_obstacle(&self, node: NodeId, request: &Request) -> Option<&'static str> {
         let is_entry = || self.store.view(|state| entry_nodes(state).iter().any(|entry| entry.id == node));
         (matches!(request, Request::Entry { .. }) && !is_entry()).then_some("it is no entry node")
-    }
-
-    /// For a request that came after streams.
-    fn is_too_old_for(&self, node: NodeId, request: &Request) -> bool {
-        let needed = match request {
-            Request::Volumes { action, .. } => action.level(),
-            Request::Entry { .. } => https::LEVEL,
-            Request::Backup { .. } => backup::LEVEL,
-            Request::Task { action: TaskAction::Copy(_), .. } => COPY_LEVEL,
-            Request::Doctor { .. } => DOCTOR_LEVEL,
-            Request::TestPaths { .. } => node_list::LEVEL,
-            Request::MachineUsage { .. } => MACHINE_LEVEL,
-            Request::Trend { .. } => trend::LEVEL,
-            _ => LEVEL,
-        };
-        let level = self.store.view(|state| state.node(node)?.description.feature_level());
-        needed > LEVEL && level.is_some_and(|level| level < needed)
     }
 
     fn with_place(&self, mut action: Action, request: &Request, node_name: &str) -> Action {
@@ -229,7 +205,7 @@ impl Server {
         for peer in peers {
             let server = self.this();
             let nodes = elsewhere.clone();
-            let opening = self.opening(peer.0, principal, Request::Usage { nodes, timeout_ms });
+            let opening = self.opening(principal, Request::Usage { nodes, timeout_ms });
             let relay = move || {
                 let Ok(stream) = server.request(&peer, &opening) else { return };
                 while let Ok(Message::NodeUsage(node, usage)) = stream.receive() {
