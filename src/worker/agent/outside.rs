@@ -306,8 +306,8 @@ impl RemoteSwarm {
             self.link.set_turned_away(true);
         }
         // Decides whether to trust a reply that the node was removed. A manager of another lineage (a history forked by
-        // a recovery or a restore) may have removed the node while its own lineage has not. An older manager refuses
-        // before its hello, so its lineage is unknown.
+        // a recovery or a restore) may have removed the node while its own lineage has not. The lineage is unknown if
+        // the manager has refused before its hello.
         let counts = match lineage {
             Some(lineage) => !self.is_foreign(lineage) || now.since(self.lineage_served.0) >= LINEAGE_SERVED_TIMEOUT,
             None => self.remotes.is_disowned() || !self.is_lineage_alive(now) || self.lineage_served.1 == addr,

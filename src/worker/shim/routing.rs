@@ -27,7 +27,6 @@ use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
 use skep_base::sys::wake::Wake;
 use skep_base::types::object::Sensitive;
-use skep_base::types::workload::facts::Unattended;
 use skep_base::types::{Code, NodeId, ObjectId, Status};
 use skep_transport::client::{AssignmentStream, ClientError};
 
@@ -125,7 +124,6 @@ impl Runner {
         if client.hello().lineage != self.access.lineage && client.hello().raft_id.is_some() {
             return Err(Status::new(Code::Aborted, "the swarm was recovered or restored"));
         }
-        let takes_reports = client.hello().feature_level >= Unattended::LEVEL;
         let mut stream =
             AssignmentStream::open_routing(client, self.access.instance).map_err(ClientError::into_status)?;
         routing.restart();
@@ -154,10 +152,8 @@ impl Runner {
                 }
                 ping_at = monotonic() + PING_INTERVAL;
                 stream.ping().map_err(ClientError::into_status)?;
-                if takes_reports {
-                    let failed_tasks = lock(&self.shared.failed_tasks).clone();
-                    stream.report_unattended(self.access.instance, &failed_tasks).map_err(ClientError::into_status)?;
-                }
+                let failed_tasks = lock(&self.shared.failed_tasks).clone();
+                stream.report_unattended(self.access.instance, &failed_tasks).map_err(ClientError::into_status)?;
             }
         }
         Ok(())

@@ -21,7 +21,7 @@ pub struct NextSerial {
 }
 
 impl NextSerial {
-    /// `saved` is the serial of the repository's last copy. Returns `None` if the leader is too old to name the node,
+    /// `saved` is the serial of the repository's last copy. Returns `None` if the order names no node,
     /// or if the node's number cannot be read.
     pub fn read(data_dir: &Path, volume: &Volume, saved: Option<Serial>) -> Option<Self> {
         let file = data_dir.join(DIR).join(format!("{}.number", Part::of_claim(&volume.subject.name)));

@@ -111,7 +111,7 @@ impl Fixture {
             for (id, reported) in reports.statuses {
                 let DetailedStatus { status, details } = reported.clone().bounded();
                 if status.state >= TaskState::Running {
-                    assert_eq!(details, sentences::read(&status), "older managers must read the same in {status:?}");
+                    assert_eq!(details, sentences::read(&status), "the sentences must say the same in {status:?}");
                 }
                 self.statuses.insert(id, reported.status);
             }

@@ -502,7 +502,7 @@ fn haproxy_keeps_hostile_values_as_values() {
         assert!(passed.contains("proxy-note: kept") && !passed.contains("forged"), "{passed}");
     }
 
-    // An older manager names no hosts, and then all challenges are skep's.
+    // If the plan names no hosts, all challenges are skep's.
     for (ordered, expected) in [(None, [true, true]), (Some("c.test"), [false, true]), (Some("a.test"), [true, false])]
     {
         let ordered_hosts = ordered.map(|host: &str| BTreeSet::from([host.to_owned()]));

@@ -1,8 +1,8 @@
 //! Tells the node of a stopping task when no other node of its overlays sends it new connections.
 //!
 //! A node that has taken a task out of its virtual addresses and names sends a notice to the task's node: a UDP datagram on the
-//! overlay itself, between the nodes' own addresses. That needs no manager and no port of the host. A node that is silent, lags
-//! or is older sends none, and the task then waits for as long as it would without notices.
+//! overlay itself, between the nodes' own addresses. That needs no manager and no port of the host. A node that is silent or
+//! lags sends none, and the task then waits for as long as it would without notices.
 //!
 //! There is no thread. The `networks` thread sends, and whoever asks about a task reads what has arrived.
 //!

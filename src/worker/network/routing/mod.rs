@@ -3,7 +3,7 @@
 //! The shim serves what its last daemon has set up, and takes from here only where that leads. So it opens no port, builds no
 //! overlay, and keeps its own settings for encryption.
 //!
-//! Managers that are older, or do not hear the shim, stop listing a task once its node is down,
+//! Managers that do not hear the shim stop listing a task once its node is down,
 //! although the task still runs if only the daemon has stopped. A port,
 //! route or service for which they list no task therefore keeps the *unattended* tasks that it has: those of this node, and those
 //! of nodes that are down. Otherwise following the managers would take down a site that still works.

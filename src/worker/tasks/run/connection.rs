@@ -10,7 +10,7 @@ use skep_base::sys::backoff::{self, Backoff};
 use skep_base::sys::entropy::OsEntropy;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::time::{Instant, monotonic};
-use skep_base::types::session::{heartbeat_interval, usable_period};
+use skep_base::types::session::heartbeat_interval;
 use skep_base::types::workload::wire::{Assignment, NodeCall};
 use skep_base::types::{Code, Status};
 use skep_transport::client::{AssignmentStream, Client, ClientError};
@@ -23,11 +23,10 @@ impl Runner {
         if let Some((request, is_granted)) = link.stream.take_lease_answer() {
             self.machine.lease_answered(request, is_granted);
         }
-        let manager_level = link.manager_level;
         for record in records {
             match record {
                 Assignment::HeartbeatPeriod { period_ms } => {
-                    self.period = usable_period(Duration::from_millis(period_ms), manager_level);
+                    self.period = Duration::from_millis(period_ms);
                     self.connector.set_heartbeat(self.period);
                     self.pause = Duration::ZERO;
                     if let Some(link) = &mut self.link {
@@ -142,7 +141,6 @@ impl Runner {
                     target,
                     lineage: hello.lineage,
                     manager: hello.node_id,
-                    manager_level: hello.feature_level,
                     heartbeat_at: look_at,
                     look_at,
                     entry_report: None,

@@ -393,7 +393,6 @@ struct Link {
     /// The history that the manager belongs to.
     lineage: Lineage,
     manager: NodeId,
-    manager_level: u32,
     heartbeat_at: Instant,
     /// When to look whether the node's manager or certificate has changed. A long heartbeat period does not delay that.
     look_at: Instant,
