@@ -23,8 +23,6 @@ pub enum RefusalCause {
     ForgottenRequest,
     /// The write is too old for its outcome to be known.
     ForgottenWrite,
-    /// The manager runs a release without services.
-    PredatesServices,
 }
 
 impl RefusalCause {
@@ -38,7 +36,6 @@ impl RefusalCause {
             Code::Unavailable if message.contains(APPROVAL) || message.contains(NOT_ISSUED) => Self::CertificatePending,
             _ if message == session::FORGOTTEN => Self::ForgottenRequest,
             _ if message == api::FORGOTTEN => Self::ForgottenWrite,
-            _ if message.ends_with(PREDATES_SERVICES) => Self::PredatesServices,
             _ => return None,
         })
     }
@@ -51,7 +48,6 @@ pub const ROLLED_BACK: &str = "was rolled back";
 pub const TWICE: &str = "runs twice";
 pub const APPROVAL: &str = "waits until a person approves it";
 pub const NOT_ISSUED: &str = "is not issued yet";
-const PREDATES_SERVICES: &str = "version 2 of the format is newer than this build understands (up to 1)";
 
 #[cfg(test)]
 mod tests {
