@@ -157,6 +157,37 @@ mod tests {
     use skep_base::types::{Change, ChangeId, Revision, Timestamp};
 
     #[test]
+    fn a_leader_commits_the_raise_to_the_floor_once_and_serves_only_afterwards() {
+        let now = Instant::from_nanos(1_000_000_000);
+        let mut machine = self::machine(now, 1);
+        let raised = machine.replicated.clone();
+        let raise = Bytes::from_static(b"raise");
+        machine.replicated.floor_raise = Some(raise.clone());
+        let mut commands = Vec::new();
+        let mut last = Position::default();
+        for _ in 0..10 {
+            let effects = machine.finish(now);
+            for (persist, _) in effects.persist {
+                machine.step(now, Event::Persisted { number: persist.number });
+            }
+            for (entry, _) in effects.apply {
+                last = Position { term: Term(entry.term), index: Index(entry.index) };
+                if entry.data.is_empty() {
+                    machine.step(now, Event::Applied(Applied { position: last, ..Applied::default() }));
+                } else {
+                    commands.push(entry.data);
+                }
+            }
+            assert!(!machine.leadership().serving);
+        }
+        assert_eq!(commands, [raise]);
+
+        machine.step(now, Event::Applied(Applied { position: last, replicated: Some(raised), ..Applied::default() }));
+        machine.finish(now);
+        assert!(machine.leadership().serving);
+    }
+
+    #[test]
     fn a_mark_comes_every_ten_seconds_while_somebody_writes_once_a_second() {
         let mut now = Instant::from_nanos(1_000_000_000);
         let mut machine = self::machine(now, 1);
