@@ -14,7 +14,7 @@ use skep_base::types::object::{MembershipState, Node, NodeState, PublishMode, Se
 use skep_base::types::workload::addresses::AddressCheck;
 use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::network::HOST_NETWORK_ID;
-use skep_base::types::workload::tunnel::{self, Encryption, PATH_MTUS, Peer, Report, TunnelSettings};
+use skep_base::types::workload::tunnel::{Encryption, PATH_MTUS, Peer, Report, TunnelSettings};
 use skep_base::types::workload::wire::EncryptionChange;
 use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use skep_base::types::{Code, NodeId, Selector, Status};
@@ -73,11 +73,10 @@ pub fn lasting_obstacle(node: &Node) -> Option<&str> {
     if node.status.state == NodeState::Down {
         return Some("it is down");
     }
-    node.description.lasting_tunnel_obstacle()
+    node.description.tunnel_error()
 }
 
 pub fn changed_settings(state: &State, change: &EncryptionChange) -> Result<TunnelSettings, Status> {
-    check_level(state, "encrypting traffic")?;
     let mut settings = settings(state);
     let wanted = change.encryption.unwrap_or(settings.encryption);
     if wanted > settings.encryption {
@@ -110,14 +109,6 @@ pub fn refuse_if_any(obstacles: &[(String, String)]) -> Result<(), Status> {
         message => Err(Status::new(Code::FailedPrecondition, message)
             .with_hint("mend each such node, or remove it with `skep node rm`")),
     }
-}
-
-pub fn check_level(state: &State, what: &str) -> Result<(), Status> {
-    if state.feature_level() >= tunnel::LEVEL {
-        return Ok(());
-    }
-    let status = Status::new(Code::FailedPrecondition, format!("{what} needs this version of skep on every manager"));
-    Err(status.with_hint("upgrade the managers one at a time"))
 }
 
 /// The name of a service of processes leads to its nodes' own addresses, outside the tunnel.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::records::{self, Limit, Rules};
 use skep_base::types::access::Permission;
-use skep_base::types::lag::{LEVEL, LagReport, Lags, Verdict};
+use skep_base::types::lag::{LagReport, Lags, Verdict};
 use skep_base::types::record::Record as _;
 use skep_consensus::store::State;
 
@@ -29,18 +29,10 @@ impl Controller for LagWriter {
         self.written = None;
     }
 
-    fn changed(&mut self, _: &State, change: Changed<'_>) {
-        // The feature level may have risen.
-        if matches!(change, Changed::Cluster) {
-            self.written = None;
-        }
-    }
+    fn changed(&mut self, _: &State, _: Changed<'_>) {}
 
     fn reconcile(&mut self, _: &Clock, state: &State, batch: &mut Batch) {
         let lags = self.written.insert((self.source)());
-        if state.feature_level() < LEVEL {
-            return;
-        }
         for stored in records::list::<LagReport>(state) {
             let is_member = state.members().values().any(|member| member.node_id == stored.node);
             let is_over = !is_member || lags.members.get(&stored.node) == Some(&Verdict::Current);
@@ -70,7 +62,6 @@ impl Controller for LagWriter {
 
 impl Rules for LagReport {
     const NOUN: &'static str = "lag report";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 1000, bytes: 4 << 10, hint: "" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;

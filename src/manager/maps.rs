@@ -33,7 +33,6 @@ pub fn visit(state: &State, map: &str, mut each: impl FnMut(StoredEntry<'_>)) {
 
 /// Returns the operations of a write, or why it is refused in this state.
 pub fn write(state: &State, write: &MapWrite) -> Result<Vec<Operation>, Status> {
-    map::check_level(state.feature_level())?;
     write.check()?;
     let mut operations = Vec::new();
     for (key, expected) in &write.conditions {

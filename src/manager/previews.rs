@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use crate::images::names;
 use crate::records::{self, Limit, Rules};
 use skep_base::types::access::Permission;
-use skep_base::types::preview::{LEVEL, Preview};
+use skep_base::types::preview::Preview;
 use skep_base::types::user::{Rights, User};
 use skep_base::types::workload::pushed::{self, PushedImage};
 use skep_base::types::workload::revision::{DeployStep, LeaseAction, Purpose, StackHistory, StackLease};
@@ -31,7 +31,6 @@ use skep_consensus::store::State;
 
 impl Rules for Preview {
     const NOUN: &'static str = "preview";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit {
         count: 200,
         bytes: 4 << 10,

@@ -255,10 +255,9 @@ fn explore(seed: u64, boots_alone: bool) -> u64 {
     for number in 1..=NODES as usize {
         world.equip(number);
     }
-    // The last node keeps an older version.
-    for number in 1..NODES as usize {
-        world.change_node(number, |node| node.description.state_feature_level());
-        if boots_alone {
+    if boots_alone {
+        // The last node waits for a leader after a boot.
+        for number in 1..NODES as usize {
             world.let_boot_alone(number);
         }
     }

@@ -108,10 +108,12 @@ impl Power {
 #[derive(Clone, Copy)]
 pub enum ReportFormat {
     Present,
-    /// Without details, as 0.3.0 does.
-    Older,
+    /// Without details, as in a status that 0.3.0 has stored.
+    WordsOnly,
     /// With words that no release knows.
     Reworded,
+    /// With such words, and without details.
+    RewordedOnly,
 }
 
 pub struct Process {
@@ -234,13 +236,12 @@ impl SimNode {
         }
         let dialect = self.dialect;
         let entries = report.into_statuses().flat_map(|(id, mut reported)| {
-            match dialect {
-                ReportFormat::Present => {}
-                ReportFormat::Older => return vec![(id, reported.status)],
-                ReportFormat::Reworded => {
-                    reported.status.message.make_ascii_uppercase();
-                    reported.status.error.make_ascii_uppercase();
-                }
+            if matches!(dialect, ReportFormat::Reworded | ReportFormat::RewordedOnly) {
+                reported.status.message.make_ascii_uppercase();
+                reported.status.error.make_ascii_uppercase();
+            }
+            if matches!(dialect, ReportFormat::WordsOnly | ReportFormat::RewordedOnly) {
+                return vec![(id, reported.status)];
             }
             StatusBatch::of(id, reported).0
         });

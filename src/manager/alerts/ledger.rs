@@ -9,10 +9,9 @@ use crate::records;
 use skep_base::sys::order::Order as _;
 use skep_base::types::Timestamp;
 use skep_base::types::alert::{Alert, AlertKind, MAX_ENDED, MAX_OPEN, Subject};
-use skep_base::types::finding::{self, Cause, Finding, FindingKey, Impact, NAMED_SITES};
+use skep_base::types::finding::{Cause, Finding, FindingKey, Impact, NAMED_SITES};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::outdated::ImageReport;
-use skep_consensus::store::State;
 
 /// Adds writes to `batch` that open, update or end alerts, so that the stored alerts match the round's verdicts.
 pub(super) fn write(round: &mut Round<'_>, batch: &mut Batch) {
@@ -72,9 +71,6 @@ impl Ledger<'_, '_> {
         });
         let mut left_out_since_ms = None;
         for (key, failure) in failures {
-            if !may_open(self.round.state, &failure.draft) {
-                continue;
-            }
             // Broken previews, and a reboot that all nodes need, must neither use up the room for other alerts, nor open
             // the overflow alert.
             let draft = &failure.draft;
@@ -107,7 +103,7 @@ impl Ledger<'_, '_> {
         let since = self.wall_time(failure.since_ms);
         let alert = Alert { id: self.batch.new_id(), key: key.to_string(), since, ..Alert::default() };
         self.open_count += 1;
-        self.put_described(key, alert, failure);
+        self.put_described(alert, failure);
     }
 
     /// Ends the alert of a subject that works again.
@@ -148,7 +144,7 @@ impl Ledger<'_, '_> {
             && report.weeks_after(alert.since) > alert.escalations
         {
             alert.escalations = report.weeks_after(alert.since);
-            self.put_described(&key, alert, failure);
+            self.put_described(alert, failure);
             return;
         }
 
@@ -156,7 +152,7 @@ impl Ledger<'_, '_> {
         let site_has_other_cause = alert.kind == AlertKind::SiteDown && alert.cause != failure.draft.cause;
         if trend == Ordering::Equal && !site_has_other_cause {
             if is_outdated(&alert, &failure) {
-                self.put_described(&key, alert, failure);
+                self.put_described(alert, failure);
             }
             return;
         }
@@ -171,17 +167,11 @@ impl Ledger<'_, '_> {
         if is_worse {
             alert.escalations += 1;
         }
-        self.put_described(&key, alert, failure);
+        self.put_described(alert, failure);
     }
 
     /// Writes the alert, and takes its summary, hint and detail from `failure`.
-    fn put_described(&mut self, key: &FindingKey, mut alert: Alert, failure: LastingFailure<'_>) {
-        if self.round.state.feature_level() < finding::LEVEL
-            && let FindingKey::Update(service) = *key
-        {
-            // A leader of 0.4.0 expects a failed update under the key of its service. `Round::new` reads both keys.
-            alert.key = FindingKey::Service(service).to_string();
-        }
+    fn put_described(&mut self, alert: Alert, failure: LastingFailure<'_>) {
         let finding = failure.finish(self.round.state, &mut self.tasks_read);
         self.put(&alert.described_by(finding));
     }
@@ -303,15 +293,6 @@ fn open_limit(finding: &Finding) -> usize {
         AlertKind::SiteDown => MAX_OF_SITES,
         _ => MAX_OF_SERVICES,
     }
-}
-
-/// Returns whether all managers know the kind of alert that this finding would open.
-///
-/// If a manager of 0.4.0 became the leader, it would end an alert of an unknown kind, and tell the receivers so.
-fn may_open(state: &State, finding: &Finding) -> bool {
-    use AlertKind::{Flapping, Network, Receiver, SiteDown};
-    let is_newer_kind = matches!(finding.cause.kind(), SiteDown | Network | Flapping | Receiver);
-    state.feature_level() >= finding::LEVEL || !is_newer_kind
 }
 
 /// Returns the failure for the one alert that reports that other failures found no room for their alerts.

@@ -27,7 +27,7 @@ use crate::control::findings::tracker::ServiceTracker;
 pub use crate::control::findings::tracker::take_reads;
 use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::{maps, records};
-use skep_base::types::alert::{self, Alert, AlertSettings, LEVEL};
+use skep_base::types::alert::{self, Alert, AlertSettings};
 use skep_consensus::store::State;
 
 /// The controller that writes the `Alert` records.
@@ -87,8 +87,8 @@ impl Controller for Alerts {
             self.last_round_ms = Some(now_ms.saturating_sub(backdated_ms));
             return;
         }
-        // There are no alerts until all managers support them, or while a restored swarm is on standby.
-        if state.feature_level() < LEVEL || is_on_standby(state) {
+        // There are no alerts while a restored swarm is on standby.
+        if is_on_standby(state) {
             self.last_round_ms = Some(now_ms);
             self.timers = Some(Timers::new());
             self.round_due_ms = None;

@@ -2,13 +2,12 @@
 
 use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
-use skep_base::types::alert::{Alert, AlertSettings, LEVEL, MAX_ENDED, MAX_OPEN};
-use skep_base::types::{Code, Status, receiver};
+use skep_base::types::alert::{Alert, AlertSettings, MAX_ENDED, MAX_OPEN};
+use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
 impl Rules for Alert {
     const NOUN: &'static str = "alert";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: MAX_OPEN + 1 + MAX_ENDED, bytes: 16 << 10, hint: "mend what they report" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -39,7 +38,6 @@ impl Rules for Alert {
 
 impl Rules for AlertSettings {
     const NOUN: &'static str = "alert setting";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "a swarm has one" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -49,17 +47,13 @@ impl Rules for AlertSettings {
         self
     }
 
-    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(settings) = new else { return Ok(()) };
-        if settings.checks_images {
-            receiver::check_level(state.feature_level(), "--outdated-images")?;
-        }
-        if let Some(repeat_ms) = settings.repeat_ms {
-            receiver::check_level(state.feature_level(), "--repeat")?;
-            if !(Self::LEAST_REPEAT_MS..=Self::MOST_REPEAT_MS).contains(&repeat_ms) {
-                return Err(Status::new(Code::InvalidArgument, "--repeat must be from 1m to 30d")
-                    .with_hint("`skep alert update --repeat off` sends each alert once"));
-            }
+        if let Some(repeat_ms) = settings.repeat_ms
+            && !(Self::LEAST_REPEAT_MS..=Self::MOST_REPEAT_MS).contains(&repeat_ms)
+        {
+            return Err(Status::new(Code::InvalidArgument, "--repeat must be from 1m to 30d")
+                .with_hint("`skep alert update --repeat off` sends each alert once"));
         }
         if !(Self::LEAST_AFTER_MS..=Self::MOST_AFTER_MS).contains(&settings.after_ms) {
             return Err(Status::new(Code::InvalidArgument, "the wait before an alert must be from 1s to 24h")

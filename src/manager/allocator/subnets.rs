@@ -124,10 +124,6 @@ fn first_free(cluster: &Cluster, start: Option<Ipv4Addr>, taken: &[Ipv4Net]) -> 
 /// Sets where new networks get their subnets. An empty list and `None` keep what the swarm has.
 pub fn set_default_pool(cluster: &mut Cluster, pools: &[String], mask_length: Option<u32>) -> Result<(), Status> {
     let invalid = |message: String, hint: &str| Status::new(Code::InvalidArgument, message).with_hint(hint);
-    if cluster.feature_level < POOL_LEVEL {
-        let message = "setting the default address pool needs this version of skep on every manager";
-        return Err(Status::new(Code::FailedPrecondition, message).with_hint("upgrade the managers one at a time"));
-    }
     let mask_length = mask_length.unwrap_or(cluster.subnet_size);
     if !(8..=29).contains(&mask_length) {
         return Err(invalid(
@@ -169,5 +165,4 @@ fn overlap(a: Ipv4Net, b: Ipv4Net) -> bool {
 
 const VXLAN_INDEX: &str = "vxlan";
 const MAX_VXLAN_ID: u32 = (1 << 24) - 1;
-const POOL_LEVEL: u32 = 4;
 const MAX_POOLS: usize = 64;

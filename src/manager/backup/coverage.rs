@@ -19,7 +19,7 @@ use skep_base::types::workload::backup::coverage::{
 use skep_base::types::workload::backup::labels::Choice;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::{
-    BackupSettings, BackupState, DEFAULT_PAUSE_MS, DEFAULT_STOP_MS, LEVEL, Method, Retention,
+    BackupSettings, BackupState, DEFAULT_PAUSE_MS, DEFAULT_STOP_MS, Method, Retention,
 };
 use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, path_of, system};
 use skep_consensus::store::State;
@@ -362,15 +362,12 @@ impl Use<'_> {
     }
 }
 
-/// Fails unless the claim's node exists and can make backups, and the data exists on it.
+/// Fails unless the claim's node exists, and the data exists on it.
 fn check_reachable(state: &State, claim: &Claim) -> Result<(), Gap> {
     let Claim { name, hostname, .. } = claim;
-    let Some(node) = state.node(claim.node) else {
+    if state.node(claim.node).is_none() {
         let hint = format!("`skep volume restore {name} --node NODE` brings its last good backup back");
         return Err(hinted(Reason::NodeRemoved, format!("its node {hostname} was removed"), hint));
-    };
-    if node.description.feature_level() < Some(LEVEL) {
-        return Err(hinted(Reason::NodeTooOld, format!("{hostname} has a skep before 0.4.0"), "upgrade it"));
     }
     if !claim.exists {
         return Err(not_created());

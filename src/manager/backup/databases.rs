@@ -4,10 +4,8 @@ use super::pass::Pass;
 use super::queue::is_running_replica;
 use super::{twin, writers};
 use crate::settings::recipes::Recipe;
-use skep_base::types::NodeId;
 use skep_base::types::workload::backup::coverage::Covered;
-use skep_base::types::workload::backup::database::{LEVEL, RecipeOrder};
-use skep_base::types::workload::backup::repository::{GoodCopy, Part};
+use skep_base::types::workload::backup::database::RecipeOrder;
 use skep_base::types::workload::backup::{BackupSettings, Method, Work};
 
 impl Pass<'_> {
@@ -28,21 +26,6 @@ impl Pass<'_> {
         let recipe = Recipe::of(database.kind);
         let flush = if plan.method == Method::Dump { None } else { recipe.flush() };
         let has_own_dump = plan.dump.as_ref().is_some_and(|commands| !commands.is_of_recipe);
-        // An older node takes the reason for a missing count for a failure.
-        let level = self.state.node(covered.node?)?.description.feature_level();
-        let count = if level < Some(UNCOUNTED_LEVEL) { recipe.count() } else { recipe.count_for_backup() };
-        Some(RecipeOrder { task: task.id, flush, count: is_counted.then_some(count), has_own_dump })
-    }
-
-    /// Notes in a new copy of a known database that its node is too old for the recipe, and has ignored it.
-    pub fn note_ignored_recipe(&self, part: &Part, node: NodeId, copy: &mut GoodCopy) {
-        let plan = self.covered.iter().find(|covered| covered.part == *part).and_then(|it| it.plan.as_ref().ok());
-        let has_recipe = plan.and_then(|plan| plan.database.as_ref()).is_some_and(|database| database.has_recipe);
-        if has_recipe && self.state.node(node).is_some_and(|node| node.description.feature_level() < Some(LEVEL)) {
-            copy.recipe_failure = Some(format!("{} has a skep before 0.7.0", self.hostname(node)));
-        }
+        Some(RecipeOrder { task: task.id, flush, count: is_counted.then(|| recipe.count_for_backup()), has_own_dump })
     }
 }
-
-/// The feature level from which a node understands why a database was not counted.
-const UNCOUNTED_LEVEL: u32 = 9;

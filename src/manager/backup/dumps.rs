@@ -22,7 +22,7 @@ use skep_base::types::labels::SCHEDULE;
 use skep_base::types::object::Service;
 use skep_base::types::record::StoredRecord;
 use skep_base::types::workload::backup::coverage::Covered;
-use skep_base::types::workload::backup::deploy::{DUMP_HOLD_LEVEL, DumpHold, Postponement};
+use skep_base::types::workload::backup::deploy::{DumpHold, Postponement};
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::volumes::STACK_LABEL;
@@ -96,9 +96,7 @@ impl<'a> Pass<'a> {
         let node = job.node;
         let Some(state) = self.states.get_mut(part) else { return false };
         let is_repetition = state.postponed.is_some_and(|postponed| postponed.was_ended);
-        // An older node kills a dump in a way that PostgreSQL takes for a crash (see `worker::helper::exec`).
-        let level = self.state.node(node).and_then(|node| node.description.feature_level());
-        if is_repetition || !job.requests.is_empty() || level < Some(DUMP_HOLD_LEVEL) {
+        if is_repetition || !job.requests.is_empty() {
             return false;
         }
         state.postponed = Some(Postponement { since, was_ended: true });

@@ -8,7 +8,6 @@ use super::pass::Pass;
 use super::schedule::HOUR_MS;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupState, Cause, Fault};
-use skep_base::types::workload::volumes::loss;
 
 impl Pass<'_> {
     /// Marks or clears the damage of a repository after a job. `fault` is `None` if the job has succeeded.
@@ -54,7 +53,6 @@ impl Pass<'_> {
         let is_confirmed = state.former.is_some() || state.replaced_at.is_some() || is_forced;
         let known_until = state.last_good.as_ref().map_or(state.since, |last| last.time);
         if !is_confirmed
-            && self.state.feature_level() >= loss::LEVEL
             && let Some(loss) = copy.loss_after(known_until)
             && let Some(claim) = self.claims.values_mut().find(|claim| Part::of_claim(&claim.name) == *part)
             && claim.undecided_loss().is_none()

@@ -229,8 +229,7 @@ impl Pass<'_> {
         for part in &job.parts {
             self.record(part, work, job.began, fault.clone());
         }
-        for (part, mut copy) in job.parts.iter().zip(copies) {
-            self.note_ignored_recipe(part, job.node, &mut copy);
+        for (part, copy) in job.parts.iter().zip(copies) {
             self.note_copy(&job, part, copy);
             self.note_recipe(part);
         }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::jobs::Active;
 use super::pass::Pass;
 use super::{coverage, dumps};
+use crate::constraint::is_described;
 use crate::controller::{Batch, Changed, Clock, Controller};
 use skep_base::types::object::{Node, Task, TaskState};
 use skep_base::types::workload::backup::coverage::Covered;
@@ -271,5 +272,5 @@ fn may_alter_coverage(change: Changed<'_>) -> bool {
 
 /// Returns the fields of a node that backups depend on.
 fn essentials(node: &Node) -> impl PartialEq {
-    (node.status.state, node.role, node.description.feature_level(), node.description.hostname.clone())
+    (node.status.state, node.role, is_described(node), node.description.hostname.clone())
 }

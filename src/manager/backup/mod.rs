@@ -103,12 +103,6 @@ pub fn with_access(state: &State, json: &Sensitive) -> Result<Sensitive, Status>
     Ok(Order { access: Some(access(&settings, &job)), job }.to_json())
 }
 
-/// Returns the refusal of a request that needs trials, in a swarm that is too old for them.
-pub fn lacks_trials() -> Status {
-    Status::new(Code::FailedPrecondition, "trials of backups need skep 0.6.0 on all managers")
-        .with_hint("`skep cluster upgrade` upgrades them")
-}
-
 /// Returns the refusal of a request that needs backups to be enabled.
 pub fn not_enabled() -> Status {
     Status::new(Code::FailedPrecondition, "backups are not enabled")

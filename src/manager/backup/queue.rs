@@ -8,17 +8,17 @@ use super::machine::Effect;
 use super::pass::{Pass, repository};
 use super::schedule::{Calendar, HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::writers::{self, Copying};
+use crate::constraint::is_described;
 use crate::records;
 use skep_base::codec::digest128;
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Node, NodeState, Task, TaskState};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::backup::coverage::{Cost, Covered, Plan};
-use skep_base::types::workload::backup::deploy::LEVEL as SPARING_LEVEL;
 use skep_base::types::workload::backup::loss::Continuity;
 use skep_base::types::workload::backup::order::{Dump, Job, Order, Progress, Run, Save, Volume};
 use skep_base::types::workload::backup::repository::Part;
-use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, LEVEL, Method, Work};
+use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault, Method, Work};
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::Certificate;
 use skep_base::types::workload::pushed::PushedImage;
@@ -550,16 +550,11 @@ impl<'a> Pass<'a> {
             // The runner fills in the digests of the images, from the same state that it sends to the node.
             CandidateJob::Swarm => (Job::SaveSwarm { run, digests: BTreeSet::new() }, Purpose::Swarm(self.contents())),
             CandidateJob::Forget => {
-                let mut keep = self.states[&part].keep.unwrap_or(settings.keep);
+                let keep = self.states[&part].keep.unwrap_or(settings.keep);
                 let mut spared = super::deploys::spared(self.state, &part, self.now());
                 let trials = &self.states[&part].trials;
                 if settings.trial_limit_bytes.is_some() || trials.failed.is_some() {
                     spared.extend(trials.last_passed().map(str::to_owned));
-                }
-                // An older node cannot spare single copies, so it keeps all of them meanwhile.
-                let level = self.state.node(candidate.node).and_then(|node| node.description.feature_level());
-                if !spared.is_empty() && level < Some(SPARING_LEVEL) {
-                    keep.last = u32::MAX;
                 }
                 (Job::Forget { part, lineage: run.lineage, keep, spared }, Purpose::Forget)
             }
@@ -679,9 +674,9 @@ pub(super) fn is_running_replica(task: &Task, service: &str) -> bool {
     is_running && task.service_annotations.name == service && !task.is_one_off()
 }
 
-/// Whether a node is up, and new enough to make backups.
+/// Whether a node is up, and has described itself.
 fn is_usable(node: &Node) -> bool {
-    node.status.state != NodeState::Down && node.description.feature_level() >= Some(LEVEL)
+    node.status.state != NodeState::Down && is_described(node)
 }
 
 /// The most jobs that run at a time in the swarm. Each job has a thread on the leader.

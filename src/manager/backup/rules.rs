@@ -7,13 +7,12 @@ use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::backup::repository::{Location, RecoveryKey};
-use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, LEVEL, Standby};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
 impl Rules for BackupSettings {
     const NOUN: &'static str = "backup setting";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 128 << 10, hint: "give only the variables that restic needs" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -41,15 +40,13 @@ impl Rules for BackupSettings {
         Self { location, key: RecoveryKey::default(), ..self }
     }
 
-    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
-        validate::check_trials(state, new.is_some_and(|settings| settings.trial_limit_bytes.is_some()))?;
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         new.map_or(Ok(()), validate::check_settings)
     }
 }
 
 impl Rules for BackupState {
     const NOUN: &'static str = "backup state";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 4000, bytes: 64 << 10, hint: "`skep volume rm` deletes a volume" };
     const READ: Permission = Permission::Read;
     const WRITE: Permission = Permission::Administer;
@@ -65,7 +62,6 @@ impl Rules for BackupState {
 
 impl Rules for BackupRequest {
     const NOUN: &'static str = "requested backup";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 4002, bytes: 1 << 10, hint: "wait for those that are under way" };
     const READ: Permission = Permission::Read;
     const WRITE: Permission = Permission::Administer;
@@ -77,14 +73,12 @@ impl Rules for BackupRequest {
     }
 
     fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
-        validate::check_trials(state, new.is_some_and(|request| request.is_trial))?;
         new.map_or(Ok(()), |request| validate::check_request(state, request))
     }
 }
 
 impl Rules for Standby {
     const NOUN: &'static str = "standby";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 512 << 10, hint: "`skep backup resume` ends it" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;

@@ -16,7 +16,7 @@ use skep_base::types::workload::backup::coverage::Covered;
 use skep_base::types::workload::backup::database::Uncounted;
 use skep_base::types::workload::backup::order::Outcome;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
-use skep_base::types::workload::backup::trial::{LEVEL, Trial, TrialOrder, TrialResult, TwinOrder, Verdict};
+use skep_base::types::workload::backup::trial::{Trial, TrialOrder, TrialResult, TwinOrder, Verdict};
 use skep_base::types::workload::backup::{BackupSettings, Cause, Fault, Work};
 use skep_base::types::{NodeId, Selector, Timestamp};
 
@@ -244,10 +244,6 @@ impl<'a> Pass<'a> {
         let Some(node) = self.covered_of(part).and_then(|covered| covered.node) else { return self.chosen_node(part) };
         self.check_up(node)?;
         self.check_left_alone(part)?;
-        if self.state.node(node).is_some_and(|node| node.description.feature_level() < Some(LEVEL)) {
-            let why = format!("{} has a skep before 0.6.0", self.hostname(node));
-            return Err(Fault::new(Cause::Other, why).with_hint("upgrade it"));
-        }
         Ok(node)
     }
 

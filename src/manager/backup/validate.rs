@@ -1,11 +1,11 @@
 //! Validates the backup records that clients write. No error message quotes a value, because a value may be a
 //! credential.
 
-use super::{coverage, is_on_standby, lacks_trials, not_enabled, settings};
+use super::{coverage, is_on_standby, not_enabled, settings};
 use crate::records;
 use skep_base::types::labels::schedule::{Schedule, time_zone};
 use skep_base::types::workload::backup::repository::{Location, Part};
-use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Limits, Work, trial};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Limits, Work};
 use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
@@ -73,11 +73,6 @@ pub(super) fn check_state(old: Option<&BackupState>, new: Option<&BackupState>) 
         ..old_or_empty
     };
     if *new == allowed { Ok(()) } else { Err(refusal()) }
-}
-
-/// Refuses a record that asks for trials while a manager would not know them.
-pub(super) fn check_trials(state: &State, is_wanted: bool) -> Result<(), Status> {
-    if is_wanted && state.feature_level() < trial::LEVEL { Err(lacks_trials()) } else { Ok(()) }
 }
 
 /// Checks that backups are active, and that the part can be saved or checked as requested.

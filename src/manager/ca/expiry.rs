@@ -9,7 +9,7 @@
 use super::node_of;
 use skep_base::pki;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{CaSettings, Cluster, Node};
+use skep_base::types::object::{Cluster, Node};
 use skep_base::types::{Code, NodeId, Standing, Status};
 use skep_consensus::store::State;
 
@@ -59,9 +59,7 @@ pub fn check_renewal(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), 
             format!("to let it back in, run `skep node approve {id}` on a manager, and start the node within 24 hours");
         return Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
     }
-    // An older manager also passes on the holder of the newest certificate as `expired`, once that has expired.
-    let has_another_key = cluster.feature_level >= CaSettings::GRACE_LEVEL || now_ms <= expires_at.0;
-    if node.certificate.in_use && has_another_key {
+    if node.certificate.in_use {
         let message = format!("node {id} uses a newer certificate than this one, which has expired");
         let hint = format!(
             "first compare the clocks of both machines (`date -u`): a fast clock makes a valid certificate look \

@@ -79,14 +79,6 @@ pub use gc::{GarbageCollector, Skew};
 pub use issue::{Clock, Decision, IssueKind, Permit, in_words, issue, subject};
 pub use rate_limiter::RateLimiter;
 
-// Aliases that keep the names of earlier releases working.
-#[doc(hidden)]
-pub use self::GarbageCollector as Janitor;
-#[doc(hidden)]
-pub use self::IssueKind as Wish;
-#[doc(hidden)]
-pub use self::RateLimiter as Gate;
-
 /// The root CA and the first manager's identity for a new swarm.
 #[derive(Clone, Debug)]
 pub struct Founding {

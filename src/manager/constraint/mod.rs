@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 pub use self::platforms::has_platform;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Node, TaskSpec};
 
 /// One condition on a node.
@@ -137,6 +138,16 @@ pub const KEYS: &str = "node.id, node.hostname, node.ip, node.role, node.platfor
 /// The IP address or host name at which others reach a node, without port and brackets.
 pub fn host(node: &Node) -> &str {
     host_of(&node.status.addr)
+}
+
+/// Whether the node has described itself since it joined.
+pub fn is_described(node: &Node) -> bool {
+    node.description.feature_level().is_some()
+}
+
+/// Whether the node has this feature level. Every node that runs has [`OLDEST_LEVEL`], whatever its stored description says.
+pub fn has_level(node: &Node, level: u32) -> bool {
+    level <= OLDEST_LEVEL || node.description.feature_level() >= Some(level)
 }
 
 /// The host of `HOST`, `HOST:PORT` or `[HOST]:PORT`.

@@ -8,9 +8,6 @@ use super::architecture;
 use skep_base::image::platform::Platform;
 use skep_base::types::object::{self, Node, TaskSpec};
 
-/// An older leader would not know that arm64 runs `arm/v7`, so no entry is written below this feature level.
-pub const LEVEL: u32 = 6;
-
 /// Whether the node can run one of the platforms of a spec, or the spec names none.
 pub fn has_platform(spec: &TaskSpec, node: &Node) -> bool {
     let entries = of_spec(spec);

@@ -27,7 +27,7 @@ use skep_base::types::{ChangeId, Kind, MemberRole, NodeId, Object, Role, Timesta
 use skep_consensus::store::State;
 
 use super::write::{Reject, resolve};
-use super::{Context, refusal, report};
+use super::{Context, report};
 
 /// Returns the cluster object, updated with the requested rotation.
 pub(super) fn rotate(
@@ -82,9 +82,6 @@ pub(super) fn rotate(
         }
     }
     check_majority(state, &skip)?;
-    if !successor.suits_older_nodes {
-        check_versions(state, &skip)?;
-    }
     let join_tokens = checked_tokens(&root.join_tokens, &successor.facts.pem)?;
     let cross_signed = cross_signed(&cluster, &successor, change, now_ms)?;
     // Docker's clients ask for a rotation by raising `ForceRotate`, and expect to read it back.
@@ -104,9 +101,8 @@ pub(super) fn rotate(
 /// A candidate root that has passed the checks that do not depend on the swarm.
 struct Successor {
     facts: RootFacts,
-    /// The key, converted to PKCS#8 PEM, which is the only format that older managers read.
+    /// The key, converted to PKCS#8 PEM.
     key: Sensitive,
-    suits_older_nodes: bool,
 }
 
 fn successor(root: &NewRoot) -> Result<Successor, Status> {
@@ -135,7 +131,7 @@ fn successor(root: &NewRoot) -> Result<Successor, Status> {
     };
     let loaded = load(&facts.pem, &root.key)?;
     let key = Sensitive(loaded.key().to_pem().as_bytes().to_vec());
-    let successor = Successor { facts, key, suits_older_nodes: loaded.suits_older_nodes() };
+    let successor = Successor { facts, key };
     if successor.facts.path_length == Some(0) {
         let message = "the CA certificate has path length 0, so it could not sign its successor: the swarm could \
              never rotate away from it";
@@ -217,27 +213,6 @@ fn check_majority(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), Reject> 
     Err(Reject::Precondition(
         Status::new(Code::FailedPrecondition, message).with_hint("start those managers again, and skip fewer"),
     ))
-}
-
-/// Refuses the rotation if a node may be too old for the new root. An old manager could not sign with that root, and an
-/// old worker could not report it as its issuer.
-fn check_versions(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), Reject> {
-    let is_outdated = |node: &&Node| {
-        let is_exempt =
-            state.member_of(node.id).is_some() || skip.contains(&node.id) || node.certificate.certificate.is_empty();
-        !is_exempt && node.description.feature_level().is_none_or(|level| level < ANY_ROOT_LEVEL)
-    };
-    let mut nodes = state.iter(Kind::Node).filter_map(|stored| node_of(&stored.object));
-    let who = if state.feature_level() < ANY_ROOT_LEVEL {
-        "a manager".to_owned()
-    } else if let Some(node) = nodes.find(is_outdated) {
-        format!("node {}", refusal::name(state, Kind::Node, node.id.into()))
-    } else {
-        return Ok(());
-    };
-    let message = format!("{who} may run an older skep, which cannot use a root with this kind of key or subject");
-    let hint = "upgrade every node first, or give an ed25519 or P-256 root whose subject repeats no attribute";
-    Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)))
 }
 
 fn checked_tokens(tokens: &JoinTokens, root_pem: &str) -> Result<JoinTokens, Status> {
@@ -406,9 +381,6 @@ impl Entropy for DerivedEntropy {
 
 /// The minimum remaining validity of a new root: one year, as in Docker Swarm.
 const MIN_LIFETIME_MS: u64 = 365 * 86_400_000;
-
-/// The feature level from which nodes can use roots with RSA and P-384 keys, and with any subject.
-const ANY_ROOT_LEVEL: u32 = 3;
 
 /// The maximum number of nodes named in the warning of `skep status`.
 const MAX_WARNED: usize = 5;

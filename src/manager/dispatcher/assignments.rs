@@ -220,8 +220,8 @@ impl<K: Copy + Ord> Assignments<K> {
     /// The next bytes of a stream, at most `room`; `None` if there is nothing to send.
     pub fn pull(&mut self, key: K, state: &State, room: usize) -> Option<Bytes> {
         let stream = self.streams.get_mut(&key)?;
-        stream.sync_devices(state, self.devices.get_or_insert_with(|| wanted_devices(state).into()));
-        stream.sync_tunnels(state, self.tunnels.get_or_insert_with(|| Tunnels::of(state).into()), &self.ingress_ports);
+        stream.sync_devices(self.devices.get_or_insert_with(|| wanted_devices(state).into()));
+        stream.sync_tunnels(state, self.tunnels.get_or_insert_with(|| Tunnels::of(state).into()));
         stream.sync_node_list(state, &mut self.node_list);
         stream.fill(
             state,
@@ -294,10 +294,9 @@ impl<K: Copy + Ord> Assignments<K> {
                 if old.is_some_and(|old| new.is_none_or(|new| changes_backends(old, new))) {
                     services.extend(self.ingress_ports.keys());
                 }
-                // It may have been upgraded, or have become a receiver of records.
+                // It may have a new feature level, or have become a receiver of records.
                 for key in new.or(old).and_then(|node| self.by_node.get(&node.id)).into_iter().flatten() {
                     self.streams.entry(*key).and_modify(|stream| stream.records.mark_all());
-                    self.streams.entry(*key).and_modify(|stream| stream.sites.mark_all());
                     self.streams.entry(*key).and_modify(|stream| stream.node_list.mark());
                     self.woken.insert(*key);
                 }
@@ -327,11 +326,10 @@ impl<K: Copy + Ord> Assignments<K> {
         }
     }
 
-    /// Marks the tasks whose grants depend on something else that has changed: their node, a claim, a restart policy or
-    /// the dependencies of a service.
+    /// Marks the tasks whose grants depend on something else that has changed: a claim, a restart policy or the
+    /// dependencies of a service.
     fn mark_grants(&mut self, change: Changed<'_>, store: &Store) {
         match change {
-            Changed::Node { new: Some(node), .. } => self.change_streams(node.id, |stream| stream.describe(node)),
             Changed::Record { old, new } => {
                 for record in old.into_iter().chain(new).filter(|record| record.is::<Claim>()) {
                     if let Some(claim) = record.decode::<Claim>() {
@@ -378,9 +376,6 @@ impl<K: Copy + Ord> Assignments<K> {
             stream.peers.mark_all(&state);
             stream.node_list.mark();
             stream.route_ports.mark_all(&state);
-            if let Some(node) = state.node(stream.node) {
-                stream.describe(node);
-            }
             self.woken.insert(*key);
         }
         self.route_ports = RoutePortIndex::default();

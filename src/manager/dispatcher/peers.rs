@@ -75,9 +75,5 @@ fn hosts(node: &Node) -> Vec<String> {
 }
 
 fn needs_peers(node: &Node) -> bool {
-    node.description.feature_level().is_some_and(|level| level >= PEER_LEVEL)
-        && node.description.executor(DOCKER_EXECUTOR) != ExecutorState::Missing
+    node.description.executor(DOCKER_EXECUTOR) != ExecutorState::Missing
 }
-
-/// An older node cannot decode the record.
-const PEER_LEVEL: u32 = 4;

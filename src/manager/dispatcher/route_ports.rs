@@ -94,11 +94,7 @@ fn of_task(task: &Task) -> BTreeSet<u16> {
     route::exclusive_ports(wanted, &task.status.ports)
 }
 
-/// Whether the node can run containers, and can decode the record.
+/// Whether the node can run containers.
 fn needs_ports(node: &Node) -> bool {
-    node.description.feature_level() >= Some(LEVEL)
-        && node.description.executor(DOCKER_EXECUTOR) != ExecutorState::Missing
+    node.description.executor(DOCKER_EXECUTOR) != ExecutorState::Missing
 }
-
-/// The feature level from which nodes can decode `Assignment::RoutePorts`.
-const LEVEL: u32 = 6;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::changes_backends;
 use crate::backup::is_on_standby;
-use crate::constraint::host;
+use crate::constraint::{host, is_described};
 use crate::controller::Changed;
 use crate::https::{self, backends, maintenance, users};
 use crate::orchestrator::{isolation, outlook};
@@ -16,11 +16,11 @@ use skep_base::types::object::{Availability, Node, Sensitive, Service, Task, Tas
 use skep_base::types::record::StoredRecord;
 use skep_base::types::workload::Backend;
 use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Order, is_private};
 use skep_base::types::workload::https::entry::EntryConfig;
 use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::route::{self, BasicUser, HttpRoute, Outlook, ServiceRoutes};
-use skep_base::types::workload::https::{HttpsSettings, LEVEL};
 use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::wire::Assignment;
@@ -31,7 +31,7 @@ use skep_consensus::store::State;
 #[derive(Debug, Default)]
 pub(super) struct Sites {
     settings: Option<HttpsSettings>,
-    /// The configuration of each entry node. Nodes that are too old for routes are left out.
+    /// The configuration of each entry node. Nodes that have not described themselves yet are left out.
     entries: BTreeMap<NodeId, EntryConfig>,
     /// The routes of each service that has any, after the version of the service that they were parsed from.
     services: BTreeMap<ObjectId, (Revision, ServiceRoutes)>,
@@ -119,7 +119,7 @@ impl Sites {
                     self.stale.services.extend(changing.map(|(id, _)| *id));
                 }
             }
-            (_, None) | (Changed::Network { .. }, _) => {}
+            (_, None) | (Changed::Network { .. } | Changed::Cluster, _) => {}
             (Changed::Task { old, new }, _) => {
                 let is_dialled = |task: &&Task| task.status.state >= TaskState::Running || backends::is_unready(task);
                 let Some(task) = new.or(old).filter(is_dialled) else { return };
@@ -135,13 +135,11 @@ impl Sites {
             (Changed::Node { old, new }, Some(settings)) => {
                 self.stale.entries |= old.into_iter().chain(new).any(|node| https::is_entry(settings, node));
                 self.stale.all_services |= match (old, new) {
-                    (Some(old), Some(new)) => changes_backends(old, new) || knows_routes(old) != knows_routes(new),
+                    (Some(old), Some(new)) => changes_backends(old, new),
                     (Some(_), None) => true,
                     (None, _) => false,
                 };
             }
-            // Encryption may have been turned on or off.
-            (Changed::Cluster, _) => self.stale.all_services = true,
         }
     }
 
@@ -235,14 +233,14 @@ impl SiteFeed {
         self.dirty.extend(services);
     }
 
-    /// Makes the feed compare all services again, because its node has changed and may have been upgraded.
+    /// Makes the feed compare all services again, because events were missed.
     pub const fn mark_all(&mut self) {
         self.is_scanned = false;
     }
 
     /// Returns the next record that brings the node up to date, or `None` if it is. The configuration comes first, then
     /// the routes, and last the revision that they reflect.
-    pub fn next(&mut self, sites: &Sites, state: &State, node: NodeId) -> Option<Assignment> {
+    pub fn next(&mut self, sites: &Sites, node: NodeId) -> Option<Assignment> {
         let config = sites.entries.get(&node);
         if self.config.as_ref() != config {
             if self.config.is_some() != config.is_some() {
@@ -258,9 +256,6 @@ impl SiteFeed {
         if !self.is_scanned {
             self.is_scanned = true;
             self.dirty.extend(sites.services.keys().chain(self.sent.keys()));
-        }
-        if !self.dirty.is_empty() && config.is_none() && !state.node(node).is_some_and(knows_routes) {
-            self.dirty.clear();
         }
         while let Some(service) = self.dirty.pop_first() {
             let json = sites.routes(service).and_then(|all| match config {
@@ -303,7 +298,7 @@ fn users_of(state: &State, routes: &[HttpRoute]) -> BTreeMap<String, Vec<BasicUs
 
 /// Returns the configuration of each entry node.
 fn entry_configs(state: &State, settings: &HttpsSettings) -> BTreeMap<NodeId, EntryConfig> {
-    let nodes: Vec<_> = state.nodes().filter(|node| https::is_entry(settings, node) && knows_routes(node)).collect();
+    let nodes: Vec<_> = state.nodes().filter(|node| https::is_entry(settings, node) && is_described(node)).collect();
     let is_drained = |node: &Node| node.spec.availability == Availability::Drain;
     // A drained node turns clients away only if another can take them. Managers are often drained for good, and must
     // not all fail the health path then.
@@ -340,11 +335,6 @@ fn entry_configs(state: &State, settings: &HttpsSettings) -> BTreeMap<NodeId, En
 fn ordered_hosts(state: &State) -> BTreeSet<String> {
     let hosts = records::list::<Order>(state).map(|order| order.host);
     hosts.filter(|host| !is_private(host) && !host.starts_with('*')).collect()
-}
-
-/// Whether the node's version knows routes. An older node could not decode their assignments.
-fn knows_routes(node: &Node) -> bool {
-    node.description.feature_level() >= Some(LEVEL)
 }
 
 /// Returns only the backends that run on this node, without the routes. Returns `None` if there are none.

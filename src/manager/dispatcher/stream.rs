@@ -24,14 +24,14 @@ use crate::orchestrator::isolation;
 use crate::traffic::{desired_state_on_return, is_awaited};
 use crate::{records, volumes};
 use skep_base::codec::envelope;
-use skep_base::types::object::{ContainerSpec, Node, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
-use skep_base::types::session::{LEASE, SLOW_LINKS_LEVEL};
-use skep_base::types::workload::difference::{self, BackendChange};
+use skep_base::types::object::{ContainerSpec, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
+use skep_base::types::session::LEASE;
+use skep_base::types::workload::difference::BackendChange;
 use skep_base::types::workload::network::{Overlay, overlays_of};
-use skep_base::types::workload::restart::{self, Grant};
+use skep_base::types::workload::restart::Grant;
 use skep_base::types::workload::tunnel::Encryption;
 use skep_base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
-use skep_base::types::workload::{IngressPort, devices, docker_socket, pull};
+use skep_base::types::workload::{IngressPort, docker_socket, pull};
 use skep_base::types::{Kind, NodeId, Object, ObjectId, Revision, Selector, Timestamp};
 use skep_consensus::store::State;
 
@@ -45,7 +45,7 @@ pub struct Stream {
     /// Tasks that must not start on a volume that awaits a dump. They become dirty when a record or a service changes.
     pub withheld_tasks: BTreeSet<ObjectId>,
     pub dirty_ingress_ports: BTreeSet<ObjectId>,
-    /// The ingress ports that were sent last, by service. It stays empty unless the node takes differences.
+    /// The ingress ports that were sent last, by service.
     ingress_ports: BTreeMap<ObjectId, Arc<Vec<IngressPort>>>,
     /// For each secret or config that the node holds, how many tasks need it.
     files: BTreeMap<ObjectId, usize>,
@@ -64,10 +64,6 @@ pub struct Stream {
     heartbeat_ms: Option<u64>,
     /// The length of a lease, as the node knows it.
     lease: Duration,
-    /// The node understands a [`Grant`].
-    takes_grants: bool,
-    /// The node understands changes of endpoints and backends.
-    takes_differences: bool,
     pub is_synced: bool,
     /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
     pub to_confirm: Option<u64>,
@@ -111,8 +107,6 @@ impl Stream {
             routing: None,
             heartbeat_ms: None,
             lease: LEASE,
-            takes_grants: state.node(node).is_some_and(takes_grants),
-            takes_differences: state.node(node).is_some_and(takes_differences),
             is_synced: false,
             to_confirm: None,
             outbox: BytesMut::new(),
@@ -123,14 +117,6 @@ impl Stream {
     pub fn restrict_to_routing(&mut self) {
         self.routing = Some(RoutingFeed::default());
         self.sites.omits_users = true;
-    }
-
-    /// Takes a new description of the node, which may have been upgraded.
-    pub fn describe(&mut self, node: &Node) {
-        self.takes_differences = takes_differences(node);
-        if std::mem::replace(&mut self.takes_grants, takes_grants(node)) != self.takes_grants {
-            self.mark_grants();
-        }
     }
 
     /// The terms on which the node may restart its tasks may have changed.
@@ -169,8 +155,7 @@ impl Stream {
             self.push(&Assignment::HeartbeatPeriod { period_ms });
         }
         let lease = presence::lease(state);
-        let takes_length = |node: &Node| node.description.feature_level() >= Some(SLOW_LINKS_LEVEL);
-        if lease != self.lease && state.node(self.node).is_some_and(takes_length) {
+        if lease != self.lease {
             self.lease = lease;
             self.push(&Assignment::LeaseLength { length_ms: lease.as_millis() as u64 });
         }
@@ -184,8 +169,7 @@ impl Stream {
         }
         while self.outbox.len() < PART_BYTES {
             if let Some(service) = self.dirty_ingress_ports.pop_first() {
-                let ports = if self.tunnels.withholds(false) { None } else { ingress_ports.get(&service) };
-                self.sync_ingress_ports(service, ports);
+                self.sync_ingress_ports(service, ingress_ports.get(&service));
             } else if let Some(record) = self.peers.next(state, self.node) {
                 self.push(&record);
             } else if let Some(record) = self.route_ports.next(state, route_ports) {
@@ -194,7 +178,7 @@ impl Stream {
                 self.sync_overlay(state, overlays, id);
             } else if let Some(record) = self.records.next(state, self.node) {
                 self.push(&Assignment::Record(record));
-            } else if let Some(record) = self.sites.next(sites, state, self.node) {
+            } else if let Some(record) = self.sites.next(sites, self.node) {
                 self.push(&record);
             } else if let Some(id) = self.dirty_tasks.pop_first() {
                 let task = state.task(id);
@@ -211,9 +195,8 @@ impl Stream {
         }
     }
 
-    pub fn sync_devices(&mut self, state: &State, wanted: &Arc<BTreeSet<String>>) {
-        let level = || state.node(self.node).and_then(|node| node.description.feature_level());
-        if self.devices.as_ref() != Some(wanted) && level() >= Some(devices::LEVEL) {
+    pub fn sync_devices(&mut self, wanted: &Arc<BTreeSet<String>>) {
+        if self.devices.as_ref() != Some(wanted) {
             self.devices = Some(wanted.clone());
             self.push(&Assignment::Devices((**wanted).clone()));
         }
@@ -225,31 +208,21 @@ impl Stream {
         }
     }
 
-    pub fn sync_tunnels(
-        &mut self,
-        state: &State,
-        tunnels: &Arc<Tunnels>,
-        ingress_ports: &BTreeMap<ObjectId, Arc<Vec<IngressPort>>>,
-    ) {
-        let withheld = [false, true].map(|is_encrypted| self.tunnels.withholds(is_encrypted));
+    pub fn sync_tunnels(&mut self, state: &State, tunnels: &Arc<Tunnels>) {
         for record in &self.tunnels.records(state, self.node, tunnels) {
             self.push(record);
-        }
-        if withheld != [false, true].map(|is_encrypted| self.tunnels.withholds(is_encrypted)) {
-            self.dirty_ingress_ports.extend(ingress_ports.keys());
-            self.dirty_overlays.extend(self.overlays.keys());
         }
     }
 
     /// A node collects the records before [`Assignment::Synced`], and could not tell there that a difference has another base.
     const fn sends_differences(&self) -> bool {
-        self.takes_differences && self.is_synced && self.routing.is_none()
+        self.is_synced && self.routing.is_none()
     }
 
     fn sync_ingress_ports(&mut self, service: ObjectId, ports: Option<&Arc<Vec<IngressPort>>>) {
         let before = match ports {
-            Some(ports) if self.takes_differences => self.ingress_ports.insert(service, ports.clone()),
-            _ => self.ingress_ports.remove(&service),
+            Some(ports) => self.ingress_ports.insert(service, ports.clone()),
+            None => self.ingress_ports.remove(&service),
         };
         let ports = ports.map_or(&[][..], |ports| ports.as_slice());
         if self.sends_differences()
@@ -265,8 +238,6 @@ impl Stream {
 
     fn sync_overlay(&mut self, state: &State, overlays: &mut Overlays, id: ObjectId) {
         let overlay = overlays.get(state, id);
-        let is_encrypted = overlay.as_ref().is_some_and(|overlay| overlay.encryption == Encryption::On);
-        let overlay = if self.tunnels.withholds(is_encrypted) { None } else { overlay };
         let (Some((_, sent)), Some(overlay)) = (self.overlays.get_mut(&id), overlay) else { return };
         let before = sent.replace(overlay.clone());
         if before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &overlay)) {
@@ -280,6 +251,7 @@ impl Stream {
                 self.push(&Assignment::Endpoints(change));
             }
         } else {
+            let is_encrypted = overlay.encryption == Encryption::On;
             let record = if is_encrypted { Assignment::EncryptedOverlay } else { Assignment::Overlay };
             self.push(&record(Box::new((*overlay).clone())));
         }
@@ -338,7 +310,7 @@ impl Stream {
         let is_changed = before.as_ref().is_none_or(|before| before.progress != progress);
         let pull_before = before.as_ref().and_then(|before| before.pull);
         let grant_before = before.as_ref().and_then(|before| before.grant);
-        let terms = if self.takes_grants { grants::terms(state, task) } else { None };
+        let terms = grants::terms(state, task);
         let needs_files = may_start || terms.is_some();
         let mut files = before.and_then(|before| before.files);
         if needs_files && files.is_none() {
@@ -358,7 +330,7 @@ impl Stream {
             }));
         }
         let grant = terms.map(|terms| grants::fingerprint(state, task, &terms));
-        if grant != grant_before && self.takes_grants {
+        if grant != grant_before {
             let grant = terms.map(|terms| Grant { task: (!sends_whole).then(|| whole(state, task)), terms });
             self.push(&Assignment::Restartable { task: id, grant });
         }
@@ -427,14 +399,6 @@ impl Stream {
 fn whole(state: &State, task: &Task) -> Box<Task> {
     let task = names::labelled(state, docker_socket::guarded(mounted::with_secrets(task.clone())));
     Box::new(isolation::applied(volumes::labelled(state, grants::labelled(state, task))))
-}
-
-fn takes_grants(node: &Node) -> bool {
-    node.description.feature_level() >= Some(restart::LEVEL)
-}
-
-fn takes_differences(node: &Node) -> bool {
-    node.description.feature_level() >= Some(difference::LEVEL)
 }
 
 /// A task of the service with only what a pull needs.

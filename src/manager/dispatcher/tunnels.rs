@@ -7,7 +7,7 @@ use crate::constraint::host;
 use crate::controller::Changed;
 use crate::encryption;
 use skep_base::types::NodeId;
-use skep_base::types::workload::tunnel::{self, Encryption, Peer, TunnelSettings};
+use skep_base::types::workload::tunnel::{Peer, TunnelSettings};
 use skep_base::types::workload::wire::Assignment;
 use skep_consensus::store::State;
 
@@ -24,9 +24,6 @@ pub(super) struct Tunnels {
 pub(super) struct TunnelFeed {
     sent: Arc<Tunnels>,
     host: String,
-    /// The node would ignore the records, if it could decode them.
-    is_outdated: bool,
-    is_all_encrypted: bool,
 }
 
 impl Tunnels {
@@ -52,14 +49,11 @@ impl Tunnels {
 impl TunnelFeed {
     /// The records that bring the node up to date. They must precede all ingress ports, routes and overlays.
     pub fn records(&mut self, state: &State, receiver: NodeId, now: &Arc<Tunnels>) -> Vec<Assignment> {
-        self.is_all_encrypted = now.settings.is_some_and(|it| it.encryption == Encryption::On);
         if now.settings.is_none() && self.sent.settings.is_none() {
             return Vec::new();
         }
-        let node = state.node(receiver);
-        self.is_outdated = node.and_then(|node| node.description.feature_level()) < Some(tunnel::LEVEL);
-        let host = node.map_or("", host);
-        if self.is_outdated || Arc::ptr_eq(&self.sent, now) && self.host == host {
+        let host = state.node(receiver).map_or("", host);
+        if Arc::ptr_eq(&self.sent, now) && self.host == host {
             return Vec::new();
         }
         let before = std::mem::replace(&mut self.sent, now.clone());
@@ -73,10 +67,5 @@ impl TunnelFeed {
         let nodes = gone.chain(changed.map(|(node, _)| node));
         records.extend(nodes.map(|node| Assignment::TunnelPeer { node: *node, peer: now.peers.get(node).cloned() }));
         records
-    }
-
-    /// Whether the node must not learn of something, because it would send that traffic in the clear.
-    pub const fn withholds(&self, is_encrypted: bool) -> bool {
-        self.is_outdated && (is_encrypted || self.is_all_encrypted)
     }
 }

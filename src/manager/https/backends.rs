@@ -4,16 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::allocator::TaskPorts;
 use crate::constraint::host;
-use crate::encryption;
 use crate::settings::proxy_protocol;
 use crate::settings::routes::{is_for_route, leads_to};
 use crate::traffic;
 use skep_base::types::Selector;
 use skep_base::types::object::{Node, PortConfig, Service, Task, TaskState};
 use skep_base::types::workload::Backend;
-use skep_base::types::workload::https::LEVEL;
 use skep_base::types::workload::https::route::{self, HttpRoute, Target};
-use skep_base::types::workload::tunnel::Encryption;
 use skep_consensus::store::State;
 
 /// Returns the backends for each port of the service's `routes`.
@@ -36,10 +33,8 @@ fn of_tasks(
     state: &State,
     service: &Service,
     routes: &[HttpRoute],
-    mut tasks: Vec<(&Task, &Node)>,
+    tasks: Vec<(&Task, &Node)>,
 ) -> BTreeMap<u16, Vec<Backend>> {
-    tasks.retain(|(_, node)| is_reachable(state, node));
-
     // For each port of the routes, find the port on each task's node that leads there.
     let route_ports: BTreeSet<_> = routes.iter().filter_map(HttpRoute::port).collect();
     let task_ports = TaskPorts::of(state);
@@ -86,12 +81,6 @@ fn mapping<'a>(service: &Service, routes: &[HttpRoute], task: &'a Task, port: u1
         }
     }
     None
-}
-
-/// Whether entry nodes may send requests to tasks on this node. The answer is no only if traffic is encrypted and the
-/// node runs a version of skep without routes. Such a node could receive the requests only unencrypted.
-pub fn is_reachable(state: &State, node: &Node) -> bool {
-    encryption::settings(state).encryption != Encryption::On || node.description.feature_level() >= Some(LEVEL)
 }
 
 /// Takes the `routes` that lead to `port`, and returns the port that they led to in `old_routes`.

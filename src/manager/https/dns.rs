@@ -4,7 +4,7 @@ use crate::records::{self, Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::object::Sensitive;
 use skep_base::types::record::{Record as _, StoredRecord};
-use skep_base::types::workload::https::dns::{DnsSettings, LEVEL};
+use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::{Revision, Status};
 use skep_consensus::store::State;
 
@@ -22,7 +22,6 @@ pub fn settings_version(state: &State) -> Option<Revision> {
 
 impl Rules for DnsSettings {
     const NOUN: &'static str = "DNS-01 setting";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit =
         Limit { count: 1, bytes: 320 << 10, hint: "give --dns-env-file only the provider's variables" };
     const READ: Permission = Permission::Observe;

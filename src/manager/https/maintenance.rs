@@ -85,7 +85,6 @@ fn page(state: &State, name: &str) -> Result<(ObjectId, String), Status> {
 
 impl Rules for Pause {
     const NOUN: &'static str = "paused host";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 2000, bytes: 2 << 10, hint: "give fewer --allow, or resume other hosts" };
     const READ: Permission = Permission::Observe;
     /// `control::scope` limits a deployer to its own hosts.
@@ -105,7 +104,7 @@ impl Rules for Pause {
         for node in super::entry_nodes(state) {
             let report = records::get::<EntryReport>(state, &node.id.to_string());
             let has_old_shim = report.and_then(|report| report.level).is_some_and(|level| level < LEVEL);
-            if has_old_shim || node.description.feature_level() < Some(LEVEL) {
+            if has_old_shim {
                 let why = format!("entry node {} is too old, and would go on serving", node.description.hostname);
                 return Err(Status::new(Code::FailedPrecondition, why).with_hint("run `skep cluster upgrade`"));
             }

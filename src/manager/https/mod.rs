@@ -31,7 +31,7 @@ pub fn settings(state: &State) -> Option<HttpsSettings> {
     records::get(state, HttpsSettings::KEY)
 }
 
-/// Whether the settings select this node as an entry node. A selected node may be down, or too old to serve.
+/// Whether the settings select this node as an entry node. A selected node may be down.
 pub fn is_entry(settings: &HttpsSettings, node: &Node) -> bool {
     if node.spec.membership == MembershipState::Pending || node.has_never_connected() {
         return false;

@@ -4,14 +4,13 @@ use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::records::{self, Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::record::Record as _;
+use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::entry::EntryReport;
-use skep_base::types::workload::https::{HttpsSettings, LEVEL};
 use skep_base::types::{Code, NodeId, Status};
 use skep_consensus::store::State;
 
 impl Rules for EntryReport {
     const NOUN: &'static str = "entry report";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit =
         Limit { count: 1000, bytes: 256 << 10, hint: "select fewer entry nodes, and remove the nodes that are gone" };
     const READ: Permission = Permission::View;

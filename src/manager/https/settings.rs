@@ -13,18 +13,13 @@ use crate::constraint::{Constraint, host};
 use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::object::Node;
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::workload::addresses::is_relative;
-use skep_base::types::workload::https::certificate::AUTHORITY_LEVEL;
-use skep_base::types::workload::https::{
-    FRONT_LEVEL, FRONT_LIMITS_LEVEL, FloatingIp, HttpsSettings, LEVEL, forwarding_header, route,
-};
+use skep_base::types::workload::https::{FloatingIp, HttpsSettings, forwarding_header, route};
 use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
 impl Rules for HttpsSettings {
     const NOUN: &'static str = "HTTPS setting";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit =
         Limit { count: 1, bytes: 64 << 10, hint: "give --acme-ca only the roots of the ACME server's own certificate" };
     const READ: Permission = Permission::Observe;
@@ -52,19 +47,6 @@ impl Rules for HttpsSettings {
     fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(new) = new else { return Ok(()) };
         check_values(new)?;
-        if new.needs_front_level() && state.feature_level() < FRONT_LEVEL {
-            let message = "--default-certificate and --idle-timeout need this version of skep on every manager";
-            return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
-        }
-        if new.trusted_headers.is_some() && state.feature_level() < FRONT_LIMITS_LEVEL {
-            let message = "--trusted-header needs this version of skep on every manager";
-            return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
-        }
-        // An older leader would order nothing without an address.
-        if new.accepts_terms && state.feature_level() < AUTHORITY_LEVEL {
-            let message = "--accept-terms needs this version of skep on every manager";
-            return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
-        }
         let nodes: Vec<_> = state.nodes().collect();
         check_nodes(&nodes, old, new)?;
         match claims::publishers(state, new).first() {

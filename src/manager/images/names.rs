@@ -150,10 +150,6 @@ pub fn used_outside(state: &State, stack: &str) -> BTreeSet<ObjectId> {
     used
 }
 
-pub fn check_level(state: &State) -> Result<(), Status> {
-    records::check_level::<PushedImage>(state)
-}
-
 /// Returns the name with its tag, as Docker shows it.
 pub fn check_name(name: &str) -> Result<String, Status> {
     let invalid = |why: String| Status::new(Code::InvalidArgument, why);

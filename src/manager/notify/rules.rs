@@ -9,11 +9,8 @@ use super::mail::{Account, Security};
 use crate::records::{Limit, Rules};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::access::Permission;
-use skep_base::types::alert::{AlertKind, LEVEL};
 use skep_base::types::object::Sensitive;
-use skep_base::types::receiver::{Delivery, Format, Receiver, Silence, SilenceScope, check_level};
-use skep_base::types::record::UPGRADE_HINT;
-use skep_base::types::workload::checkup;
+use skep_base::types::receiver::{Delivery, Format, Receiver, Silence};
 use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
@@ -21,7 +18,6 @@ pub const MAX_ROOTS_BYTES: usize = 32 << 10;
 
 impl Rules for Receiver {
     const NOUN: &'static str = "receiver";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: MAX_RECEIVERS, bytes: 64 << 10, hint: "`skep alert rm` removes one" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -42,16 +38,14 @@ impl Rules for Receiver {
         }
     }
 
-    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(receiver) = new else { return Ok(()) };
-        receiver.check_level(state.feature_level())?;
         check_receiver(receiver)
     }
 }
 
 impl Rules for Delivery {
     const NOUN: &'static str = "delivery record";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: MAX_RECEIVERS, bytes: 512 << 10, hint: "`skep alert rm` removes a receiver" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -80,7 +74,6 @@ impl Rules for Delivery {
 
 impl Rules for Silence {
     const NOUN: &'static str = "silence";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 100, bytes: 1 << 10, hint: "`skep alert unsilence` ends one" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -90,24 +83,8 @@ impl Rules for Silence {
         self
     }
 
-    fn check_write(state: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(_: &State, _: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(silence) = new else { return Ok(()) };
-        if let SilenceScope::Kind(kind) = silence.scope
-            && matches!(
-                kind,
-                AlertKind::SiteDown
-                    | AlertKind::Network
-                    | AlertKind::Flapping
-                    | AlertKind::Receiver
-                    | AlertKind::Images
-            )
-        {
-            check_level(state.feature_level(), &format!("--kind {}", kind.name()))?;
-        }
-        if silence.scope == SilenceScope::Kind(AlertKind::Maintenance) && state.feature_level() < checkup::LEVEL {
-            let message = "--kind maintenance needs this version of skep on every manager";
-            return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
-        }
 
         let hint = "compare the clocks of this machine and the leader";
         let left_ms = silence.until.0.saturating_sub(wall_ms());

@@ -7,7 +7,7 @@ use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
 use skep_base::types::alert::{self, Alert, AlertKind, AlertSettings};
 use skep_base::types::api::StatusReport;
-use skep_base::types::finding::{Cause, Finding, Judgement};
+use skep_base::types::finding::{Cause, Judgement};
 use skep_transport::client::{Client, ClientError};
 
 /// Returns the open alerts that the connected manager knows: the stored alerts, and those that cannot be stored.
@@ -31,11 +31,7 @@ pub fn open_alerts(client: &mut Client, status: &StatusReport, timeout: Duration
 
 /// Returns what is wrong now, as the connected manager sees it. This works without a leader.
 pub fn judgement(client: &mut Client, status: &StatusReport, timeout: Duration) -> Result<Judgement, ClientError> {
-    let Some(mut judgement) = client.findings(timeout)? else {
-        // A manager of an older version cannot report findings. Use its open alerts instead.
-        let findings = open_alerts(client, status, timeout)?.into_iter().map(Finding::from).collect();
-        return Ok(Judgement { findings, ..Judgement::default() });
-    };
+    let mut judgement = client.findings(timeout)?.unwrap_or_default();
     if status.leader.is_none() && status.leaderless_ms >= outage::ELECTION_MS {
         let lost = outage::alert(&status.name, status.leaderless_ms, Timestamp(wall_ms()));
         judgement.findings.insert(0, lost.into());
@@ -72,6 +68,7 @@ fn refresh(alerts: &mut Vec<Alert>, judgement: Judgement) {
 mod tests {
     use super::*;
     use skep_base::types::ObjectId;
+    use skep_base::types::finding::Finding;
 
     fn alert(id: u128, cause: Cause, detail: &str) -> Alert {
         Alert { id: ObjectId(id), kind: cause.kind(), cause, detail: detail.to_owned(), ..Alert::default() }

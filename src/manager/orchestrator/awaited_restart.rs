@@ -9,7 +9,7 @@ use super::view::{Entry, Slot, View};
 use crate::settings;
 use skep_base::types::NodeId;
 use skep_base::types::object::{RestartCondition, TaskState};
-use skep_base::types::workload::restart::{FIRST_START_LEVEL, is_on_restart_node};
+use skep_base::types::workload::restart::is_on_restart_node;
 
 /// Returns the node that may start the successor of `last` by itself. The successor must have the same template.
 ///
@@ -19,9 +19,7 @@ pub(super) fn node_after(view: &View<'_>, slot: &Slot<'_>, last: &Entry<'_>) -> 
     let has_exited = matches!(last.task.status.state, TaskState::Complete | TaskState::Failed);
     let is_alone = slot.entries.iter().all(|entry| !view.is_stopping(entry.task));
     let may_restart = settings::restart_policy(&view.service.spec).condition != RestartCondition::None;
-    let is_understood =
-        view.state.feature_level() >= FIRST_START_LEVEL && node.description.feature_level() >= Some(FIRST_START_LEVEL);
-    (has_exited && is_alone && may_restart && is_understood).then_some(node.id)
+    (has_exited && is_alone && may_restart).then_some(node.id)
 }
 
 /// Returns what is left of the delay of a task that has lost its node during that delay. Its successor waits for that long.

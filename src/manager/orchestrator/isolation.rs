@@ -51,7 +51,6 @@ pub(super) fn is_needed(state: &State, task: &Task) -> bool {
         known.and_then(|it| it.awaits_known_dump_from()).is_some_and(|from| claim.generation >= from)
     };
     task.service_id.and_then(|id| state.service(id)).is_some_and(loads_dumps)
-        && state.feature_level() >= LEVEL
         && volumes::claims(state, task).iter().any(awaits_dump)
 }
 
@@ -75,6 +74,3 @@ pub(super) fn may_change(change: Changed<'_>) -> bool {
     });
     before != after
 }
-
-/// An older manager would send the ports, and as the leader would never end the isolation.
-pub const LEVEL: u32 = 6;

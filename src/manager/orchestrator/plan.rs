@@ -104,7 +104,7 @@ impl<'p, 'a> Plan<'p, 'a> {
             service_id: Some(service.id),
             slot: number,
             node_id,
-            service_annotations: service_annotations(service, model, self.view.state.feature_level()),
+            service_annotations: service_annotations(service, model),
             status: TaskStatus {
                 timestamp: now,
                 state: TaskState::Pending,
@@ -306,7 +306,7 @@ fn stays(slot: &Slot<'_>, next: &Record) -> bool {
 const REJECTIONS: u64 = 5;
 
 /// A copy of `model` keeps the labels that are part of a task.
-fn service_annotations(service: &Service, model: Option<&Task>, feature_level: u32) -> Annotations {
+fn service_annotations(service: &Service, model: Option<&Task>) -> Annotations {
     let mut annotations = Annotations { indices: Default::default(), ..service.spec.annotations.clone() };
     if let Some(model) = model {
         let is_of_task = |key: &str| labels::of_tasks().any(|label| label.has_key(key));
@@ -317,7 +317,7 @@ fn service_annotations(service: &Service, model: Option<&Task>, feature_level: u
             }
         }
     }
-    annotations.labels.extend(proxy_protocol::note(service, model, feature_level));
+    annotations.labels.extend(proxy_protocol::note(service, model));
     annotations
 }
 

@@ -17,7 +17,6 @@ use skep_base::types::workload::https::entry::{EntryReport, ProbeResult, Probes}
 use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::visit::{VisitOutcome, Withheld, suggests_start};
-use skep_base::types::workload::readiness::LEVEL;
 use skep_base::types::{NodeId, ObjectId};
 use skep_consensus::store::State;
 
@@ -50,15 +49,14 @@ struct EntryNode<'a> {
 impl<'a> RouteProbes<'a> {
     pub fn of(state: &'a State, service: &Service) -> Self {
         let ports = route::ports(&service.spec.annotations.labels);
-        // An older leader does not store the probes.
-        if ports.is_empty() || state.feature_level() < LEVEL {
+        if ports.is_empty() {
             return Self::default();
         }
         let settings = https::settings(state);
         let entry_node = |report: EntryReport| {
             let node = state.node(report.node)?;
             let serves = report.fault.is_none() && node.takes_traffic() && https::is_entry(settings.as_ref()?, node);
-            if !serves || node.is_silent() || node.description.feature_level() < Some(LEVEL) {
+            if !serves || node.is_silent() {
                 return None;
             }
             Some(EntryNode {

@@ -22,9 +22,8 @@ pub(super) fn of(view: &View<'_>, old: &Entry<'_>) -> Pull {
     let [before, after] = specs.map(|spec| spec.container().map(|it| &it.image));
     let is_new_image = before != after && specs.iter().all(|spec| spec.executor() == DOCKER_EXECUTOR);
     // The new task prefers the old one's node.
-    let node = view.node_of(task).filter(|node| view.is_eligible(node));
-    let level = node.and_then(|node| node.description.feature_level()).min(Some(view.state.feature_level()));
-    let can_pull = is_new_image && level >= Some(pull::LEVEL);
+    let may_stay = view.node_of(task).is_some_and(|node| view.is_eligible(node));
+    let can_pull = is_new_image && may_stay;
     if !can_pull || !view.is_updating() || !task.is_serving() {
         return Pull::Over;
     }

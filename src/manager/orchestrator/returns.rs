@@ -20,10 +20,7 @@ use skep_base::types::workload::restart::may_be_running;
 
 /// Whether a task that is about to be retired gets the mark.
 pub(super) fn may_await(view: &View<'_>, task: &Task) -> bool {
-    may_be_running(task)
-        && task.job_iteration.is_none()
-        && view.is_unreachable(task)
-        && view.state.feature_level() >= LEVEL
+    may_be_running(task) && task.job_iteration.is_none() && view.is_unreachable(task)
 }
 
 /// Takes an awaited task of the slot back, or stops waiting for it. Returns whether it did either.
@@ -83,6 +80,3 @@ fn may_stay(view: &View<'_>, slot: &Slot<'_>, task: &Task) -> bool {
     let must_leave = view.is_drained(task) || view.is_misplaced(task) || global::is_evicted(view, slot, task);
     view.is_current(task) && has_its_data && !must_leave
 }
-
-/// An older leader would neither take the task back nor remove the mark, and the task would never be stopped.
-const LEVEL: u32 = 6;

@@ -29,11 +29,10 @@ pub use run::CheckRunner;
 
 use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
-use skep_base::types::workload::outdated::{ImageReport, LEVEL};
+use skep_base::types::workload::outdated::ImageReport;
 
 impl Rules for ImageReport {
     const NOUN: &'static str = "image report";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 512 << 10, hint: "a swarm has one" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::kinds::{self, KINDS};
 use super::rules::Entry;
 use super::{by_id, of_kind};
+use crate::constraint::has_level;
 use skep_base::codec::digest128;
 use skep_base::types::object::{MembershipState, Node};
-use skep_base::types::record::{AssignedRecord, PROTOCOL_LEVEL, StoredRecord};
+use skep_base::types::record::{AssignedRecord, StoredRecord};
 use skep_base::types::{NodeId, ObjectId};
 use skep_consensus::store::State;
 
@@ -72,13 +73,37 @@ fn sent_kinds() -> impl Iterator<Item = &'static Entry> {
     KINDS.iter().filter(|entry| entry.receivers.is_some())
 }
 
-/// The node, if it receives this kind. An older node could not decode the assignment.
+/// Returns the node if it receives this kind.
 fn receiver<'a>(state: &'a State, node: NodeId, entry: &Entry) -> Option<&'a Node> {
-    state.node(node).filter(|node| {
-        node.spec.membership != MembershipState::Pending
-            && node.description.feature_level() >= Some(entry.level.max(PROTOCOL_LEVEL))
-            && entry.receivers.is_some_and(|receives| receives(state, node))
-    })
+    state.node(node).filter(|node| is_receiver(state, node, entry))
+}
+
+fn is_receiver(state: &State, node: &Node, entry: &Entry) -> bool {
+    node.spec.membership != MembershipState::Pending
+        && has_level(node, entry.level)
+        && entry.receivers.is_some_and(|receives| receives(state, node))
 }
 
 const MAX_MARKED: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::testing::Note;
+    use skep_base::types::api::OLDEST_LEVEL;
+    use skep_base::types::{Lineage, Role};
+
+    #[test]
+    fn a_node_receives_a_kind_above_the_floor_only_if_it_states_that_level() {
+        let state = State::bootstrap(Lineage(1), NodeId(1), "a:1");
+        let receives = |node_level, level| {
+            let mut node = Node::new(NodeId(1), Role::Worker);
+            node.spec.membership = MembershipState::Accepted;
+            node.description.update_facts(|facts| facts.feature_level = Some(node_level));
+            is_receiver(&state, &node, &Entry { level, ..Entry::of::<Note>() })
+        };
+        assert!(receives(OLDEST_LEVEL - 1, OLDEST_LEVEL), "a stored description may be out of date");
+        assert!(!receives(OLDEST_LEVEL, OLDEST_LEVEL + 1));
+        assert!(receives(OLDEST_LEVEL + 1, OLDEST_LEVEL + 1));
+    }
+}

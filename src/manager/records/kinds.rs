@@ -27,10 +27,9 @@ use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
 use skep_base::types::workload::spare::{MissingSpares, SpareImage};
-use skep_base::types::workload::stream;
 use skep_base::types::workload::variables::StackVariables;
+use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::StackData;
-use skep_base::types::workload::volumes::{self, Claim};
 use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
@@ -85,7 +84,6 @@ pub(super) static KINDS: &[Entry] = &[
 
 impl Rules for Claim {
     const NOUN: &'static str = "pinned volume";
-    const LEVEL: u32 = volumes::LEVEL;
     /// The claims of one service must fit into a change.
     const LIMIT: Limit =
         Limit { count: 2000, bytes: 4 << 10, hint: "`skep volume ls` lists them, and `skep volume rm` deletes one" };
@@ -130,7 +128,6 @@ impl Rules for Claim {
 
 impl Rules for PushedImage {
     const NOUN: &'static str = "pushed image";
-    const LEVEL: u32 = stream::LEVEL;
     const LIMIT: Limit =
         Limit { count: 1000, bytes: 512 << 10, hint: "`skep image prune --all` removes the unused images" };
     const READ: Permission = Permission::Read;
@@ -144,7 +141,6 @@ impl Rules for PushedImage {
 
 impl Rules for ProtectedStack {
     const NOUN: &'static str = "protected stack";
-    const LEVEL: u32 = Self::FEATURE_LEVEL;
     const LIMIT: Limit = Limit { count: 2000, bytes: 4 << 10, hint: "`skep stack protect --off` ends a protection" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -161,7 +157,6 @@ impl Rules for ProtectedStack {
 
 impl Rules for ServiceDefaults {
     const NOUN: &'static str = "service default";
-    const LEVEL: u32 = 5;
     const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "`skep cluster update` changes them" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -178,7 +173,6 @@ impl Rules for ServiceDefaults {
 
 impl Rules for PoolStart {
     const NOUN: &'static str = "address pool setting";
-    const LEVEL: u32 = 7;
     const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "`skep cluster update` changes the pool" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -191,7 +185,6 @@ impl Rules for PoolStart {
 
 impl Rules for Founding {
     const NOUN: &'static str = "founding";
-    const LEVEL: u32 = 8;
     const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -204,7 +197,6 @@ impl Rules for Founding {
 
 impl Rules for Vacancy {
     const NOUN: &'static str = "vacant address";
-    const LEVEL: u32 = Self::FEATURE_LEVEL;
     const LIMIT: Limit = Limit { count: 64, bytes: 256 << 10, hint: "" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -221,7 +213,6 @@ impl Rules for Vacancy {
 
 impl Rules for FailoverSettings {
     const NOUN: &'static str = "failover setting";
-    const LEVEL: u32 = Self::FEATURE_LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "`skep cluster update` changes them" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -243,8 +234,8 @@ pub(super) fn find(kind: &str) -> Option<&'static Entry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skep_base::types::api::FEATURE_LEVEL;
-    use skep_base::types::record::{KIND_PREFIX, PROTOCOL_LEVEL, Record as _};
+    use skep_base::types::api::{FEATURE_LEVEL, OLDEST_LEVEL};
+    use skep_base::types::record::KIND_PREFIX;
 
     #[test]
     fn every_kind_is_distinct_and_hidden_by_every_manager_that_can_store_it() {
@@ -253,9 +244,7 @@ mod tests {
             assert!(kind.strip_prefix(KIND_PREFIX).is_some_and(is_name), "{kind}");
             assert_eq!(KINDS.iter().filter(|other| other.kind == *kind).count(), 1, "{kind}");
             assert!(depends_on.iter().all(|other| find(other).is_some()), "{kind}");
-            // A manager of level 4 lists every other kind as a resource.
-            let is_of_level_4 = [Claim::KIND, PushedImage::KIND].contains(kind);
-            assert!(is_of_level_4 || (PROTOCOL_LEVEL..=FEATURE_LEVEL).contains(level), "{kind}");
+            assert!((OLDEST_LEVEL..=FEATURE_LEVEL).contains(level), "{kind}");
         }
     }
 }

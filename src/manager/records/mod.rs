@@ -26,7 +26,7 @@ mod write;
 
 pub use feed::Feed;
 pub use rules::{Limit, NodeFilter, Rules, Series};
-pub use write::{Writer, check_level, check_room, put, put_admitted, remove, require_absent};
+pub use write::{Writer, check_room, put, put_admitted, remove, require_absent};
 
 use skep_base::types::object::Meta;
 use skep_base::types::record::{self, Record, StoredRecord};

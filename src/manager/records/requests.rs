@@ -4,15 +4,14 @@ use super::merge::{lost_field, merge};
 use super::rules::{Entry, Rules};
 use super::write::payload;
 use super::{by_key, kinds, of_kind, put, remove};
-use skep_base::codec::envelope;
 use skep_base::types::access::Permission;
-use skep_base::types::api::{Call, PAGE_BYTES, PAGE_OBJECTS};
+use skep_base::types::api::{PAGE_BYTES, PAGE_OBJECTS};
 use skep_base::types::object::Sensitive;
 use skep_base::types::record::{
-    self, Edit, Keys, RecordRead, RecordWrite, ReportedRecord, StoredRecord, UPGRADE_HINT, Versioned,
+    Edit, Keys, RecordRead, RecordWrite, ReportedRecord, StoredRecord, UPGRADE_HINT, Versioned,
 };
-use skep_base::types::workload::wire::{NodeReport, Page, WorkloadWrite, WorkloadWriteRequest};
-use skep_base::types::{Code, Expect, NodeId, Operation, Revision, Status, map};
+use skep_base::types::workload::wire::Page;
+use skep_base::types::{Code, Expect, NodeId, Operation, Revision, Status};
 use skep_consensus::store::State;
 
 /// Redacted records in JSON.
@@ -26,25 +25,6 @@ pub fn read_permission(kind: &str) -> Permission {
 /// As [`read_permission`], for writing.
 pub fn write_permission(kind: &str) -> Permission {
     kinds::find(kind).map_or(Permission::Administer, |entry| entry.write_permission)
-}
-
-/// Refuses a write or a report of a record, or a write to a map, before it is forwarded to a leader that may be too old to decode it.
-pub fn check_forwardable(swarm_level: u32, call: Call, body: &[u8]) -> Result<(), Status> {
-    if swarm_level < map::LEVEL
-        && call == Call::Write
-        && let Ok(WorkloadWriteRequest { write: WorkloadWrite::Map(_), .. }) = envelope::decode_v2(body)
-    {
-        return map::check_level(swarm_level);
-    }
-    let has_record = || match call {
-        Call::Write => {
-            let write = envelope::decode_v2::<WorkloadWriteRequest>(body).map(|request| request.write);
-            matches!(write, Ok(WorkloadWrite::Record(_) | WorkloadWrite::Deploy { .. } | WorkloadWrite::OneOff { .. }))
-        }
-        Call::Report => matches!(envelope::decode_v2(body), Ok(NodeReport::Record { .. })),
-        _ => false,
-    };
-    record::check_protocol(swarm_level).or_else(|status| if has_record() { Err(status) } else { Ok(()) })
 }
 
 pub fn read(state: &State, read: &RecordRead) -> Result<RecordPage, Status> {
@@ -160,7 +140,6 @@ fn malformed<R: Rules>() -> Status {
 mod tests {
     use super::*;
     use crate::records::testing::Note;
-    use skep_base::types::ChangeId;
     use skep_base::types::record::Record as _;
 
     #[test]
@@ -168,28 +147,5 @@ mod tests {
         let needs = |kind| [read_permission(kind), write_permission(kind)];
         assert_eq!(needs(Note::KIND), [Permission::View, Permission::Deploy]);
         assert_eq!(needs(" skep.later"), [Permission::Administer; 2]);
-    }
-
-    #[test]
-    fn no_record_is_forwarded_while_the_leader_may_be_older() {
-        let change = ChangeId(1);
-        let kind = Note::KIND.to_owned();
-        let write = |write| envelope::encode_v2(&WorkloadWriteRequest { change, after: Revision(0), write });
-        let removal = RecordWrite { kind: kind.clone(), key: String::new(), expect: None, edit: Edit::Remove };
-        let record = ReportedRecord { kind, json: Sensitive::default() };
-        for (call, body, at_level_4) in [
-            (Call::Write, write(WorkloadWrite::Record(removal)), Err(Code::Unimplemented)),
-            (
-                Call::Write,
-                write(WorkloadWrite::Deploy { stack: String::new(), step: String::new() }),
-                Err(Code::Unimplemented),
-            ),
-            (Call::Write, write(WorkloadWrite::RemoveImages { images: Vec::new() }), Ok(())),
-            (Call::Report, envelope::encode_v2(&NodeReport::Record { change, record }), Err(Code::Unimplemented)),
-            (Call::Report, envelope::encode_v2(&NodeReport::Leave { change }), Ok(())),
-        ] {
-            let check = |level| check_forwardable(level, call, &body).map_err(|status| status.code);
-            assert_eq!([check(4), check(5)], [at_level_4, Ok(())]);
-        }
     }
 }

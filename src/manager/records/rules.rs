@@ -2,6 +2,7 @@
 
 use super::requests;
 use skep_base::types::access::Permission;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Node, Sensitive};
 use skep_base::types::record::{Keys, Record, RecordWrite, StoredRecord};
 use skep_base::types::{Code, NodeId, Operation, Status};
@@ -12,7 +13,7 @@ pub trait Rules: Record {
     /// For messages, which add an `s` for the plural.
     const NOUN: &'static str;
     /// The feature level that the swarm needs to store the kind, and a node to receive it.
-    const LEVEL: u32;
+    const LEVEL: u32 = OLDEST_LEVEL;
     const LIMIT: Limit;
     const READ: Permission;
     const WRITE: Permission;

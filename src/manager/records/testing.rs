@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::rules::{Limit, NodeFilter, Rules, Series};
 use skep_base::types::access::Permission;
+use skep_base::types::api::FEATURE_LEVEL;
 use skep_base::types::object::{Availability, Node};
-use skep_base::types::record::{PROTOCOL_LEVEL, Record};
+use skep_base::types::record::Record;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::{Code, NodeId, Status};
 use skep_consensus::store::State;
@@ -38,7 +39,7 @@ impl Record for Note {
 
 impl Rules for Note {
     const NOUN: &'static str = "note";
-    const LEVEL: u32 = PROTOCOL_LEVEL;
+    const LEVEL: u32 = FEATURE_LEVEL;
     const LIMIT: Limit = Limit { count: 4, bytes: 500_000, hint: "remove one" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Deploy;

@@ -10,7 +10,6 @@
 use super::rules::{Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::preview::is_stack_pattern;
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::user::{self, User};
 use skep_base::types::workload::variables::{self, StackVariables};
 use skep_base::types::{Code, Status};
@@ -18,7 +17,6 @@ use skep_consensus::store::State;
 
 impl Rules for StackVariables {
     const NOUN: &'static str = "variable list";
-    const LEVEL: u32 = variables::LEVEL;
     const LIMIT: Limit =
         Limit { count: 1000, bytes: 128 << 10, hint: "`skep env rm` removes variables; keep large data in a secret" };
     const READ: Permission = Permission::Observe;
@@ -52,10 +50,6 @@ impl Rules for StackVariables {
 
 /// Checks that the previews of a pattern would get its variables.
 fn check_pattern(state: &State, pattern: &str) -> Result<(), Status> {
-    if state.feature_level() < PATTERN_LEVEL {
-        return Err(Status::new(Code::Unimplemented, "variables for previews need skep 0.7.0 on every manager")
-            .with_hint(UPGRADE_HINT));
-    }
     if !super::list::<User>(state).any(|user| user.stack_patterns.contains(pattern)) {
         return Err(Status::new(Code::FailedPrecondition, format!("no deployer has the pattern {pattern:.80}"))
             .with_hint("`skep user ls` shows the patterns"));
@@ -63,6 +57,4 @@ fn check_pattern(state: &State, pattern: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// The feature level from which a manager lets a deployer read the variables of its patterns.
-const PATTERN_LEVEL: u32 = 8;
 const MAX_STACK_NAME_BYTES: usize = 255;

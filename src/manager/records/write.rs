@@ -38,7 +38,7 @@ pub fn require_absent<R: Rules>(key: &str) -> Operation {
     Operation::Require { kind: Kind::Resource, id: record::id(R::KIND, key), expect: Expect::Absent }
 }
 
-pub fn check_level<R: Rules>(state: &State) -> Result<(), Status> {
+fn check_level<R: Rules>(state: &State) -> Result<(), Status> {
     if state.feature_level() >= R::LEVEL {
         return Ok(());
     }

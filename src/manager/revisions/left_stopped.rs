@@ -5,7 +5,7 @@ use crate::records::{self, Limit, Rules};
 use skep_base::types::Operation;
 use skep_base::types::access::Permission;
 use skep_base::types::labels::STOPPED;
-use skep_base::types::workload::left_stopped::{LEVEL, LeftStopped};
+use skep_base::types::workload::left_stopped::LeftStopped;
 use skep_base::types::workload::revision::{DeployOutcome, StackLease};
 use skep_consensus::store::State;
 
@@ -15,7 +15,7 @@ pub(super) fn note(state: &State, lease: &StackLease, outcome: DeployOutcome) ->
     if matches!(outcome, DeployOutcome::Succeeded | DeployOutcome::Detached) || stopped(state, stack).is_empty() {
         return records::remove::<LeftStopped>(state, stack).into_iter().collect();
     }
-    if !lease.is_restart || state.feature_level() < LEVEL {
+    if !lease.is_restart {
         return Vec::new();
     }
     let record = LeftStopped { stack: stack.clone(), began: lease.began, restores: lease.purpose.restores() };
@@ -30,7 +30,6 @@ pub fn stopped<'a>(state: &'a State, stack: &'a str) -> Vec<&'a str> {
 
 impl Rules for LeftStopped {
     const NOUN: &'static str = "stopped stack";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: usize::MAX, bytes: 4 << 10, hint: "`skep stack start` starts one" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;

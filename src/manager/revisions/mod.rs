@@ -39,18 +39,17 @@ use crate::volumes::stacks;
 use crate::{previews, records};
 use skep_base::types::access::Principal;
 use skep_base::types::object::Service;
-use skep_base::types::workload::handover::{LEVEL as HANDOVER_LEVEL, StoredHandover, Unfinished};
+use skep_base::types::workload::handover::{StoredHandover, Unfinished};
 use skep_base::types::workload::revision::{
     DeniedDeploy, DeployOutcome, DeployStep, DisplacedWork, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory,
     StackLease,
 };
 use skep_base::types::workload::volumes::STACK_LABEL;
-use skep_base::types::{Code, Operation, Status, Timestamp, record};
+use skep_base::types::{Code, Operation, Status, Timestamp};
 use skep_consensus::store::State;
 
 /// Returns the operations that carry out one request about a stack's lease. `step` is a [`DeployStep`] as JSON.
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
-    record::check_protocol(state.feature_level())?;
     let DeployStep { lease: id, action, commit, inputs, handover, held_jobs, ends_deploy, rejects_revision } =
         parse_step(step)?;
     let mut lease = match (records::get::<StackLease>(state, stack), action) {
@@ -101,10 +100,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
             _ => Err(ended(user)),
         };
     }
-    // An older manager could become the leader, and would not keep the handover up to date.
-    if let Some(work) = handover
-        && state.feature_level() >= HANDOVER_LEVEL
-    {
+    if let Some(work) = handover {
         lease.handover = Some(StoredHandover { work, author: by, is_superseded: false });
     }
     match action {

@@ -24,17 +24,12 @@ impl Controller for RevisionReaper {
         self.is_dirty |= match change {
             Changed::Record { new: Some(new), .. } => new.is::<DiskReport>(),
             Changed::Record { old: Some(old), new: None } => old.is::<StackLease>(),
-            Changed::Cluster => true,
             _ => false,
         };
     }
 
     fn reconcile(&mut self, _: &Clock, state: &State, batch: &mut Batch) {
-        if !std::mem::take(&mut self.is_dirty)
-            || state.feature_level() < LEVEL
-            || !lacks_room(state)
-            || backup::is_on_standby(state)
-        {
+        if !std::mem::take(&mut self.is_dirty) || !lacks_room(state) || backup::is_on_standby(state) {
             return;
         }
         // A command that holds a lease may be about to roll back to any revision.
@@ -64,6 +59,3 @@ fn lacks_room(state: &State) -> bool {
         is_manager && report.full.iter().any(|disk| disk.holds.contains(&Content::Data) && !disk.space.has_recovered())
     })
 }
-
-/// Nothing is dropped while an upgrade can still be undone.
-const LEVEL: u32 = 7;

@@ -3,11 +3,10 @@
 
 use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
-use skep_base::types::workload::revision::{KeptSpec, LEVEL, RevisionSpec, StackHistory, StackLease, comparable};
+use skep_base::types::workload::revision::{KeptSpec, RevisionSpec, StackHistory, StackLease, comparable};
 
 impl Rules for StackLease {
     const NOUN: &'static str = "running deploy";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 1000, bytes: 128 << 10, hint: "deploy fewer stacks at a time" };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -57,7 +56,6 @@ impl Rules for StackLease {
 
 impl Rules for StackHistory {
     const NOUN: &'static str = "revision list";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: usize::MAX, bytes: HALF_OF_A_STEP, hint: HINT };
     const READ: Permission = Permission::View;
     const WRITE: Permission = Permission::Administer;
@@ -88,7 +86,6 @@ impl Rules for StackHistory {
 
 impl Rules for RevisionSpec {
     const NOUN: &'static str = "former spec";
-    const LEVEL: u32 = LEVEL;
     /// The byte limit applies to each spec, and also to the sum of the specs that one change stores.
     const LIMIT: Limit = Limit { count: usize::MAX, bytes: HALF_OF_A_STEP, hint: HINT };
     const READ: Permission = Permission::Read;

@@ -5,26 +5,19 @@ use std::net::IpAddr;
 
 use super::load::{NodeLoad, host_ports, reservations};
 use crate::allocator::port_name;
-use crate::constraint::{Constraint, has_platform, platforms};
+use crate::constraint::{Constraint, has_level, has_platform, platforms};
 use crate::encryption;
-use crate::images::names;
 use crate::volumes::{self, Ties};
 use skep_base::types::NodeId;
 use skep_base::types::duration::short_duration;
 use skep_base::types::labels::{self, DEVICES};
 use skep_base::types::object::{
-    Availability, ContainerSpec, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service,
-    Task, TaskSpec,
+    Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service, Task, TaskSpec,
 };
 use skep_base::types::workload::DOCKER_EXECUTOR;
 use skep_base::types::workload::devices::Device;
 use skep_base::types::workload::facts::ExecutorState;
-use skep_base::types::workload::https::{self, route};
-use skep_base::types::workload::one_off;
-use skep_base::types::workload::process::{JOURNALD, JOURNALD_LEVEL};
-use skep_base::types::workload::stream;
-use skep_base::types::workload::tunnel::Encryption;
-use skep_base::types::workload::volumes::{self as volume_types, Claim};
+use skep_base::types::workload::volumes::Claim;
 use skep_consensus::store::State;
 
 /// What a task needs of a node.
@@ -32,7 +25,7 @@ use skep_consensus::store::State;
 pub struct Needs<'a> {
     task: &'a Task,
     constraints: Vec<Constraint>,
-    /// The feature levels that the node needs, each with the feature's name.
+    /// The feature levels that the task's labels need of the node, each with the feature's name.
     levels: Vec<(u32, &'static str)>,
     needs_tunnel: bool,
     devices: Vec<Device>,
@@ -125,7 +118,7 @@ impl<'a> Needs<'a> {
             task,
             needs_tunnel: encryption::needs_tunnel(state, &task.spec, has_ingress_port),
             constraints: Constraint::of(&task.spec),
-            levels: levels(state, task),
+            levels: labels::node_levels(&task.service_annotations.labels).collect(),
             devices: DEVICES.of(&task.service_annotations.labels),
             others_constraints: ties.others.iter().flat_map(of_other).collect(),
             busy_volume: volumes::other_writer(state, task, &ties.claims).map(|(_, name)| name),
@@ -212,10 +205,7 @@ impl<'a> Needs<'a> {
     }
 
     fn outdated(&self, node: &Node) -> Option<Obstacle<'_>> {
-        if lacks_journal(self.task, node) {
-            return Some(Obstacle::Outdated("the log driver journald"));
-        }
-        let unmet = self.levels.iter().find(|(level, _)| node.description.feature_level() < Some(*level));
+        let unmet = self.levels.iter().find(|(level, _)| !has_level(node, *level));
         unmet.map(|&(_, feature)| Obstacle::Outdated(feature))
     }
 
@@ -235,7 +225,7 @@ impl<'a> Needs<'a> {
                 return Some(Obstacle::Generic { kind, free, needed });
             }
         }
-        if let Some(port) = host_ports(self.task).find(|port| load.uses_port(node, self.task, port)) {
+        if let Some(port) = host_ports(self.task).find(|port| load.uses_port(self.task, port)) {
             return Some(Obstacle::HostPort(port));
         }
         let most = self.task.spec.placement.as_ref().map_or(0, |placement| placement.max_replicas);
@@ -355,58 +345,30 @@ impl<'a> Obstacle<'a> {
     }
 }
 
-/// An older node would ask a registry for a pushed name, and ignore the other features.
-fn levels(state: &State, task: &Task) -> Vec<(u32, &'static str)> {
-    let image = names::digest_of(state, &task.spec).map(|_| (stream::LEVEL, "pushed images"));
-    let has_process_volume = task.spec.container().is_some_and(|it| it.is_host() && !it.mounts.is_empty());
-    let volume = has_process_volume.then_some((volume_types::LEVEL, "the volumes of a process"));
-    let labels = &task.service_annotations.labels;
-    let needs_inlet = route::is_routed(labels)
-        && encryption::settings(state).encryption == Encryption::On
-        && !route::ports(labels).is_empty();
-    let inlet = needs_inlet.then_some((https::LEVEL, "routes with encrypted traffic"));
-    let run = if task.is_detached() {
-        Some((one_off::DETACH_LEVEL, "detached commands"))
-    } else {
-        task.is_one_off().then_some((one_off::LEVEL, "one-off tasks"))
-    };
-    image.into_iter().chain(labels::node_levels(labels)).chain(volume).chain(inlet).chain(run).collect()
-}
-
-/// Whether the task has the log driver `journald`, and the node is too old for it. An engine has always had that driver.
-fn lacks_journal(task: &Task, node: &Node) -> bool {
-    let driver = task.log_driver.as_ref().or(task.spec.log_driver.as_ref());
-    if driver.is_none_or(|driver| driver.name != JOURNALD) {
-        return false;
-    }
-    let is_process = task.spec.container().is_some_and(ContainerSpec::is_host);
-    let runs_on_engine = !is_process && node.description.container_engine_version().is_some();
-    !runs_on_engine && node.description.feature_level() < Some(JOURNALD_LEVEL)
-}
-
 const MIB: i64 = 1 << 20;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skep_base::types::Role;
-    use skep_base::types::object::Driver;
+    use skep_base::types::api::OLDEST_LEVEL;
+    use skep_base::types::{Lineage, Role};
 
     #[test]
-    fn an_older_node_gets_a_task_for_the_journal_only_if_it_has_an_engine() {
-        let check = |driver: &str, level: u32, engine: Option<&str>| {
-            let driver = Driver { name: driver.to_owned(), ..Driver::default() };
-            let task = Task { log_driver: Some(driver), ..Task::default() };
+    fn a_node_below_the_level_of_a_label_does_not_get_the_task() {
+        let state = State::bootstrap(Lineage(1), NodeId(1), "a:1");
+        let task = Task::default();
+        let needs = Needs { levels: vec![(OLDEST_LEVEL + 1, "skep.later")], ..Needs::of(&state, &task) };
+        let is_outdated = |level| {
             let mut node = Node::new(NodeId(1), Role::Worker);
+            node.spec.membership = MembershipState::Accepted;
+            node.status.state = NodeState::Ready;
             node.description.update_facts(|facts| {
                 facts.feature_level = Some(level);
-                facts.container_engine_version = engine.map(str::to_owned);
+                facts.executors = [(task.spec.executor().to_owned(), Ok(()))].into();
             });
-            lacks_journal(&task, &node)
+            matches!(needs.obstacle(&node, &NodeLoad::default()), Some(Obstacle::Outdated("skep.later")))
         };
-        assert!(check(JOURNALD, 5, None));
-        assert!(!check(JOURNALD, 5, Some("27.1")));
-        assert!(!check(JOURNALD, 6, None));
-        assert!(!check("local", 5, None));
+        assert!(is_outdated(OLDEST_LEVEL));
+        assert!(!is_outdated(OLDEST_LEVEL + 1));
     }
 }

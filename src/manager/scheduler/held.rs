@@ -27,7 +27,7 @@ impl HeldRoom {
             let ended = state.tasks(Selector::Service(service.id)).filter(|task| task.status.state.is_terminal());
             for task in ended.filter(|task| room_holder(state, task).is_some_and(|holder| holder.id == task.id)) {
                 let Some(node) = task.node_id.and_then(|id| state.node(id)) else { continue };
-                let is_port_taken = host_ports(task).any(|port| loads.of(node.id).uses_port(node, task, port));
+                let is_port_taken = host_ports(task).any(|port| loads.of(node.id).uses_port(task, port));
                 let task = placeholder(task);
                 loads.count(&task, 1);
                 if is_port_taken || loads.of(node.id).exceeds(node) {

@@ -41,9 +41,6 @@ pub struct NodeLoad {
     failures: BTreeMap<(Option<ObjectId>, u64), i64>,
 }
 
-/// An older node could relay the clients of one address to the task of another.
-const SHARED_PORTS_LEVEL: u32 = 5;
-
 /// Whether a task's reservations and host ports are in use.
 pub fn holds_resources(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
@@ -193,13 +190,12 @@ impl NodeLoad {
         self.replicas.get(&service.unwrap_or_default()).copied().unwrap_or(0)
     }
 
-    /// Whether `port` of `task` is in use on `node`. Tasks at different addresses share a number.
-    pub(super) fn uses_port(&self, node: &Node, task: &Task, port: &PortConfig) -> bool {
+    /// Whether `port` of `task` is in use. Tasks at different addresses share a number.
+    pub(super) fn uses_port(&self, task: &Task, port: &PortConfig) -> bool {
         let key = |address| (port.protocol, port.published_port, address);
         let mut held = self.ports.range(key(Ipv4Addr::UNSPECIFIED)..=key(Ipv4Addr::BROADCAST));
         held.any(|((_, _, held), _)| {
             held.is_unspecified()
-                || node.description.feature_level() < Some(SHARED_PORTS_LEVEL)
                 || addresses(task, port).iter().any(|wanted| wanted.is_unspecified() || wanted == held)
         })
     }

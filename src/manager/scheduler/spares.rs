@@ -18,7 +18,7 @@ use skep_base::types::labels::{COMPOSE_NAME, KEEPS_UNHEALTHY, SCHEDULE, UP};
 use skep_base::types::object::{Annotations, Node, Sensitive, Service, ServiceMode, Task};
 use skep_base::types::record::Record;
 use skep_base::types::workload::disk::DiskReport;
-use skep_base::types::workload::spare::{LEVEL, MissingSpares, SpareImage};
+use skep_base::types::workload::spare::{MissingSpares, SpareImage};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::{image, pushed};
 use skep_base::types::{Code, NodeId, ObjectId, Selector, Status};
@@ -55,7 +55,7 @@ impl Controller for SparePlanner {
     }
 
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
-        if state.feature_level() < LEVEL || backup::is_on_standby(state) {
+        if backup::is_on_standby(state) {
             *self = Self::default();
             return;
         }
@@ -160,7 +160,7 @@ fn choose_keepers(state: &State, service: &Service, image: &str, former: &[NodeI
     let needs = Needs::without_volumes(state, &sample);
     let mut keepers = Vec::new();
     let mut usable = 0;
-    for node in candidates.into_iter().filter(|node| node.description.feature_level() >= Some(LEVEL)) {
+    for node in candidates {
         let is_present = match needs.obstacle(node, &NodeLoad::default()) {
             None => true,
             Some(_) if !former.contains(&node.id) => continue,
@@ -186,7 +186,6 @@ pub(super) fn position(nodes: &[NodeId], node: NodeId) -> usize {
 
 impl Rules for SpareImage {
     const NOUN: &'static str = "spare image";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 5000, bytes: 64 << 10, hint: "remove services" };
     const READ: Permission = Permission::Administer;
     const WRITE: Permission = Permission::Administer;
@@ -209,7 +208,6 @@ impl Rules for SpareImage {
 
 impl Rules for MissingSpares {
     const NOUN: &'static str = "spare image report";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 1000, bytes: 32 << 10, hint: "`skep status` says why the images are missing" };
     const READ: Permission = Permission::Administer;
     const WRITE: Permission = Permission::Administer;

@@ -14,8 +14,6 @@ use skep_base::types::workload::volumes::{self, STACK_LABEL};
 pub struct Gaps {
     /// The names of the claims that exist, or that the deploy makes.
     pub claims: BTreeSet<String>,
-    /// The swarm's feature level is too low to hold requests, and to start first with a pinned volume.
-    pub is_older_swarm: bool,
 }
 
 /// Why the old tasks of a service stop before a new one starts.
@@ -115,15 +113,12 @@ impl Gaps {
         } else {
             return None;
         };
-        let effect = if self.is_older_swarm {
-            "its routes may answer 503 meanwhile".to_owned()
-        } else {
-            format!("the requests of its routes wait for up to {} s", LONGEST_GAP_MS / 1000)
-        };
         let remedies: Vec<String> = self.obstacles(new).into_iter().map(|(_, remedy)| remedy).collect();
         let name = &new.annotations.name;
         Some(format!(
-            "{name} stops before its new tasks start, so {condition}{effect}; to avoid that, {}",
+            "{name} stops before its new tasks start, so {condition}the requests of its routes wait for up to {} s; \
+             to avoid that, {}",
+            LONGEST_GAP_MS / 1000,
             remedies.join(", and ")
         ))
     }
@@ -161,26 +156,14 @@ impl Gaps {
 
     /// `None` if two tasks of a slot may have all of its pinned data at once.
     fn data_remedy(&self, spec: &ServiceSpec) -> Option<String> {
-        self.remedy_for(spec, self.pinned(spec))
+        remedy_for(spec, self.pinned(spec))
     }
 
     /// Returns the remedy for a global service that stops first and writes to data on its nodes. That data is not pinned,
     /// so it does not overrule the order start-first.
     fn global_data_remedy(&self, spec: &ServiceSpec) -> Option<String> {
         let stops_first = update_config(spec.update).order == UpdateOrder::StopFirst;
-        if spec.mode.is_global() && stops_first { self.remedy_for(spec, exclusive_mounts(spec)) } else { None }
-    }
-
-    /// Returns what would let two tasks have these mounts at once, or `None` if they may already.
-    fn remedy_for(&self, spec: &ServiceSpec, mut exclusive: Vec<&Mount>) -> Option<String> {
-        if self.is_older_swarm {
-            let binds = exclusive.iter().any(|mount| !mount.read_only || matches!(mount.kind, MountKind::Volume(_)));
-            return binds.then(|| format!("upgrade the managers, which then know {}", CONCURRENT_VOLUMES.key));
-        }
-        exclusive.retain(|mount| !volumes::allows_overlap(spec, mount));
-        let label = concurrent_label(spec, &exclusive);
-        (!exclusive.is_empty())
-            .then(|| format!("add the label {label} if two tasks may write there at once (most databases may not)"))
+        if spec.mode.is_global() && stops_first { remedy_for(spec, exclusive_mounts(spec)) } else { None }
     }
 
     /// The mounts that have a claim, or get one with their first task.
@@ -202,6 +185,14 @@ impl Gaps {
         });
         named.chain(paths).collect()
     }
+}
+
+/// Returns what would let two tasks have these mounts at once, or `None` if they may already.
+fn remedy_for(spec: &ServiceSpec, mut exclusive: Vec<&Mount>) -> Option<String> {
+    exclusive.retain(|mount| !volumes::allows_overlap(spec, mount));
+    let label = concurrent_label(spec, &exclusive);
+    (!exclusive.is_empty())
+        .then(|| format!("add the label {label} if two tasks may write there at once (most databases may not)"))
 }
 
 /// Returns the mounts that hold data on a node, and that two tasks of the service must not have at once.

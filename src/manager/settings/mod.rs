@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `template` | decides whether two specs run the same task |
 //! | `changes` | names the fields in which two specs differ |
-//! | `level` | refuses labels that an older manager cannot read |
+//! | `level` | refuses labels above the swarm's feature level |
 //! | [`limits`] | bounds the size of a spec |
 //! | [`warnings`] | lists what a valid spec says without effect |
 

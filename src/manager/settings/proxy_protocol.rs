@@ -23,17 +23,14 @@ pub fn of_task(task: &Task, service: &Service) -> Option<u8> {
 pub fn keep_for_older_tasks(state: &State, old: &Service, new: &mut Service) {
     let may_differ = old.spec.annotations.indices.contains_key(NOTE) || of_spec(&old.spec) != of_spec(&new.spec);
     let lacks_note = |task: &&Task| !task.service_annotations.labels.contains_key(NOTE);
-    if may_differ
-        && state.feature_level() >= LEVEL
-        && let Some(task) = state.tasks(Selector::Service(old.id)).find(lacks_note)
-    {
+    if may_differ && let Some(task) = state.tasks(Selector::Service(old.id)).find(lacks_note) {
         new.spec.annotations.indices.extend([entry(of_task(task, old))]);
     }
 }
 
 /// The note among the service labels of a new task, which may be a copy of `model`.
-pub fn note(service: &Service, model: Option<&Task>, feature_level: u32) -> Option<(String, String)> {
-    (feature_level >= LEVEL && is_proxied(&service.spec))
+pub fn note(service: &Service, model: Option<&Task>) -> Option<(String, String)> {
+    is_proxied(&service.spec)
         .then(|| entry(model.map_or_else(|| of_spec(&service.spec), |model| of_task(model, service))))
 }
 
@@ -46,4 +43,3 @@ fn is_proxied(spec: &ServiceSpec) -> bool {
 }
 
 const NOTE: &str = "skep.task.proxy-protocol";
-const LEVEL: u32 = 5;

@@ -3,12 +3,11 @@
 //! A route publishes no port. Each task gets an ingress port without a published number for it, so that its node maps the port as
 //! it does for the routing mesh. Only tasks have these ports: no service does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::limits::MAX_PORTS;
 use super::{ports, proxy_protocol};
 use skep_base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, ServiceSpec};
-use skep_base::types::workload::https::LEVEL;
 use skep_base::types::workload::https::route::{self, MAX_PER_SERVICE};
 use skep_base::types::{Code, Status};
 
@@ -41,15 +40,6 @@ pub fn leads_to(port: &PortConfig, target: u16) -> bool {
     (port.protocol, port.publish_mode, port.target_port) == (Protocol::Tcp, PublishMode::Ingress, target.into())
 }
 
-/// Refuses a route with an option that a manager of the swarm's feature level cannot read. As leader, that manager would
-/// drop all routes of the service.
-pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Result<(), Status> {
-    let routes = route::of(labels);
-    let Some(too_new) = routes.iter().find(|route| route.level() > feature_level.max(LEVEL)) else { return Ok(()) };
-    let message = format!("label {}: an option needs feature level {}", route::key(&too_new.name), too_new.level());
-    Err(Status::new(Code::FailedPrecondition, message).with_hint("upgrade every manager"))
-}
-
 /// Validates the routes of a spec against each other and against the rest of it.
 pub fn check(spec: &ServiceSpec) -> Result<(), Status> {
     let refuse = |message: String, hint: &str| Err(Status::new(Code::InvalidArgument, message).with_hint(hint));
@@ -80,18 +70,5 @@ pub fn check(spec: &ServiceSpec) -> Result<(), Status> {
     match ports(spec).len() + unpublished_ports(spec).len() {
         0..=MAX_PORTS => Ok(()),
         count => refuse(format!("with its routes the service has {count} ports, and the limit is {MAX_PORTS}"), ""),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_option_waits_for_the_level_of_the_swarm() {
-        let is_accepted = |text: &str, level| check_level(&[(route::LABEL.into(), text.into())].into(), level).is_ok();
-        assert!(is_accepted("a.test:80", 5));
-        assert!(!is_accepted("host=a.test,port=80,compress=true", 5));
-        assert!(is_accepted("host=a.test,port=80,compress=true", 6));
     }
 }

@@ -1,10 +1,9 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use skep_base::types::api::FEATURE_LEVEL;
+use skep_base::types::api::{FEATURE_LEVEL, OLDEST_LEVEL};
 use skep_base::types::labels::{self, OnChange};
 use skep_base::types::object::{ContainerSpec, PublishMode, ResourceRequirements, Runtime};
-use skep_base::types::workload::WORKLOAD_LEVEL;
 
 fn spec(key: &str, value: Option<&str>) -> ServiceSpec {
     let mut spec = ServiceSpec::default();
@@ -103,39 +102,15 @@ fn a_stored_label_that_cannot_be_read_leaves_the_others_in_effect() {
 }
 
 #[test]
-fn a_duration_that_older_managers_cannot_read_waits_for_the_level() {
-    let is_allowed =
-        |value: &str, level| check_level(&[(DISCONNECT_WAIT.key.into(), value.into())].into(), level).is_ok();
-    assert!(["1.5h", "1h 30m", "1M", "Never"].iter().all(|value| is_allowed(value, 3)));
-    assert!(!is_allowed(".5h", 3) && is_allowed(".5h", 4));
-}
-
-#[test]
-fn a_route_that_older_managers_cannot_read_waits_for_the_level() {
-    let is_allowed = |text: &str, level| {
-        let labels = BTreeMap::from([("skep.route.extra".to_owned(), text.to_owned())]);
-        check_level(&labels, level).is_ok()
-    };
-    let challenges = "host=a.test,port=80,path=/.well-known/acme-challenge/";
-    assert!(!is_allowed(challenges, 5) && is_allowed(challenges, 6));
-    assert!(is_allowed("host=a.test,port=80,path=/.well-known", 5));
-    for switched_off in ["host=a.test,port=80,compress=false", "host=a.test,port=80,Sticky=FALSE"] {
-        assert!(!is_allowed(switched_off, 5) && is_allowed(switched_off, 6), "{switched_off}");
-    }
-}
-
-#[test]
-fn a_label_that_older_managers_do_not_know_waits_for_its_level() {
+fn a_label_is_refused_until_the_swarm_has_its_level() {
     for label in labels::ALL {
         let key = label.key;
         let level = label.level;
         let set = spec(key, Some(label.example)).annotations.labels;
-        assert!((WORKLOAD_LEVEL..=FEATURE_LEVEL).contains(&level), "{key}");
+        assert!((OLDEST_LEVEL..=FEATURE_LEVEL).contains(&level), "{key}");
         assert!(labels::node_levels(&set).eq(label.node), "{key}");
         let check = |level| check_level(&set, level).map_err(|it| it.message);
-        if level > WORKLOAD_LEVEL {
-            assert_eq!(check(level - 1), Err(format!("label {key} needs feature level {level}")));
-        }
+        assert_eq!(check(level - 1), Err(format!("label {key} needs feature level {level}")));
         assert_eq!(check(level), Ok(()));
     }
 }

@@ -3,12 +3,11 @@
 //! These are warnings because Swarm or released versions accept such specs. A message names a field as the leader's refusals do,
 //! and never shows the value of a variable.
 
-use super::level::durations;
 use super::ports;
 use crate::constraint::Key;
 use skep_base::types::labels::{
-    ALL, DNS_UNREADY, DRAIN, JOB_TIMEOUT, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE, UPDATE_DEADLINE,
-    duration,
+    ALL, DISCONNECT_WAIT, DNS_UNREADY, DRAIN, JOB_TIMEOUT, PROXY_PROTOCOL, RUN_AT_CREATION, SCHEDULE, TIME_ZONE,
+    UPDATE_DEADLINE, duration,
 };
 use skep_base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
@@ -79,8 +78,9 @@ impl Warnings {
                 self.ignored_if(true, &format!("label {key:?}"), &format!("did you mean {setting}?"));
             }
         }
-        for (key, value) in durations(labels) {
-            self.0.extend(duration::surprise(value).map(|meaning| format!("label {key}: {meaning}")));
+        for key in [DISCONNECT_WAIT.key, UPDATE_DEADLINE.key, JOB_TIMEOUT.key] {
+            let Some(value) = labels.get(key) else { continue };
+            self.0.extend(duration::surprise(value.trim()).map(|meaning| format!("label {key}: {meaning}")));
         }
         for label in [TIME_ZONE.key, RUN_AT_CREATION.key] {
             let is_unused = labels.contains_key(label) && schedule.is_none();

@@ -166,24 +166,6 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_not_changed_while_a_manager_is_older() {
-        let mut swarm = Swarm::with(State::bootstrap(Lineage(7), NodeId(1), "10.0.0.1:4242"), 0);
-        let mut cluster = Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan);
-        cluster.spec.annotations.name = "default".to_owned();
-        cluster.feature_level = 5;
-        swarm.write(vec![Operation::Create(cluster.into())]);
-        let moved = User { stacks: ["crm".to_owned()].into(), ..ci_deployer() };
-        assert_refused(
-            User::check_write(&swarm.state, Some(&ci_deployer()), Some(&moved)),
-            Code::FailedPrecondition,
-            "every manager",
-        );
-        let with_pattern = User { stack_patterns: ["pr-*".to_owned()].into(), ..ci_deployer() };
-        let added = User::check_write(&swarm.state, None, Some(&with_pattern));
-        assert_refused(added, Code::FailedPrecondition, "every manager");
-    }
-
-    #[test]
     fn a_restored_swarm_serves_no_user_until_it_is_resumed() {
         let mut swarm = swarm();
         put(&mut swarm, &Standby::default());

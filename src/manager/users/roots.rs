@@ -8,7 +8,7 @@ use skep_base::types::Operation;
 use skep_base::types::access::Permission;
 use skep_base::types::object::RootRotation;
 use skep_base::types::record::Record as _;
-use skep_base::types::user::{self, Successions, User};
+use skep_base::types::user::{Successions, User};
 use skep_consensus::store::State;
 
 /// Returns the cross-signed roots in PEM, the oldest first.
@@ -31,7 +31,6 @@ pub fn record_succession(state: &State, rotation: &RootRotation) -> Vec<Operatio
 
 impl Rules for Successions {
     const NOUN: &'static str = "former root";
-    const LEVEL: u32 = user::LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 256 << 10, hint: "" };
     const READ: Permission = Permission::Administer;
     const WRITE: Permission = Permission::Administer;

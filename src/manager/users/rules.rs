@@ -2,7 +2,6 @@
 
 use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
-use skep_base::types::record::UPGRADE_HINT;
 use skep_base::types::user::{self, User, UserRole};
 use skep_base::types::workload::https::route::syntax::Inherited;
 use skep_base::types::{Code, Status, preview};
@@ -10,7 +9,6 @@ use skep_consensus::store::State;
 
 impl Rules for User {
     const NOUN: &'static str = "user";
-    const LEVEL: u32 = user::LEVEL;
     const LIMIT: Limit =
         Limit { count: 500, bytes: 8 << 10, hint: "`skep user ls` lists them, and `skep user rm` removes one" };
     const READ: Permission = Permission::Observe;
@@ -36,7 +34,7 @@ impl Rules for User {
     }
 
     /// Checks a write of a user. `old` is `None` if the user is added, and `new` is `None` if the user is removed.
-    fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(new) = new else { return Ok(()) };
         let invalid = |message: &str| Err(Status::new(Code::InvalidArgument, message));
         if !user::is_name(&new.name) {
@@ -50,8 +48,8 @@ impl Rules for User {
         if !new.stacks.iter().all(|stack| user::is_stack(stack)) {
             return invalid(user::STACK_RULE);
         }
-        check_patterns_and_hosts(state, new)?;
-        check_host_options(state, new)?;
+        check_patterns_and_hosts(new)?;
+        check_host_options(new)?;
 
         // An update must either renew the key, or change only the rights.
         let Some(old) = old else { return Ok(()) };
@@ -69,18 +67,12 @@ impl Rules for User {
         if *new != old_with_new_rights {
             return invalid("a change of a user replaces either its key, or its role and stacks");
         }
-        // Require that all managers are upgraded. An older manager would not close the user's connections, so they
-        // would keep the former rights.
-        if state.feature_level() < user::UPDATE_LEVEL {
-            let why = "changing a user's role or stacks needs this version of skep on every manager";
-            return Err(Status::new(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
-        }
         Ok(())
     }
 }
 
 /// Checks the patterns of stacks and the hosts of a user.
-fn check_patterns_and_hosts(state: &State, user: &User) -> Result<(), Status> {
+fn check_patterns_and_hosts(user: &User) -> Result<(), Status> {
     if !user.has_patterns_or_hosts() {
         return Ok(());
     }
@@ -94,19 +86,11 @@ fn check_patterns_and_hosts(state: &State, user: &User) -> Result<(), Status> {
     if !user.hosts.iter().all(|host| preview::host_pattern(host).as_ref() == Ok(host)) {
         return invalid("a host is a name in lower case, whose first label may end in *");
     }
-    if state.feature_level() < preview::LEVEL {
-        let why = "a deployer's patterns and hosts need this version of skep on every manager";
-        return Err(Status::new(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
-    }
     Ok(())
 }
 
 /// Checks the options that the user's previews inherit.
-fn check_host_options(state: &State, user: &User) -> Result<(), Status> {
-    if !user.host_options.is_empty() && state.feature_level() < preview::OPTIONS_LEVEL {
-        let why = "the options of a host need this version of skep on every manager";
-        return Err(Status::new(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT));
-    }
+fn check_host_options(user: &User) -> Result<(), Status> {
     for (host, options) in &user.host_options {
         if !user.hosts.contains(host) {
             return Err(Status::new(Code::InvalidArgument, format!("{host:.80?} has options, but is not granted")));

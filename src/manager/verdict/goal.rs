@@ -44,7 +44,7 @@ pub enum Criterion {
 /// What is known of one service at one moment.
 pub struct ServiceFacts {
     pub summary: ServiceSummary,
-    /// It is empty unless [`Criterion::needs_readiness`], and also if the manager is too old to report it.
+    /// It is empty unless [`Criterion::needs_readiness`].
     pub readiness: Readiness,
     /// The service's tasks, at least those in the states of [`Goal::states_of_interest`].
     pub tasks: Vec<TaskSummary>,

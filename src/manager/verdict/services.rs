@@ -457,7 +457,7 @@ const fn is_down(facts: &ServiceFacts) -> bool {
 }
 
 /// Returns whether a task that fails its health check is only slow to start. Its start period limits that, unless the
-/// task may be migrating data. An older manager reports no readiness, so every starting task then gets more time.
+/// task may be migrating data. While `readiness` reports no such task, every starting task gets more time.
 fn may_keep_starting(task: &Task, readiness: &Readiness) -> bool {
     let has_start_period = settings::start_period_ms(&task.spec).is_some();
     let may_be_migrating = readiness.migrating.iter().any(|migration| migration.task == task.id);

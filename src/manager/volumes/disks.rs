@@ -5,14 +5,13 @@ use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::records::{self, Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::record::Record as _;
-use skep_base::types::workload::checkup::{self, Checkup};
-use skep_base::types::workload::disk::{DiskReport, LEVEL};
+use skep_base::types::workload::checkup::Checkup;
+use skep_base::types::workload::disk::DiskReport;
 use skep_base::types::{Code, NodeId, Status};
 use skep_consensus::store::State;
 
 impl Rules for DiskReport {
     const NOUN: &'static str = "disk report";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 1000, bytes: 16 << 10, hint: "free space on the nodes" };
     const READ: Permission = Permission::Administer;
     const WRITE: Permission = Permission::Administer;
@@ -33,7 +32,6 @@ impl Rules for DiskReport {
 
 impl Rules for Checkup {
     const NOUN: &'static str = "checkup";
-    const LEVEL: u32 = checkup::LEVEL;
     const LIMIT: Limit = Limit { count: 1000, bytes: 8 << 10, hint: "mend what `skep doctor --all` finds" };
     const READ: Permission = Permission::Administer;
     const WRITE: Permission = Permission::Administer;

@@ -6,7 +6,7 @@ use skep_base::template::NodeFields;
 use skep_base::types::Timestamp;
 use skep_base::types::object::{Node, Task};
 use skep_base::types::workload::volumes::Claim;
-use skep_base::types::workload::volumes::loss::{LEVEL, LossKind, UnconfirmedLoss};
+use skep_base::types::workload::volumes::loss::{LossKind, UnconfirmedLoss};
 use skep_consensus::store::State;
 
 /// Returns whether the task keeps the files of a database with a recipe in the volume `name`. Such a task does not start on a
@@ -20,9 +20,6 @@ pub(super) fn has_database(state: &State, task: &Task, name: &str) -> bool {
 
 /// Returns the claims to which the node's facts add a loss.
 pub(super) fn with_new_losses(state: &State, node: &Node, now: Timestamp) -> Vec<Claim> {
-    if state.feature_level() < LEVEL {
-        return Vec::new();
-    }
     let mut claims = Vec::new();
     for (name, found_at) in node.description.facts().emptied_volumes {
         let Some(claim) = find(state, &name).filter(|claim| claim.node == node.id) else { continue };

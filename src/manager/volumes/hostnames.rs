@@ -25,7 +25,7 @@ pub fn of(task: &Task) -> Option<&str> {
 /// Chooses the host name for `next`, the new task of a stop-first slot. `earlier` has the slot's previous tasks, the
 /// newest first. Returns `None` if skep does not choose this task's host name.
 pub fn choose(state: &State, service: &Service, next: &Task, earlier: &[&Task]) -> Option<String> {
-    if state.feature_level() < LEVEL || !service.spec.is_of_compose() || !takes_default(next) {
+    if !service.spec.is_of_compose() || !takes_default(next) {
         return None;
     }
     let is_named_or_running = |task: &Task| of(task).is_some() || task.status.state == TaskState::Running;
@@ -62,7 +62,7 @@ pub(super) fn remember(state: &State, task: &Task) -> Vec<Claim> {
         return Vec::new();
     }
     // In a start-first slot each task gets a new host name. Storing each of these names is not worth the writes.
-    let may_replace = of(task).is_some() || state.feature_level() < LEVEL;
+    let may_replace = of(task).is_some();
     let slot = slot_name(task);
     let mut changed = Vec::new();
     for mut claim in claims(state, task) {
@@ -114,8 +114,6 @@ fn derived(task: &Task) -> String {
     name + &suffix
 }
 
-/// The feature level from which every manager's dispatcher puts the host name from `LABEL` into a task's spec.
-const LEVEL: u32 = 6;
 /// The length of a container's short id. Docker, Podman and skep use the short id as the default host name.
 const SHORT_ID_BYTES: usize = 12;
 /// The maximum length of a DNS label (RFC 1035, 2.3.4).

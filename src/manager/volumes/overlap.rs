@@ -1,7 +1,6 @@
 //! Decides whether the new task of a slot may start beside the old one, although both mount claimed data.
 
 use super::{claims, is_bound, sample, slots, volume_names, writes_to};
-use skep_base::types::labels::CONCURRENT_VOLUMES;
 use skep_base::types::object::{Runtime, Service, Task, UpdateOrder};
 use skep_base::types::workload::volumes;
 use skep_consensus::store::State;
@@ -23,8 +22,7 @@ pub(super) fn may_join(state: &State, task: &Task, earlier: &Task) -> bool {
 fn starts_first(state: &State, service: &Service, task: &Task) -> bool {
     let spec = &service.spec;
     let is_asked = spec.update.iter().chain(&spec.rollback).any(|config| config.order == UpdateOrder::StartFirst);
-    // All managers must know this rule, or the order would change with the leader.
-    if !is_asked || state.feature_level() < CONCURRENT_VOLUMES.level {
+    if !is_asked {
         return false;
     }
     // Keep only the mounts that two tasks must not have at once.

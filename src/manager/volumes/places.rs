@@ -47,7 +47,7 @@ pub(super) fn own_names(task: &Task) -> Vec<String> {
 /// the volume, or `None` when a claim is released.
 ///
 /// The scheduler takes this record only as a preference. So if the record cannot be stored, the function returns no
-/// write and does not fail. That happens, for example, below the feature level of claims.
+/// write and does not fail.
 pub(super) fn note(
     state: &State,
     writer: &mut Writer<'_, Claim>,

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use super::surveys::{Answers, Question};
 use super::{Inquiries, claims, find, paths as bind_mounts};
+use skep_base::types::ObjectId;
 use skep_base::types::object::{NodeState, Task, TaskState};
 use skep_base::types::workload::details::{TaskCause, TaskError};
 use skep_base::types::workload::survey;
-use skep_base::types::workload::volumes::paths::{self, Absence};
+use skep_base::types::workload::volumes::paths::Absence;
 use skep_base::types::workload::volumes::{self, Claim};
-use skep_base::types::{NodeId, ObjectId};
 use skep_consensus::store::State;
 
 /// Learns the mount points of the claimed paths of running tasks.
@@ -84,14 +84,12 @@ pub fn judge(state: &State, task: &Task, answers: &Answers) -> Result<Vec<Claim>
     let expected = expected(state, task);
     for claim in &expected {
         let Some(Some(survey)) = answers.get(&claim.node) else { continue };
-        if has_level(state, claim.node, survey::LEVEL)
-            && let Some(absence) = Absence::of(survey.found.get(&claim.name), claim.mount_point.as_deref())
-        {
+        if let Some(absence) = Absence::of(survey.found.get(&claim.name), claim.mount_point.as_deref()) {
             let hostname = state.node(claim.node).map_or(&claim.hostname, |node| &node.description.hostname);
             return Err(TaskCause::PathVanished.with_error(absence.explain(&claim.name, hostname)));
         }
     }
-    Ok(with_new_mount_points(state, expected.into_iter(), answers))
+    Ok(with_new_mount_points(expected.into_iter(), answers))
 }
 
 /// Asks a task's node for the mount points that the task's claims lack, and returns the claims with those filled in.
@@ -103,14 +101,14 @@ fn ask(now_ms: u64, state: &State, id: ObjectId, inquiries: &mut Inquiries) -> O
     };
     unknown.retain(|claim| volumes::path_of(&claim.name).is_some() && claim.mount_point.is_none());
     let Some(node) = unknown.first().map(|claim| claim.node) else { return Some(Vec::new()) };
-    if !has_level(state, node, paths::LEVEL) || state.node(node)?.status.state != NodeState::Ready {
+    if state.node(node)?.status.state != NodeState::Ready {
         return None;
     }
 
     let sources = unknown.iter().map(|claim| claim.name.clone()).collect();
     let answers = inquiries.answers(now_ms, id, Question { sources, nodes: [node].into(), ..Question::default() })?;
     let reply = answers.get(&node)?.as_ref()?;
-    let learned = with_new_mount_points(state, unknown.into_iter(), answers);
+    let learned = with_new_mount_points(unknown.into_iter(), answers);
 
     // The answer comes from the node's shim, which is upgraded after the daemon. An old shim tells no mount points.
     let is_from_old_shim =
@@ -122,10 +120,7 @@ fn ask(now_ms: u64, state: &State, id: ObjectId, inquiries: &mut Inquiries) -> O
 }
 
 /// Returns the claims whose mount point or real path has changed according to `answers`, with the new values filled in.
-fn with_new_mount_points(state: &State, claims: impl Iterator<Item = Claim>, answers: &Answers) -> Vec<Claim> {
-    if state.feature_level() < paths::LEVEL {
-        return Vec::new();
-    }
+fn with_new_mount_points(claims: impl Iterator<Item = Claim>, answers: &Answers) -> Vec<Claim> {
     let mut changed = Vec::new();
     for claim in claims {
         let Some(Some(reply)) = answers.get(&claim.node) else { continue };
@@ -138,11 +133,6 @@ fn with_new_mount_points(state: &State, claims: impl Iterator<Item = Claim>, ans
         }
     }
     changed
-}
-
-/// Returns whether both the swarm and the node have this feature level.
-fn has_level(state: &State, node: NodeId, level: u32) -> bool {
-    state.feature_level() >= level && state.node(node).is_some_and(|it| it.description.feature_level() >= Some(level))
 }
 
 fn is_running(task: &Task) -> bool {

@@ -11,8 +11,8 @@ use super::{Ties, find, new_claim, presence};
 use crate::constraint::Constraint;
 use skep_base::types::object::{Availability, MountKind, Node, NodeState, Task};
 use skep_base::types::workload::facts::ExecutorState;
-use skep_base::types::workload::survey::{self, Found, SourceKind, WritingContainer};
-use skep_base::types::workload::volumes::{self, Claim, PLACE_PREFIX, STACK_LABEL};
+use skep_base::types::workload::survey::{Found, SourceKind, WritingContainer};
+use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL};
 use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use skep_base::types::{NodeId, Revision};
 use skep_consensus::store::State;
@@ -57,11 +57,6 @@ impl DataLocation {
             _ => Self::Several(with_data),
         }
     }
-}
-
-/// Returns whether a node may have volumes, and runs a version that can report them.
-pub fn can_be_asked(node: &Node) -> bool {
-    may_have_volumes(node) && node.description.feature_level() >= Some(volumes::LEVEL)
 }
 
 /// Returns whether a node has an executor for containers or for processes.
@@ -122,7 +117,7 @@ impl Search<'_> {
         };
         // A volume without a claim may be on any node.
         if !self.ties.sought.is_empty() {
-            for node in self.state.nodes().filter(|node| can_be_asked(node)) {
+            for node in self.state.nodes().filter(|node| may_have_volumes(node)) {
                 if node.status.state == NodeState::Down {
                     self.check_dispensable(node.id)?;
                 } else {
@@ -132,7 +127,7 @@ impl Search<'_> {
         }
         for claim in &self.ties.claims {
             question.sources.insert(claim.name.clone());
-            if self.state.node(claim.node).is_some_and(|node| self.answers_surveys(node)) {
+            if self.state.node(claim.node).is_some_and(|node| node.status.state == NodeState::Ready) {
                 question.nodes.insert(claim.node);
             }
         }
@@ -202,12 +197,6 @@ impl Search<'_> {
             }
         }
         Ok(Vec::new())
-    }
-
-    /// Returns whether a node is ready, and both it and the swarm have the feature level of surveys.
-    fn answers_surveys(&self, node: &Node) -> bool {
-        let level = node.description.feature_level().min(Some(self.state.feature_level()));
-        node.status.state == NodeState::Ready && level >= Some(survey::LEVEL)
     }
 
     /// Fails if another container writes to the copy, or if its data is in a store that the node's tasks do not use.

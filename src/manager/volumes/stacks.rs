@@ -15,7 +15,6 @@ use skep_consensus::store::State;
 
 impl Rules for StackData {
     const NOUN: &'static str = "path list";
-    const LEVEL: u32 = paths::LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 256 << 10, hint: "use fewer mounts, or several stacks" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;

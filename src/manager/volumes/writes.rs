@@ -7,7 +7,6 @@ use crate::constraint::Constraint;
 use crate::records::{self, Writer};
 use skep_base::template::NodeFields;
 use skep_base::types::object::{NodeState, Service, Task, TaskState};
-use skep_base::types::record;
 use skep_base::types::workload::restart::may_be_running;
 use skep_base::types::workload::volumes::{self, Claim, LABEL};
 use skep_base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
@@ -104,7 +103,6 @@ fn on_two_nodes(Claim { name, hostname, .. }: &Claim, other: &Claim) -> Status {
 /// Returns the write that makes the first claim of a volume or a path. `found` is the generation of the data on `node`,
 /// or `None` if the node has no such data.
 pub fn claim(state: &State, name: &str, node: NodeId, found: Option<u64>) -> Result<Vec<Operation>, Status> {
-    record::check_protocol(state.feature_level())?;
     let is_path = |(stack, path): (&str, &str)| {
         volumes::is_name(stack) && path.starts_with('/') && volumes::path_name(stack, path) == name
     };

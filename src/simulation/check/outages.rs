@@ -99,9 +99,8 @@ impl Outages {
     /// A node has taken a step. `is_led`: it and a leader hear each other.
     pub(super) fn ran(&mut self, now_ms: u64, state: &State, node: &SimNode, is_led: bool) {
         let view = self.nodes.entry(node.id).or_default();
-        let is_new_enough = state.node(node.id).is_some_and(|it| it.description.feature_level() >= Some(6));
-        view.tasks.retain(|id, _| is_new_enough && node.processes.contains_key(id));
-        if is_new_enough && node.is_informed() {
+        view.tasks.retain(|id, _| node.processes.contains_key(id));
+        if node.is_informed() {
             view.informed_ms = now_ms;
             for process in node.processes.values() {
                 view.learn(now_ms, state, process);
@@ -172,7 +171,6 @@ mod broken {
     /// Returns a world whose only node has no leader, and the task that runs there.
     fn cut_off(spec: &Spec, can_restart: bool) -> (World, Task) {
         let mut world = World::new(1, 1);
-        world.change_node(1, |node| node.description.state_feature_level());
         world.node(1).can_restart = can_restart;
         world.restart_daemon(1);
         world.create(spec);

@@ -37,7 +37,7 @@ fn a_new_swarm_begins_high_in_its_pool_and_can_use_all_of_it() {
 #[test]
 fn subnets_avoid_the_networks_of_the_nodes_or_at_least_their_addresses() {
     let mut world = World::new(1, 2);
-    // An older node states no links.
+    // This node states no links.
     world.change_node(1, |node| node.status.addr = "10.0.1.77:4242".to_owned());
     add_links(&mut world, 2, &["10.0.2.9/23", "10.0.5.1/32", "fd00::1/64"]);
     assert_eq!([next_subnet(&mut world), next_subnet(&mut world)], ["10.0.4.0/24", "10.0.6.0/24"]);
@@ -98,8 +98,6 @@ fn new_networks_come_from_the_pools_that_are_set() {
     set_pool(&mut world, &["172.30.0.0/24", "172.31.0.0/25"], Some(25)).unwrap();
     assert_eq!([next_subnet(&mut world), next_subnet(&mut world)], ["172.30.0.128/25", "172.31.0.0/25"]);
     assert_eq!(world.try_create_network("more", "", |_| {}).unwrap_err().code, Code::FailedPrecondition);
-    let mut old = Cluster { feature_level: 3, ..world.state().cluster().unwrap().clone() };
-    assert!(skep_manager::allocator::set_default_pool(&mut old, &[], Some(26)).is_err());
 }
 
 #[test]
@@ -138,13 +136,12 @@ fn a_worker_that_does_not_connect_from_its_address_cannot_name_any_port_there() 
 }
 
 #[test]
-fn a_node_with_containers_knows_the_addresses_of_all_nodes_and_an_older_node_is_sent_none() {
+fn a_node_with_containers_knows_the_addresses_of_all_nodes() {
     let mut world = World::new(1, 2);
     let peers = |world: &mut World, node| {
         world.run(100);
         world.node(node).peers.as_ref().map(|hosts| hosts.join(" "))
     };
-    world.change_node(1, |node| node.description.state_feature_level());
     assert_eq!(peers(&mut world, 1).unwrap(), "10.0.0.1 10.0.0.2");
     world.add_node();
     add_links(&mut world, 2, &["192.0.2.2/24"]);
@@ -153,5 +150,5 @@ fn a_node_with_containers_knows_the_addresses_of_all_nodes_and_an_older_node_is_
     world.change_leader(100);
     world.settle();
     assert_eq!(peers(&mut world, 1).unwrap(), "10.0.0.1 10.0.0.2 192.0.2.2");
-    assert_eq!(peers(&mut world, 2), None);
+    assert_eq!(peers(&mut world, 2), peers(&mut world, 1));
 }

@@ -14,9 +14,6 @@ const OUTAGE_MS: u64 = 120_000;
 
 fn swarm() -> World {
     let mut world = World::new(1, 2);
-    for number in 1..=2 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     world.create_secret("key");
     world
 }
@@ -179,18 +176,10 @@ fn a_service_that_keeps_failing_on_one_node_still_moves_to_another() {
 }
 
 #[test]
-fn no_node_gets_a_task_early_that_could_not_start_or_that_it_would_not_understand() {
-    let waits_without_node = |world: &World| {
-        let waiting = world.tasks("a").into_iter().find(|task| task.desired_state == TaskState::Ready).unwrap();
-        waiting.node_id.is_none() && Record::of(&waiting).restart_node.is_none()
-    };
+fn no_node_gets_a_task_early_that_could_not_start() {
     let mut world = swarm();
     world.create(&Spec::replicated("a", 1).runs(Program::Missing));
     world.run(1000);
-    assert!(waits_without_node(&world));
-
-    let mut world = swarm();
-    world.change_node(1, |node| node.description.update_facts(|facts| facts.feature_level = Some(8)));
-    await_restart(&mut world, &Spec::replicated("a", 1));
-    assert!(waits_without_node(&world));
+    let waiting = world.tasks("a").into_iter().find(|task| task.desired_state == TaskState::Ready).unwrap();
+    assert!(waiting.node_id.is_none() && Record::of(&waiting).restart_node.is_none());
 }

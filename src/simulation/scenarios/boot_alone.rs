@@ -13,7 +13,6 @@ use skep_manager::records;
 fn empty_swarm() -> World {
     let mut world = World::new(1, 2);
     for number in 1..=2 {
-        world.change_node(number, |node| node.description.state_feature_level());
         world.let_boot_alone(number);
     }
     world.create_secret("key");

@@ -224,7 +224,6 @@ fn a_node_that_boots_alone_waits_for_a_bounded_time() {
 /// Returns a swarm whose node n1 boots alone, and gets all tasks that may run there.
 fn lone_project(specs: &[Spec]) -> World {
     let mut world = World::new(1, 2);
-    world.change_node(1, |node| node.description.state_feature_level());
     world.let_boot_alone(1);
     set_availability(&mut world, 2, Availability::Pause);
     for spec in specs {

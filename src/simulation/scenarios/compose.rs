@@ -96,7 +96,6 @@ fn a_program_that_is_meant_to_end_runs_again_without_failing_its_update() {
 fn an_update_fails_at_its_deadline_if_a_new_task_is_left_unhealthy() {
     let spec = Spec::replicated("a", 2).label("skep.unhealthy", "keep").label("skep.update.deadline", "20s");
     let mut world = World::new(1, 1);
-    world.change_node(1, |node| node.description.state_feature_level());
     world.create(&spec);
     world.settle();
     world.update(&spec.runs(Program::Degrades { after_ms: 1000 }));

@@ -48,7 +48,7 @@ fn of_two_writes_that_claim_one_port_at_once_the_second_is_refused_by_apply() {
         let write = WorkloadWrite::CreateService(Spec::replicated(name, 1).publish(PublishMode::Ingress, 0).0.into());
         let request = WorkloadWriteRequest { change: ChangeId(id), after: state.revision(), write };
         let Step::Propose(change) =
-            skep_manager::control::workload::decide::<()>(&state, &request, Principal::DAEMON, 0, 1, Vec::new)
+            skep_manager::control::workload::decide::<()>(&state, &request, Principal::DAEMON, 0, 1)
         else {
             panic!()
         };
@@ -131,20 +131,6 @@ fn a_node_cannot_report_on_the_task_of_another() {
     let accept =
         |node| StatusInbox::default().accept(&world.state(), NodeId(1), NodeId(node), report()).map_err(|it| it.code);
     assert_eq!((accept(1), accept(2)), (Ok(()), Err(Code::PermissionDenied)));
-}
-
-#[test]
-fn services_are_refused_until_every_manager_has_the_level() {
-    let mut world = World::new(1, 2);
-    let old = Cluster { feature_level: 2, ..world.state().cluster().unwrap().clone() };
-    world.commit(vec![Operation::Update(old.into())]);
-    let write = WorkloadWrite::CreateService(Spec::replicated("a", 1).0.into());
-    let request = WorkloadWriteRequest { change: ChangeId(1), after: world.state().revision(), write };
-    let step = skep_manager::control::workload::decide::<()>(&world.state(), &request, Principal::DAEMON, 0, 1, || {
-        vec![NodeId(2)]
-    });
-    let Step::RefuseIfConfirmed(status) = step else { panic!("{step:?}") };
-    assert!(status.code == Code::FailedPrecondition && status.message.ends_with(": n2"), "{status:?}");
 }
 
 #[test]

@@ -140,7 +140,7 @@ impl Swarm {
         let state = self.0.state();
         let by = Principal::User(deployer().reference());
         let request = WorkloadWriteRequest { change: ChangeId(u128::MAX), after: state.revision(), write };
-        match decide::<()>(&state, &request, by, 0, self.0.wall_ms(), Vec::new) {
+        match decide::<()>(&state, &request, by, 0, self.0.wall_ms()) {
             Step::Propose(_) => self.0.try_write(request.write),
             Step::Refuse(status) | Step::RefuseIfConfirmed(status) => Err(status),
             other => panic!("{other:?}"),

@@ -1,6 +1,6 @@
 use super::*;
+use skep_base::types::Code;
 use skep_base::types::workload::docker_socket::{LABEL, READ_ONLY, guarded};
-use skep_base::types::{Code, Operation};
 
 fn mounting(kind: MountKind, source: &str) -> Spec {
     let source = source.to_owned();
@@ -17,12 +17,6 @@ fn read_only() -> Spec {
     bind("/var/run/docker.sock").label(LABEL, READ_ONLY)
 }
 
-fn upgraded_world() -> World {
-    let mut world = World::new(1, 1);
-    world.change_node(1, |node| node.description.state_feature_level());
-    world
-}
-
 fn labels_of_wanted_tasks(world: &World) -> Vec<bool> {
     let tasks = world.tasks("a").into_iter().filter(Task::is_wanted);
     tasks.map(|task| task.service_annotations.labels.contains_key(LABEL)).collect()
@@ -30,7 +24,7 @@ fn labels_of_wanted_tasks(world: &World) -> Vec<bool> {
 
 #[test]
 fn a_spec_that_would_get_the_full_socket_in_spite_of_the_label_is_refused() {
-    let mut world = upgraded_world();
+    let mut world = World::new(1, 1);
     let driver = Driver { name: "local".to_owned(), options: [("device".to_owned(), "/run".to_owned())].into() };
     let volume = MountKind::Volume(VolumeOptions { driver: Some(driver), ..VolumeOptions::default() });
     let full = || bind("/var/run/docker.sock");
@@ -47,25 +41,11 @@ fn a_spec_that_would_get_the_full_socket_in_spite_of_the_label_is_refused() {
         let status = world.try_write(WorkloadWrite::CreateService(spec.0.into())).unwrap_err();
         assert!(status.code == Code::InvalidArgument && status.message.contains(expected), "{status:?}");
     }
-    let old = Cluster { feature_level: 3, ..world.state().cluster().unwrap().clone() };
-    world.commit(vec![Operation::Update(old.into())]);
-    let status = world.try_write(WorkloadWrite::CreateService(read_only().0.into())).unwrap_err();
-    assert!(status.message.contains("needs feature level 4"), "{status:?}");
-}
-
-#[test]
-fn a_task_with_a_read_only_socket_waits_for_a_node_that_knows_the_label() {
-    let mut world = settled(1, &read_only());
-    assert_eq!(world.tasks("a")[0].node_id, None);
-    assert!(world.why("a").concat().contains("1 has a skep too old for skep.docker-socket"), "{:?}", world.why("a"));
-    world.change_node(1, |node| node.description.state_feature_level());
-    world.settle();
-    assert_eq!(world.serving("a").len(), 1);
 }
 
 #[test]
 fn a_node_that_does_not_know_the_label_cannot_expand_the_task() {
-    let mut world = upgraded_world();
+    let mut world = World::new(1, 1);
     world.create(&read_only());
     world.settle();
     let sent = guarded(world.tasks("a").remove(0));
@@ -76,7 +56,7 @@ fn a_node_that_does_not_know_the_label_cannot_expand_the_task() {
 
 #[test]
 fn adding_or_removing_the_label_replaces_the_tasks() {
-    let mut world = upgraded_world();
+    let mut world = World::new(1, 1);
     world.create(&bind("/var/run/docker.sock"));
     world.settle();
     for (spec, has_label) in [(read_only(), true), (bind("/var/run/docker.sock"), false)] {
@@ -88,7 +68,7 @@ fn adding_or_removing_the_label_replaces_the_tasks() {
 
 #[test]
 fn a_task_that_restarts_with_its_old_spec_keeps_its_read_only_socket() {
-    let mut world = upgraded_world();
+    let mut world = World::new(1, 1);
     world.create(&read_only().with(|it| it.mode = ServiceMode::Replicated { replicas: 2 }));
     world.settle();
     let old = world.serving("a");

@@ -6,7 +6,7 @@ use skep_base::types::workload::wire::EncryptionChange;
 use skep_base::types::{NodeId, Status};
 use skep_manager::allocator::networks;
 
-/// Nodes below level 4, and a network `secret` that is encrypted.
+/// Returns a swarm with a network `secret` that is encrypted.
 fn with_secret(nodes: u128) -> World {
     let mut world = World::new(1, nodes);
     let driver = Driver { name: "overlay".into(), options: [("encrypted".into(), String::new())].into() };
@@ -14,7 +14,7 @@ fn with_secret(nodes: u128) -> World {
     world
 }
 
-/// Makes a node current, and prepared unless it has an error.
+/// Makes a node prepared, unless it has an error.
 fn report(world: &mut World, number: usize, link_mtu: u32, error: Option<&str>) {
     let end = End { public_key: format!("{number:A>42}A="), port: 4243, link_mtu };
     let report = Report {
@@ -23,7 +23,6 @@ fn report(world: &mut World, number: usize, link_mtu: u32, error: Option<&str>) 
         follows: error.is_none().then_some((Encryption::Preparing, 0)),
         ..Report::default()
     };
-    world.change_node(number, |node| node.description.state_feature_level());
     world.change_node(number, |node| node.description.update_facts(|facts| facts.tunnel = report));
     world.settle();
 }
@@ -46,7 +45,7 @@ fn only_nodes_with_a_tunnel_get_tasks_and_only_those_that_share_them_are_peers()
     world.create(&Spec::new("a", ServiceMode::Global).in_container().network(secret).constraint("node.hostname!=n4"));
     report(&mut world, 2, 1500, Some("install wireguard-go"));
     let why = world.why("a").join("\n");
-    assert!(why.contains("(install wireguard-go)") && why.contains("(its skep is too old)"), "{why}");
+    assert!(why.contains("(install wireguard-go)") && why.contains("(it has made no key yet)"), "{why}");
     assert_eq!(world.spread("a"), [0; 4]);
 
     for (node, mtu) in [(1, 1500), (2, 1500), (4, 1400)] {
@@ -69,17 +68,12 @@ fn only_nodes_with_a_tunnel_get_tasks_and_only_those_that_share_them_are_peers()
 }
 
 #[test]
-fn all_traffic_is_encrypted_only_when_every_node_can_follow_and_an_old_node_then_gets_no_ingress_ports() {
+fn all_traffic_is_encrypted_only_when_every_node_can_follow_and_a_new_node_then_gets_encrypted_ingress_ports() {
     let mut world =
         settled(3, &Spec::replicated("a", 1).publish(PublishMode::Ingress, 80).constraint("node.hostname==n1"));
     for node in [1, 2] {
         report(&mut world, node, 1500, None);
     }
-    assert_eq!(
-        set(&mut world, Encryption::Preparing).unwrap_err().message,
-        "node n3 cannot follow: its skep is too old"
-    );
-    world.change_node(3, |node| node.description.state_feature_level());
     set(&mut world, Encryption::Preparing).unwrap();
     assert_eq!(set(&mut world, Encryption::On).unwrap_err().message, "node n3 cannot follow: it has not prepared yet");
     report(&mut world, 3, 1500, None);
@@ -91,7 +85,7 @@ fn all_traffic_is_encrypted_only_when_every_node_can_follow_and_an_old_node_then
 
     world.add_node();
     world.run(5000);
-    assert!(world.node(4).ingress_ports.is_empty());
+    assert_eq!(world.node(4).ingress_ports[0].encryption, Encryption::On);
     report(&mut world, 4, 1500, None);
     assert_eq!((world.node(4).ingress_ports[0].encryption, peers(&mut world, 4)), (Encryption::On, vec![1]));
     set(&mut world, Encryption::Off).unwrap();

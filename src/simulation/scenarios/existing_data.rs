@@ -7,14 +7,6 @@ use skep_base::types::workload::volumes::loss::UnconfirmedLoss;
 use skep_base::types::workload::volumes::{LABEL, PIN, STACK_LABEL};
 use skep_base::types::{Code, NodeId, Status};
 
-fn swarm() -> World {
-    let mut world = World::new(1, 3);
-    for number in 1..=3 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
-    world
-}
-
 fn slow(name: &str) -> Spec {
     Spec::replicated(name, 1).runs(Program::Serve { stop_ms: 3000 }).in_container()
 }
@@ -64,7 +56,7 @@ fn check_runs(world: &mut World, service: &str, spread: [usize; 3]) {
 
 #[test]
 fn the_first_claim_goes_to_the_node_that_has_data_even_if_the_task_must_wait_for_it() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     put(&mut world, 3, "data", Found::default());
     put(&mut world, 2, "data", Found { is_empty: true, ..Found::default() });
     set_availability(&mut world, 3, Availability::Drain);
@@ -76,7 +68,7 @@ fn the_first_claim_goes_to_the_node_that_has_data_even_if_the_task_must_wait_for
 
 #[test]
 fn a_task_follows_the_data_of_a_service_that_it_must_meet() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     put(&mut world, 3, "old", Found::default());
     world.create(&Spec::replicated("b", 0).in_container().volume("new").volume("old").label(LABEL, PIN));
     world.create(&pinned("a", "new"));
@@ -85,7 +77,7 @@ fn a_task_follows_the_data_of_a_service_that_it_must_meet() {
 
 #[test]
 fn among_several_copies_the_operator_or_a_constraint_chooses() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     for (node, volume) in [(2, "one"), (3, "one"), (2, "two"), (3, "two")] {
         put(&mut world, node, volume, Found::default());
     }
@@ -101,7 +93,7 @@ fn among_several_copies_the_operator_or_a_constraint_chooses() {
 
 #[test]
 fn a_silent_node_holds_up_a_first_claim_and_no_restart() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     world.create(&pinned("old", "kept"));
     check_runs(&mut world, "old", [1, 0, 0]);
     put(&mut world, 3, "data", Found::default());
@@ -123,7 +115,7 @@ fn a_silent_node_holds_up_a_first_claim_and_no_restart() {
 
 #[test]
 fn a_released_volume_does_not_wait_for_its_lost_node() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     world.create(&pinned("a", "data"));
     check_runs(&mut world, "a", [1, 0, 0]);
     world.cut(1);
@@ -135,7 +127,7 @@ fn a_released_volume_does_not_wait_for_its_lost_node() {
 
 #[test]
 fn no_task_starts_beside_a_container_of_compose() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     let spec = pinned("a", "data").label(STACK_LABEL, "app");
     put(&mut world, 2, "data", written_by("other"));
     world.create(&spec);
@@ -158,7 +150,7 @@ fn no_task_starts_beside_a_container_of_compose() {
 
 #[test]
 fn a_missing_external_volume_is_not_created() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     world.create(&pinned("a", "data").label(STACK_LABEL, "app"));
     check_waits(&mut world, "a", "no node has the external volume data");
     put(&mut world, 3, "data", Found { is_empty: true, ..Found::default() });
@@ -167,7 +159,7 @@ fn a_missing_external_volume_is_not_created() {
 
 #[test]
 fn the_claim_of_a_path_ties_only_its_own_stack_unless_the_path_is_shared() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     put(&mut world, 3, "app:/srv/data", Found::default());
     claim(&mut world, "app:/srv/data", 3).unwrap();
     world.create(&with_bind(slow("a"), "/srv/data/"));
@@ -182,7 +174,7 @@ fn the_claim_of_a_path_ties_only_its_own_stack_unless_the_path_is_shared() {
 
 #[test]
 fn a_disposable_volume_gets_no_claim() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     world.create(&pinned("a", "cache").label("skep.volumes.disposable", "cache"));
     check_runs(&mut world, "a", [1, 0, 0]);
     set_availability(&mut world, 1, Availability::Drain);
@@ -192,7 +184,7 @@ fn a_disposable_volume_gets_no_claim() {
 #[test]
 fn a_renamed_service_waits_until_the_removed_one_has_stopped() {
     for spec in [|name| pinned(name, "data"), |name| with_bind(slow(name), "/srv/data")] {
-        let mut world = swarm();
+        let mut world = World::new(1, 3);
         put(&mut world, 1, "app:/srv/data", Found::default());
         claim(&mut world, "app:/srv/data", 1).unwrap();
         world.create(&spec("db"));
@@ -208,7 +200,7 @@ fn a_renamed_service_waits_until_the_removed_one_has_stopped() {
 fn a_task_waits_for_a_vanished_path_until_it_is_back_or_released() {
     const NAME: &str = "app:/mnt/db";
     let on = |point: &str| Found { mount_point: Some(point.to_owned()), ..Found::default() };
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     let start_anew = |world: &mut World| {
         remove(world, "a");
         world.settle();
@@ -234,7 +226,7 @@ fn a_task_waits_for_a_vanished_path_until_it_is_back_or_released() {
 
 #[test]
 fn the_tasks_of_a_node_with_an_older_disk_stop_and_wait_until_the_loss_is_accepted() {
-    let mut world = swarm();
+    let mut world = World::new(1, 3);
     claim(&mut world, "data", 2).unwrap();
     world.create(&pinned("a", "data"));
     check_runs(&mut world, "a", [0, 1, 0]);

@@ -27,7 +27,6 @@ fn site() -> Spec {
 
 fn served() -> World {
     let mut world = World::new(1, 1);
-    world.change_node(1, |node| node.description.state_feature_level());
     let settings = HttpsSettings { entry_constraints: vec!["node.hostname==n1".into()], ..HttpsSettings::default() };
     world.commit(records::put(&world.state(), &settings).unwrap());
     world.settle();

@@ -46,12 +46,15 @@ fn a_new_slot_is_named_after_its_stack_its_service_and_its_number() {
 #[test]
 fn a_slot_from_before_the_upgrade_keeps_the_name_of_its_running_task() {
     let mut world = World::new(1, 1);
-    world.change_cluster(|cluster| cluster.feature_level = 5);
-    world.create(&broker("a"));
-    world.create(&broker("b"));
+    // These tasks get no host name, like those that 0.4.0 has stored.
+    for service in ["a", "b"] {
+        world.create(&broker(service).with(|spec| drop(spec.annotations.labels.remove("skep.up"))));
+    }
     world.settle();
     let before = ["a", "b"].map(|service| (service, hostname(&world, service), world.serving(service)));
-    world.change_cluster(|cluster| cluster.feature_level = 6);
+    for service in ["a", "b"] {
+        world.update(&broker(service));
+    }
     world.change_leader(100);
     world.settle();
     for (service, name, tasks) in before {

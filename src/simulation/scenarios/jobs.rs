@@ -167,15 +167,6 @@ fn a_task_that_succeeded_while_its_node_was_down_counts_and_its_successor_never_
 }
 
 #[test]
-fn beside_an_older_manager_a_late_success_does_not_count() {
-    let mut world = cut_off(1, ONE_SLOT, RestartCondition::OnFailure);
-    world.change_cluster(|it| it.feature_level = 4);
-    world.reconnect(1);
-    world.run(5000);
-    assert_eq!((world.summary("a").completed, world.serving("a").len()), (0, 1));
-}
-
-#[test]
 fn a_late_success_stops_no_successor_that_has_started_and_spares_it_a_restart() {
     let mut world = cut_off(1, ONE_SLOT, RestartCondition::OnFailure);
     world.add_node();

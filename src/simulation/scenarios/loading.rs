@@ -15,9 +15,6 @@ use skep_manager::volumes::find;
 /// The database `a` runs on n1, with a network and a port in each mode.
 fn swarm(restart: RestartCondition) -> World {
     let mut world = World::new(1, 2);
-    for number in 1..=2 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     let network = world.create_network("back", "10.1.0.0/24");
     let spec = Spec::replicated("a", 1).in_container().network(network).restart(restart, 0, 0);
     let spec = spec.volume("data").label(LABEL, PIN).label(BACKUP_DUMP.key, "dump").label(BACKUP_LOAD.key, "load");

@@ -20,9 +20,6 @@ fn pinned(name: &str, volume: &str) -> Spec {
 /// The first service runs on n1.
 fn swarm(specs: &[Spec]) -> World {
     let mut world = World::new(1, 3);
-    for number in 1..=3 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     for spec in specs {
         world.create(spec);
         world.settle();

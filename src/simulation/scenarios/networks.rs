@@ -118,11 +118,8 @@ fn of_two_networks_that_are_created_at_once_one_is_decided_again() {
 }
 
 #[test]
-fn in_an_update_a_node_gets_only_differences_and_an_older_one_the_same_in_whole_lists() {
+fn in_an_update_a_node_gets_only_differences_and_ends_with_the_same_as_in_whole_lists() {
     let mut world = World::new(1, 3);
-    world.change_node(1, |node| node.description.state_feature_level());
-    world.change_node(2, |node| node.description.state_feature_level());
-    world.change_node(3, |node| node.description.update_facts(|facts| facts.feature_level = Some(5)));
     let back = world.create_network("back", "10.1.0.0/24");
     let web = Spec::replicated("web", 9).network(back).publish(PublishMode::Ingress, 80).in_container();
     world.create(&web);
@@ -134,12 +131,13 @@ fn in_an_update_a_node_gets_only_differences_and_an_older_one_the_same_in_whole_
     world.run(100);
     world.restart_daemon(2);
     world.settle();
-    let [current, reconnected, older] = &world.nodes[..] else { panic!() };
-    assert_eq!((current.whole_lists, reconnected.whole_lists), (0, 2));
-    assert!(older.whole_lists > 9);
-    assert_eq!(older.ingress_ports[0].backends.len(), 9);
+    world.restart_daemon(3);
+    world.settle();
+    let [current, reconnected, restarted] = &world.nodes[..] else { panic!() };
+    assert_eq!([current, reconnected, restarted].map(|node| node.whole_lists), [0, 2, 2]);
+    assert_eq!(restarted.ingress_ports[0].backends.len(), 9);
     for node in [current, reconnected] {
-        assert_eq!((&node.overlays, &node.ingress_ports), (&older.overlays, &older.ingress_ports));
+        assert_eq!((&node.overlays, &node.ingress_ports), (&restarted.overlays, &restarted.ingress_ports));
     }
 }
 

@@ -12,9 +12,6 @@ use skep_base::types::{Code, NodeId, ObjectId, Status};
 
 fn swarm(spec: &Spec) -> World {
     let mut world = World::new(1, 3);
-    for number in 1..=3 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     world.create(spec);
     world.settle();
     world
@@ -185,16 +182,6 @@ fn it_joins_the_service_unless_another_node_is_named() {
     let apart = start(&mut world, Overrides { node: Some("n3".to_owned()), ..running(SERVE) });
     assert!(is_alive(&world, beside.id) && is_alive(&world, apart.id));
     assert_eq!(world.spread("a"), [2, 0, 1]);
-}
-
-#[test]
-fn an_older_node_does_not_get_it() {
-    let mut world = World::new(1, 1);
-    world.create(&web(0));
-    let task = start(&mut world, running(SERVE));
-    assert!(task.status.error.contains("outdated version of skep"), "{:?}", task.status);
-    world.run(LEASE_MS);
-    assert_eq!(one_offs(&world), []);
 }
 
 #[test]

@@ -10,12 +10,9 @@ use skep_manager::orchestrator::record::{Record, Succession};
 
 const OUTAGE_MS: u64 = 45_000;
 
-/// Returns a swarm of two nodes of this version, and the service's task on n1.
+/// Returns a swarm of two nodes, and the service's task on n1.
 fn swarm(spec: &Spec) -> (World, ObjectId) {
     let mut world = World::new(1, 2);
-    for number in 1..=2 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     world.create_secret("key");
     world.create(spec);
     world.run(15_000);

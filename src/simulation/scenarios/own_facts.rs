@@ -13,9 +13,6 @@ use skep_manager::records;
 /// The entry node n1 runs the site a, and n2 runs the site b. The facts are those of n1.
 fn swarm() -> (World, OwnFacts) {
     let mut world = World::new(1, 2);
-    for number in 1..=2 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     let settings = HttpsSettings { entry_constraints: vec!["node.hostname==n1".into()], ..HttpsSettings::default() };
     world.commit(records::put(&world.state(), &settings).unwrap());
     world.create(&Spec::replicated("a", 1).label("skep.route", "a.test:80").constraint("node.hostname==n1"));

@@ -69,8 +69,6 @@ fn tasks_share_a_host_port_only_at_different_addresses() {
     let anywhere = |name| Spec::replicated(name, 1).in_container().publish(PublishMode::Host, 80);
     let at = |name, address: &str| anywhere(name).label("skep.port-addresses", &format!("{address}:80:80"));
     let mut world = settled(1, &at("a", "127.0.0.1"));
-    world.change_node(1, |node| node.description.state_feature_level());
-    world.settle();
     for spec in [at("b", "127.0.0.2"), at("c", "127.0.0.1"), at("d", "[::1]"), anywhere("e")] {
         world.create(&spec);
         world.settle();

@@ -8,9 +8,17 @@ fn published() -> Spec {
     Spec::replicated("a", 3).publish(PublishMode::Ingress, 80).updates(UpdateOrder::StartFirst, 1, FailureAction::Pause)
 }
 
-fn set_level(world: &mut World, feature_level: u32) {
-    let cluster = Cluster { feature_level, ..world.state().cluster().unwrap().clone() };
-    world.commit(vec![Operation::Update(cluster.into())]);
+/// Makes the service and its tasks look as 0.3.0 has stored them, without a note of the PROXY protocol's version.
+fn remove_notes(world: &mut World) {
+    const NOTE: &str = "skep.task.proxy-protocol";
+    let mut service = world.summary("a").service;
+    service.spec.annotations.indices.remove(NOTE);
+    let mut operations = vec![Operation::Update(service.into())];
+    for mut task in world.tasks("a") {
+        task.service_annotations.labels.remove(NOTE);
+        operations.push(Operation::Update(task.into()));
+    }
+    world.commit(operations);
 }
 
 /// The change replaces all tasks. Throughout, the port leads to most of them, and each gets the header of its own version.
@@ -54,15 +62,12 @@ fn a_task_that_restarts_in_a_paused_update_keeps_its_proxy_protocol() {
 
 #[test]
 fn tasks_that_got_the_proxy_protocol_while_they_ran_keep_it_after_an_upgrade() {
-    let mut world = World::new(1, 2);
-    set_level(&mut world, 4);
-    world.create(&published());
-    world.settle();
+    let mut world = settled(2, &published());
+    remove_notes(&mut world);
     let tasks = world.serving("a");
     let mut service = world.summary("a").service;
     service.spec.annotations.labels.insert(PROXY_PROTOCOL.key.to_owned(), "v2".to_owned());
     world.commit(vec![Operation::Update(service.into())]);
-    set_level(&mut world, 5);
     world.change_leader(0);
     world.settle();
     assert_eq!((world.serving("a"), world.nodes[0].ingress_ports[0].proxy_protocol), (tasks, Some(2)));
@@ -71,15 +76,13 @@ fn tasks_that_got_the_proxy_protocol_while_they_ran_keep_it_after_an_upgrade() {
 
 #[test]
 fn an_upgrade_in_a_paused_update_changes_no_header_and_a_rollback_changes_it_with_each_task() {
-    let mut world = World::new(1, 2);
-    set_level(&mut world, 4);
-    world.create(&published());
-    world.settle();
+    let mut world = settled(2, &published());
+    remove_notes(&mut world);
     let old = world.serving("a");
     world.update(&published().runs(Program::Missing).label(PROXY_PROTOCOL.key, "v1"));
     world.run(10_000);
     assert_eq!(update_status(&world).state, UpdateState::Paused);
-    set_level(&mut world, 5);
+    remove_notes(&mut world);
     world.change_leader(0);
     world.run(10_000);
     assert_eq!((&world.serving("a"), world.nodes[0].ingress_ports[0].proxy_protocol), (&old, Some(1)));
@@ -93,18 +96,13 @@ fn an_upgrade_in_a_paused_update_changes_no_header_and_a_rollback_changes_it_wit
 }
 
 #[test]
-fn a_drain_limit_needs_managers_and_a_node_that_know_it_and_a_new_one_replaces_the_tasks() {
+fn a_drain_limit_is_at_most_an_hour_and_a_new_one_replaces_the_tasks() {
     let with = |limit| published().label(DRAIN.key, limit);
     let mut world = settled(1, &with("30s"));
-    assert!(world.why("a").concat().contains("too old for skep.drain"), "{:?}", world.why("a"));
-    world.change_node(1, |node| node.description.state_feature_level());
-    world.settle();
     check(&mut world, [None; 2], &with("1h"));
     for limit in ["61m", "never", "30"] {
         assert!(world.try_update(&with(limit)).unwrap_err().message.contains("at most 1h"));
     }
-    set_level(&mut world, 4);
-    assert!(world.try_update(&with("5s")).unwrap_err().message.contains("needs feature level 5"));
 }
 
 /// One task, which takes all of its minute to stop.
@@ -112,10 +110,7 @@ fn draining(order: UpdateOrder) -> (World, Spec) {
     let spec = Spec::replicated("a", 1).publish(PublishMode::Ingress, 80).updates(order, 1, FailureAction::Pause);
     let spec = spec.runs(Program::Serve { stop_ms: 60_000 }).with(|it| it.rollback = None);
     let spec = spec.label(DRAIN.key, "1m").label("skep.update.deadline", "8s");
-    let mut world = settled(1, &spec);
-    world.change_node(1, |node| node.description.state_feature_level());
-    world.settle();
-    (world, spec)
+    (settled(1, &spec), spec)
 }
 
 #[test]

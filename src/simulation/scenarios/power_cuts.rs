@@ -34,9 +34,6 @@ enum Trouble {
 
 fn shop() -> World {
     let mut world = World::new(1, 2);
-    for number in 1..=2 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     world.let_boot_alone(1);
     let db = Spec::replicated("db", 1).runs(Program::Healthy { after_ms: 4000 });
     world.create(&db.in_container().volume("data").label(LABEL, PIN));

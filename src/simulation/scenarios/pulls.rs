@@ -7,19 +7,9 @@ fn of_image(image: &str, replicas: u64) -> Spec {
     Spec::replicated("a", replicas).container(|it| it.image = image.to_owned())
 }
 
-fn settled_on_upgraded_nodes(spec: &Spec) -> World {
-    let mut world = World::new(1, 3);
-    for number in 1..=3 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
-    world.create(spec);
-    world.settle();
-    world
-}
-
 #[test]
 fn a_task_runs_until_its_node_has_the_new_image_and_its_successor_stays_there() {
-    let mut world = settled_on_upgraded_nodes(&of_image("one", 1));
+    let mut world = settled(3, &of_image("one", 1));
     let before = world.serving("a");
     let spread = world.spread("a");
     // Another node is now the least loaded.
@@ -42,7 +32,7 @@ fn an_image_that_does_not_exist_stops_no_task() {
         [(FailureAction::Pause, UpdateState::Paused), (FailureAction::Rollback, UpdateState::RollbackCompleted)]
     {
         let spec = |image| of_image(image, 3).updates(UpdateOrder::StopFirst, 2, action);
-        let mut world = settled_on_upgraded_nodes(&spec("one"));
+        let mut world = settled(3, &spec("one"));
         let before = world.serving("a");
         world.update(&spec("missing"));
         world.settle();
@@ -56,12 +46,10 @@ fn an_image_that_does_not_exist_stops_no_task() {
 }
 
 #[test]
-fn nothing_is_pulled_ahead_on_an_older_node_or_for_the_same_image() {
-    let older = (settled(1, &of_image("one", 1)), of_image("two", 1));
-    for (mut world, spec) in [older, (settled_on_upgraded_nodes(&of_image("one", 1)), of_image("one", 1).env("A=b"))] {
-        let before = world.serving("a");
-        world.update(&spec);
-        world.run(PULL_MS / 2);
-        assert!(world.serving("a").is_disjoint(&before));
-    }
+fn nothing_is_pulled_ahead_for_the_same_image() {
+    let mut world = settled(3, &of_image("one", 1));
+    let before = world.serving("a");
+    world.update(&of_image("one", 1).env("A=b"));
+    world.run(PULL_MS / 2);
+    assert!(world.serving("a").is_disjoint(&before));
 }

@@ -58,7 +58,6 @@ fn under_up_a_job_that_is_lost_runs_elsewhere_only_if_its_node_has_never_heard_o
     let job = job.restart(RestartCondition::None, 0, 0).label("skep.up", "true");
     for (is_cut_first, tasks) in [(true, 2), (false, 1)] {
         let mut world = World::new(1, 1);
-        world.change_node(1, |node| node.description.state_feature_level());
         world.settle();
         if is_cut_first {
             world.cut(1);

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use skep_base::types::api::FEATURE_LEVEL;
 use skep_base::types::record::{self, Edit, Keys, Record, RecordRead, RecordWrite, ReportedRecord, StoredRecord};
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWriteRequest};
@@ -46,10 +47,6 @@ fn received(world: &mut World) -> Vec<String> {
     world.nodes.iter_mut().map(|it| it.machine.records.take_changed::<Note>().map_or("-".to_owned(), names)).collect()
 }
 
-fn upgrade(world: &mut World, node: usize) {
-    world.change_node(node, |node| node.description.state_feature_level());
-}
-
 #[track_caller]
 fn refused<T: std::fmt::Debug>(result: Result<T, Status>, expected: &str) {
     let status = result.unwrap_err();
@@ -59,16 +56,12 @@ fn refused<T: std::fmt::Debug>(result: Result<T, Status>, expected: &str) {
 #[test]
 fn a_node_holds_exactly_the_records_that_are_for_it() {
     let world = &mut World::new(1, 3);
-    for node in 1..=2 {
-        upgrade(world, node);
-    }
     assert_eq!(received(world), ["", "", ""]);
     put(world, &note("all", "")).unwrap();
     put(world, &Note { volume: Some("db".to_owned()), ..note("db", "") }).unwrap();
-    assert_eq!(received(world), ["all", "all", "-"], "an older node is sent none");
-    upgrade(world, 3);
+    assert_eq!(received(world), ["all", "all", "all"]);
     claim(world, "db", 1);
-    assert_eq!(received(world), ["all db", "-", "all"]);
+    assert_eq!(received(world), ["all db", "-", "-"]);
     claim(world, "db", 2);
     assert_eq!(received(world), ["all", "all db", "-"]);
     set_availability(world, 1, Availability::Pause);
@@ -87,7 +80,6 @@ fn a_node_holds_exactly_the_records_that_are_for_it() {
 fn a_node_gets_its_records_although_its_manager_has_missed_events() {
     // This seed has a watch ring that is smaller than one of the notes.
     let world = &mut World::new(2, 1);
-    upgrade(world, 1);
     put(world, &note("old", "")).unwrap();
     assert_eq!(received(world), ["old"]);
     remove(world, "old").unwrap();
@@ -129,10 +121,10 @@ fn a_field_of_a_later_version_is_kept_and_not_shown() {
 #[test]
 fn a_write_that_breaks_a_rule_is_refused() {
     let world = &mut World::new(1, 1);
-    world.change_cluster(|cluster| cluster.feature_level = 4);
+    world.change_cluster(|cluster| cluster.feature_level = FEATURE_LEVEL - 1);
     refused(put(world, &note("a", "")), "FailedPrecondition: notes need this version of skep on every manager");
+    world.change_cluster(|cluster| cluster.feature_level = FEATURE_LEVEL);
     claim(world, "db", 1);
-    world.change_cluster(|cluster| cluster.feature_level = 5);
     put(world, &note("a", "locked")).unwrap();
     for (key, expect, value, error) in [
         ("a", Some(Expect::Absent), json!({"name": "a"}), "AlreadyExists: note a already exists"),

@@ -8,7 +8,6 @@ use skep_base::types::record::{Record, ReportedRecord};
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::route::ServiceRoutes;
-use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::wire::WorkloadWriteRequest;
 use skep_base::types::{ChangeId, Kind, NodeId, ObjectId, Outcome, Status};
@@ -20,9 +19,6 @@ use skep_transport::net::requests::Step;
 /// HTTPS is on. The nodes 1 and 2 are the entry nodes, and 3 runs the tasks.
 fn swarm(seed: u64) -> World {
     let mut world = World::new(seed, 3);
-    for number in 1..=3 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     let settings = HttpsSettings { entry_constraints: vec!["node.hostname!=n3".into()], ..HttpsSettings::default() };
     world.commit(records::put(&world.state(), &settings).unwrap());
     world
@@ -229,21 +225,6 @@ fn a_drained_entry_node_leaves_only_while_another_stays() {
 }
 
 #[test]
-fn an_older_node_is_told_nothing_and_serves_no_route_once_traffic_is_encrypted() {
-    let mut world = swarm(1);
-    world.add_node();
-    world.create(&Spec::replicated("a", 1).label("skep.route", "a.test:80").constraint("node.hostname==n4"));
-    world.settle();
-    assert!(world.node(4).entry.is_none() && backends(&mut world, 1).len() == 1);
-    let on = TunnelSettings { encryption: Encryption::On, ..TunnelSettings::default() };
-    world.change_cluster(|cluster| on.write_to(cluster));
-    world.scale("a", 2);
-    world.run(2000);
-    assert_eq!((backends(&mut world, 1).len(), world.serving("a").len()), (0, 1));
-    assert!(world.why("a").concat().contains("too old for routes"), "{:?}", world.why("a"));
-}
-
-#[test]
 fn a_host_belongs_to_one_stack_unless_it_is_shared() {
     let mut world = swarm(1);
     for (number, (stack, route, refusal)) in [
@@ -291,8 +272,7 @@ fn of_two_concurrent_claims_one_fails() {
             let name = format!("s{index}");
             let write = WorkloadWrite::CreateService(site(&name, routes[index]).label(STACK_LABEL, &name).0.into());
             let request = WorkloadWriteRequest { change: ChangeId(1 + index as u128), after: state.revision(), write };
-            let Step::Propose(change) =
-                workload::decide::<()>(&state, &request, Principal::DAEMON, 0, world.now_ms, Vec::new)
+            let Step::Propose(change) = workload::decide::<()>(&state, &request, Principal::DAEMON, 0, world.now_ms)
             else {
                 panic!()
             };
@@ -331,11 +311,8 @@ fn a_route_gets_its_users_from_a_secret_and_what_cannot_work_is_refused() {
 }
 
 #[test]
-fn every_node_knows_the_ports_that_exist_only_for_routes_and_an_older_node_is_sent_none() {
+fn every_node_knows_the_ports_that_exist_only_for_routes() {
     let mut world = World::new(1, 3);
-    for number in [1, 3] {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     let ports = |world: &mut World, node: usize| {
         world.settle();
         world.run(100);
@@ -348,8 +325,6 @@ fn every_node_knows_the_ports_that_exist_only_for_routes_and_an_older_node_is_se
     let of_third = ports(&mut world, 1).others;
     assert_eq!(of_third, [("10.0.0.3".to_owned(), BTreeSet::from([20_000]))].into());
     assert_eq!(ports(&mut world, 3).own, BTreeSet::from([20_000]));
-    assert!(ports(&mut world, 2).is_empty());
-    world.change_node(2, |node| node.description.state_feature_level());
     assert_eq!(ports(&mut world, 2).others, of_third);
 
     world.try_write(WorkloadWrite::RemoveService { service: "routed".to_owned(), if_version: None }).unwrap();

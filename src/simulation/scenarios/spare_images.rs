@@ -15,9 +15,6 @@ fn web() -> Spec {
 
 fn swarm(nodes: usize, spec: &Spec) -> World {
     let mut world = World::new(1, nodes as u128);
-    for number in 1..=nodes {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     world.create(spec);
     world.settle();
     world

@@ -14,9 +14,6 @@ const DOWN_MS: u64 = DOWN_AFTER_MS + 3000;
 /// Returns two nodes on one overlay, and the task of the service on n1.
 fn swarm(spec: Spec) -> (World, ObjectId) {
     let mut world = World::new(1, 2);
-    for number in 1..=2 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     let network = world.create_network("back", "10.9.0.0/24");
     world.create(&spec.in_container().network(network).publish(PublishMode::Ingress, 80));
     world.settle();

@@ -74,9 +74,6 @@ fn add_service(
 /// Returns a swarm of three nodes, of which the nodes 1 and 2 are the entry nodes.
 pub(super) fn swarm_with_entry_nodes() -> World {
     let mut world = World::new(1, 3);
-    for number in 1..=3 {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     let settings = HttpsSettings { entry_constraints: vec!["node.hostname!=n3".into()], ..HttpsSettings::default() };
     world.commit(records::put(&world.state(), &settings).unwrap());
     world

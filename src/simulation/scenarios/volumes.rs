@@ -183,9 +183,7 @@ fn only_a_release_moves_a_claim_and_not_under_a_running_task() {
 fn a_task_goes_only_to_a_node_that_has_its_devices() {
     let with_device = |spec: Spec| spec.in_container().label("skep.devices", "/dev/ttyUSB0:/dev/stick");
     let mut world = settled(2, &with_device(Spec::replicated("a", 1)));
-    assert!(world.why("a")[0].contains("2 have a skep too old for devices"), "{:?}", world.why("a"));
     for number in [1, 2] {
-        world.change_node(number, |node| node.description.state_feature_level());
         world.change_node(number, |node| {
             node.description.update_facts(|facts| facts.devices = [("/dev/ttyUSB0".to_owned(), false)].into())
         });

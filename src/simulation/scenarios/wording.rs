@@ -1,4 +1,4 @@
-//! At feature level 5, no decision depends on the words of a task's status.
+//! No decision depends on the words of a task's status.
 
 use super::*;
 use crate::node::ReportFormat;
@@ -8,18 +8,15 @@ use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 /// `story` says whether the swarm has understood its nodes. The swarm fails only if it has neither details nor the old words.
 #[track_caller]
 fn check(story: fn(&mut World) -> bool) {
-    let is_understood = |level, dialect| {
+    let is_understood = |dialect| {
         let mut world = World::new(1, 1);
-        world.change_cluster(|cluster| cluster.feature_level = level);
-        world.change_node(1, |node| node.description.state_feature_level());
         world.node(1).dialect = dialect;
         story(&mut world)
     };
-    assert!(is_understood(5, ReportFormat::Reworded), "other words");
-    assert!(is_understood(5, ReportFormat::Older), "an older node");
-    assert!(is_understood(4, ReportFormat::Present), "an older manager");
+    assert!(is_understood(ReportFormat::Reworded), "other words");
+    assert!(is_understood(ReportFormat::WordsOnly), "no details");
     // A checker may object before the story ends.
-    let control = std::panic::catch_unwind(|| is_understood(4, ReportFormat::Reworded));
+    let control = std::panic::catch_unwind(|| is_understood(ReportFormat::RewordedOnly));
     assert!(!control.unwrap_or(false), "the story depends on no detail");
 }
 

@@ -153,6 +153,7 @@ impl World {
         node.description =
             NodeDescription { hostname: format!("n{number}"), memory_bytes: 4 * GIB, ..Default::default() };
         node.description.update_facts(|facts| facts.executors = EXECUTORS.map(|name| (name.to_owned(), Ok(()))).into());
+        node.description.state_feature_level();
         self.nodes.push(SimNode::new(node.id));
         self.commit(vec![Operation::Create(node.into())]);
     }
@@ -234,7 +235,7 @@ impl World {
         let state = self.state();
         let request =
             WorkloadWriteRequest { change: ChangeId(self.random.next_u128()), after: state.revision(), write };
-        match workload::decide::<()>(&state, &request, Principal::DAEMON, 0, self.wall_ms(), Vec::new) {
+        match workload::decide::<()>(&state, &request, Principal::DAEMON, 0, self.wall_ms()) {
             Step::Propose(change) => {
                 self.commit(change.operations);
                 self.checker.specs.accepted(&request.write, &self.state());

@@ -21,7 +21,7 @@ fn spec(image: &str, args: &str, labels: &[&str]) -> ServiceSpec {
 
 /// Returns the label that `new` has after it was written over `old`.
 fn label(old: Option<&ServiceSpec>, mut new: ServiceSpec) -> Option<String> {
-    recipes::add_default(old, &mut new, false);
+    recipes::add_default(old, &mut new);
     new.annotations.labels.remove(BACKUP_DATABASE.key)
 }
 

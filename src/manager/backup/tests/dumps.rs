@@ -79,15 +79,6 @@ fn a_deploy_ends_a_scheduled_dump_once_and_waits_for_its_repetition() {
 }
 
 #[test]
-fn a_scheduled_dump_on_a_node_of_0_7_0_is_awaited() {
-    let swarm = &mut hourly();
-    swarm.change_node(3, |node| node.description.update_facts(|facts| facts.feature_level = Some(8)));
-    assert_eq!(swarm.saves(HOUR), [SAVE]);
-    begin_deploy(swarm, "s");
-    assert_eq!(answer(swarm, "s"), (1, 0));
-}
-
-#[test]
 fn a_requested_dump_is_awaited_and_one_that_is_requested_later_waits() {
     let swarm = &mut hourly();
     swarm.ask("data", Work::Save, false);

@@ -52,8 +52,6 @@ fn each_slot_with_its_own_volume_is_paused_alone() {
         swarm.pin(name, 3);
     }
     assert_eq!(rows(swarm), ["d1 Freeze d1", "d2 Freeze d2"]);
-    swarm.change_node(3, |node| node.description = Default::default());
-    assert_eq!(rows(swarm), ["d1 NodeTooOld", "d2 NodeTooOld"]);
 }
 
 #[test]

@@ -531,10 +531,6 @@ fn the_holder_of_a_listed_nodes_current_key_is_a_member_for_the_grace_and_nobody
     assert!(is_member(&swarm.state, &new, late_ms) && !is_member(&swarm.state, &old, late_ms));
     let expired = caller(id, Role::Worker, true);
     check_refusal(swarm.ask_as(&expired, &request(""), 62, late_ms), Code::FailedPrecondition, "uses a newer");
-    // An older manager passes the holder of the current key on as expired.
-    let mut cluster = swarm.cluster().clone();
-    cluster.feature_level = skep_base::types::object::CaSettings::GRACE_LEVEL - 1;
-    assert_eq!(expiry::check_renewal(&cluster, &swarm.node(id), late_ms), Ok(()));
 
     assert!(!is_member(&Swarm::founded().0.state, &new, late_ms), "the store does not list the node");
 }

@@ -218,9 +218,6 @@ fn untried_backup(state: &State, status: &BackupStatus, part: &PartStatus) -> Op
 /// Returns the notice that offers a recipe to a database from before recipes. An upgrade changes no service by itself.
 fn unused_recipe(state: &State, part: &PartStatus) -> Option<Finding> {
     let database = part.database.as_ref().filter(|database| !database.has_recipe)?;
-    if state.feature_level() < BACKUP_DATABASE.level {
-        return None;
-    }
     let summary = format!("the backups of {} do not use skep's recipe for its database", database.service);
     let hint = format!(
         "`skep service update --label-add {}={} {}` restarts nothing, and lets trials count the rows; the value none, \

@@ -7,15 +7,12 @@ use crate::control::workload::lost;
 use skep_base::types::Timestamp;
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey};
-use skep_base::types::object::{CaSettings, Node, NodeState};
+use skep_base::types::object::{Node, NodeState};
 
 /// Adds a verdict on the grace period of each node that is down. It must follow `nodes::judge`, whose verdicts it amends.
 pub(super) fn judge(round: &mut Round<'_>) {
     let state = round.state;
-    // An older leader would end these alerts, and tell the receivers so.
-    let Some(cluster) = state.cluster().filter(|cluster| cluster.feature_level >= CaSettings::GRACE_LEVEL) else {
-        return;
-    };
+    let Some(cluster) = state.cluster() else { return };
     let wall_ms = round.clock.wall_ms();
     for node in state.nodes() {
         let key = FindingKey::Grace(node.id);

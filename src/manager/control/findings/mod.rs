@@ -56,7 +56,6 @@ use skep_base::sys::order::Order as _;
 use skep_base::types::alert::{AlertSettings, Subject};
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact, Judgement, Site};
 use skep_base::types::receiver::Delivery;
-use skep_base::types::workload::checkup;
 use skep_consensus::store::State;
 
 /// Adds a verdict on each subject to `round`, and returns the state of each site.
@@ -74,16 +73,11 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     dns::judge(round);
     network::judge(round);
     images::judge(round);
-    // An older leader would end the alerts of these, and tell the receivers so.
-    if round.state.feature_level() >= checkup::LEVEL {
-        checkups::judge(round);
-        keys::judge(round);
-        schedules::judge(round, &troubles);
-    }
-    if round.state.feature_level() >= skep_base::types::lag::LEVEL {
-        lag::judge(round);
-        maps::judge(round);
-    }
+    checkups::judge(round);
+    keys::judge(round);
+    schedules::judge(round, &troubles);
+    lag::judge(round);
+    maps::judge(round);
     images::judge_spares(round);
     judge_receivers(round);
     flapping::judge(round);

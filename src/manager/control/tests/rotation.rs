@@ -351,27 +351,11 @@ fn nothing_secret_of_a_rotation_is_shown() {
 }
 
 #[test]
-fn a_root_that_older_nodes_cannot_use_waits_until_they_are_upgraded() {
-    let given = |name| new_root(&(pki::testing::root_file(name), pki::testing::root_file(name)));
-    let rsa = given("rsa2048-pkcs8");
+fn a_root_may_have_any_supported_key_and_that_is_stored_as_pkcs8() {
     let mut swarm = Harness::rooted();
-    let mut worker = Node::new(NodeId(4), Role::Worker);
-    worker.description.hostname = "w1".to_owned();
-    worker.description.engine_version = "0.1.0".to_owned();
-    worker.certificate.certificate = "chain".to_owned();
-    let cluster = Cluster { feature_level: 2, ..swarm.cluster() };
-    swarm.apply(vec![Operation::Create(worker.into()), Operation::Update(cluster.into())]);
-    swarm.check_refused(rotate_to(&rsa, &[], false), "FailedPrecondition: a manager may run an older skep");
-    // Older managers can use this key once it is converted.
-    swarm.write(rotate_to(&given("p256-sec1"), &[], false)).unwrap();
-    assert!(text(&swarm.rotation().key).starts_with("-----BEGIN PRIVATE KEY-----"));
-
-    let cluster = Cluster { feature_level: 3, ..swarm.cluster() };
-    swarm.apply(vec![Operation::Update(cluster.into())]);
-    swarm.check_refused(rotate_to(&rsa, &[], false), "FailedPrecondition: node w1 may run an older skep");
-    swarm.write(rotate_to(&given("p384-sec1"), &["w1"], false)).unwrap();
-    let mut worker = swarm.node(NodeId(4));
-    worker.description.state_feature_level();
-    swarm.apply(vec![Operation::Update(worker.into())]);
-    swarm.write(rotate_to(&rsa, &[], false)).unwrap();
+    for name in ["p256-sec1", "p384-sec1", "rsa2048-pkcs8"] {
+        let root = new_root(&(pki::testing::root_file(name), pki::testing::root_file(name)));
+        swarm.write(rotate_to(&root, &[], false)).unwrap();
+        assert!(text(&swarm.rotation().key).starts_with("-----BEGIN PRIVATE KEY-----"), "{name}");
+    }
 }

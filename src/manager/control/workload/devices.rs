@@ -8,7 +8,6 @@ use crate::settings;
 use skep_base::types::object::{ContainerSpec, MountKind, ServiceSpec};
 use skep_base::types::workload::devices::{self, HostAccess, MAX_PATHS};
 use skep_base::types::workload::network::HOST_NETWORK_ID;
-use skep_base::types::workload::volumes;
 use skep_base::types::{Code, Status, labels};
 use skep_consensus::store::State;
 
@@ -51,20 +50,13 @@ fn process_mounts(spec: &ContainerSpec) -> Checked {
 }
 
 pub(super) fn check_swarm(state: &State, spec: &ServiceSpec) -> Checked {
-    let refused = |message: String, hint: &str| Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
-    let has_process_volume = spec.task.container().is_some_and(|it| it.is_host() && !it.mounts.is_empty());
-    if has_process_volume && state.feature_level() < volumes::LEVEL {
-        return refused(
-            format!("mount: a process's volumes need feature level {}", volumes::LEVEL),
-            "upgrade every manager",
-        );
-    }
     let others = state.services().map(|it| &it.spec).filter(|it| it.annotations.name != spec.annotations.name);
     if spec.annotations.labels.contains_key(labels::DEVICES.key)
         && devices::paths(others.chain([spec])).len() > MAX_PATHS
     {
         let message = format!("the services of a swarm ask for at most {MAX_PATHS} different devices");
-        return refused(message, "name a directory of devices, such as /dev/dri");
+        let hint = "name a directory of devices, such as /dev/dri";
+        return Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
     }
     Ok(())
 }

@@ -12,7 +12,6 @@ use super::super::{filter, refusal};
 use super::validate::{Checked, demand, invalid};
 use crate::allocator::allocate_subnet;
 use crate::allocator::networks::{self, INGRESS_ID};
-use crate::encryption;
 use skep_base::codec::envelope;
 use skep_base::sys::order::Order as _;
 use skep_base::types::api::{Filter, PAGE_BYTES};
@@ -26,9 +25,6 @@ use skep_consensus::store::State;
 
 pub(super) fn create(state: &State, id: ObjectId, spec: &NetworkSpec) -> Result<Vec<Operation>, Reject> {
     check_spec(spec)?;
-    if spec.is_encrypted() {
-        encryption::check_level(state, "option encrypted").map_err(Reject::Precondition)?;
-    }
     let name = &spec.annotations.name;
     if let Some(holder) = networks::all(state).find(|other| other.name().eq_ignore_ascii_case(name)) {
         return Err(Reject::Precondition(refusal::already_exists(Kind::Network, name, holder.id)));

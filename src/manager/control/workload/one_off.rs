@@ -6,8 +6,8 @@ use crate::backup::standby;
 use crate::orchestrator::one_off;
 use skep_base::codec::envelope;
 use skep_base::types::object::{Service, Task, TaskState};
-use skep_base::types::workload::one_off::{DETACH_LEVEL, Overrides, Step};
-use skep_base::types::{Code, Kind, NodeId, ObjectId, Operation, Status, record};
+use skep_base::types::workload::one_off::{Overrides, Step};
+use skep_base::types::{Code, Kind, NodeId, ObjectId, Operation, Status};
 use skep_consensus::store::State;
 
 /// `new_id` is for a task that the step creates.
@@ -18,7 +18,6 @@ pub(super) fn write(
     new_id: ObjectId,
     now_ms: u64,
 ) -> Result<Vec<Operation>, Reject> {
-    record::check_protocol(state.feature_level()).map_err(Reject::Precondition)?;
     let own = |id: &ObjectId| {
         let is_own = |task: &&Task| task.is_one_off() && task.owner_id() == Some(service.id);
         let task = state.task(*id).filter(is_own).filter(|task| task.desired_state < TaskState::Remove);
@@ -26,10 +25,6 @@ pub(super) fn write(
     };
     Ok(vec![match step {
         Step::Create(overrides) => Operation::Create(create(state, service, overrides, new_id, now_ms)?.into()),
-        Step::CreateDetached(_) if state.feature_level() < DETACH_LEVEL => {
-            let status = Status::new(Code::FailedPrecondition, "--detach needs this version of skep on every manager");
-            return Err(Reject::Precondition(status.with_hint(record::UPGRADE_HINT)));
-        }
         Step::CreateDetached(overrides) => {
             let task = create(state, service, overrides, new_id, now_ms)?;
             Operation::Create(one_off::detached(state, task, service, overrides).into())

@@ -9,7 +9,7 @@ use crate::records;
 use skep_base::codec::envelope;
 use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::volumes::Claim;
-use skep_base::types::workload::volumes::loss::{LEVEL, UnconfirmedLoss};
+use skep_base::types::workload::volumes::loss::UnconfirmedLoss;
 use skep_base::types::{Change, ChangeId, Code, NodeId, Operation, Role, Status, Timestamp};
 use skep_consensus::store::State;
 use skep_transport::net::requests::Step;
@@ -42,12 +42,6 @@ pub fn under_way() -> Status {
 pub fn operations(state: &State, request: Request, now: Timestamp) -> Result<Vec<Operation>, Status> {
     let node = state.node(request.node).ok_or_else(|| Status::removed(request.node))?;
     let name = &node.description.hostname;
-    if state.feature_level() < LEVEL {
-        return Err(Status::new(
-            Code::FailedPrecondition,
-            "some managers run a version of skep that is too old for this",
-        ));
-    }
     let has_other_shim = node.is_unattended() && node.description.instance() != request.instance;
     if request.is_node_heard || has_other_shim {
         return Err(Status::new(Code::AlreadyExists, format!("another machine runs as node {name}")));

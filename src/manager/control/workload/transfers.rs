@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backup;
-use crate::orchestrator::isolation;
 use crate::orchestrator::record::{Ending, Record, Succession};
 use crate::records::{self, Writer};
 use crate::scheduler::{Needs, NodeLoad, holds_resources};
@@ -11,14 +10,13 @@ use crate::settings::routes;
 use crate::volumes::tied::{TiedVolumes, overlap};
 use crate::volumes::{self, holds};
 use skep_base::types::object::{Node, NodeState, Task, TaskState};
-use skep_base::types::workload::volumes::transfer::{Hold, Intent, LEVEL, MAX_VOLUMES, Plan, Step};
+use skep_base::types::workload::volumes::transfer::{Hold, Intent, MAX_VOLUMES, Plan, Step};
 use skep_base::types::workload::volumes::{Claim, is_name, path_of};
-use skep_base::types::{Code, NodeId, Operation, Selector, Status, record};
+use skep_base::types::{Code, NodeId, Operation, Selector, Status};
 use skep_consensus::store::State;
 
 /// Refuses what the swarm's state rules out. A claim that is held is the client's to wait for.
 pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
-    record::check_protocol(state.feature_level())?;
     let name = &intent.name;
     let target = usable(state, intent.to)?;
     let is_restore = !intent.restored.is_empty();
@@ -68,7 +66,7 @@ pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
     Ok(Plan {
         users: users.map(|spec| spec.annotations.name.clone()).collect(),
         loaders: if is_restore { claims.iter().filter_map(loader).collect() } else { Default::default() },
-        isolates_loads: is_restore && state.feature_level() >= isolation::LEVEL,
+        isolates_loads: is_restore,
         services: wanted.map(|task| task.service_annotations.name.clone()).collect(),
         of_processes: samples.filter(is_process).flat_map(volumes::volume_names).collect(),
         tasks: tasks.iter().map(|task| task.full_name()).collect(),
@@ -78,7 +76,6 @@ pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
 }
 
 pub(super) fn write(state: &State, id: u64, step: &Step) -> Result<Vec<Operation>, Status> {
-    record::check_protocol(state.feature_level())?;
     let held = |names| holds::claims_of(state, id, names);
     match step {
         Step::Hold { intent, claims } => hold(state, id, intent, claims),
@@ -153,9 +150,6 @@ fn usable(state: &State, id: NodeId) -> Result<&Node, Status> {
     let hostname = &node.description.hostname;
     if node.status.state == NodeState::Down {
         return Err(refused(format!("node {hostname} is down")).with_hint("run the command again when it is back"));
-    }
-    if node.description.feature_level() < Some(LEVEL) {
-        return Err(refused(format!("node {hostname} has a skep too old for this")).with_hint("upgrade it"));
     }
     Ok(node)
 }

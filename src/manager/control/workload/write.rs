@@ -22,23 +22,15 @@ use skep_base::types::record::Record as _;
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
-use skep_base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
+use skep_base::types::workload::{MAX_DESIRED_TASKS, pushed};
 use skep_base::types::{
-    Change, ChangeId, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp,
-    record,
+    Change, ChangeId, Code, Kind, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp, record,
 };
 use skep_consensus::store::State;
 use skep_transport::net::requests::Step;
 
-/// Decides one attempt of a write. `outdated` lists the managers that are not known to support [`WORKLOAD_LEVEL`].
-pub fn decide<W>(
-    state: &State,
-    request: &WorkloadWriteRequest,
-    by: Principal,
-    attempt: u32,
-    now_ms: u64,
-    outdated: impl FnOnce() -> Vec<NodeId>,
-) -> Step<W> {
+/// Decides one attempt of a write.
+pub fn decide<W>(state: &State, request: &WorkloadWriteRequest, by: Principal, attempt: u32, now_ms: u64) -> Step<W> {
     let id = attempt_id(request.change, attempt);
     if let Some(outcome) = state.remembered(id) {
         return ended(state, request, None, &outcome);
@@ -46,8 +38,9 @@ pub fn decide<W>(
     if !state.covers(request.after) {
         return Step::Refuse(refusal::forgotten());
     }
-    if state.feature_level() < WORKLOAD_LEVEL {
-        return Step::RefuseIfConfirmed(not_upgraded(state, &outdated()));
+    if state.cluster().is_none() {
+        let status = Status::new(Code::Unavailable, "this manager has not received the swarm's data yet");
+        return Step::RefuseIfConfirmed(status.with_hint("`skep status` shows how far it is"));
     }
     match operations(state, request, by, now_ms) {
         Ok(own) => {
@@ -299,11 +292,7 @@ fn checked_spec(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) ->
         spec.task.networks = deprecated;
     }
     records::get::<ServiceDefaults>(state, ServiceDefaults::KEY).unwrap_or_default().apply(old, &mut spec);
-    settings::recipes::add_default(
-        old,
-        &mut spec,
-        state.feature_level() < skep_base::types::labels::BACKUP_DATABASE.level,
-    );
+    settings::recipes::add_default(old, &mut spec);
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
     encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;
@@ -441,19 +430,4 @@ fn check_name_is_free(state: &State, kind: Kind, name: &str) -> Result<(), Rejec
     state
         .by_name(kind, name)
         .map_or(Ok(()), |holder| Err(Reject::Precondition(refusal::already_exists(kind, name, holder.object.id()))))
-}
-
-fn not_upgraded(state: &State, outdated: &[NodeId]) -> Status {
-    if outdated.is_empty() {
-        return Status::new(Code::Unavailable, "the swarm is raising its feature level")
-            .with_hint("try again in a moment");
-    }
-    let names: Vec<String> = outdated.iter().map(|id| refusal::name(state, Kind::Node, (*id).into())).collect();
-    let message = format!(
-        "services need this version of skep on every manager; not upgraded or not reached: {}",
-        names.join(", ")
-    );
-    Status::new(Code::FailedPrecondition, message).with_hint(
-        "upgrade and start these managers one at a time, or remove one that is gone: `skep node rm --force NODE`",
-    )
 }

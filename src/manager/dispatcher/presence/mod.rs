@@ -27,6 +27,7 @@ use std::time::Duration;
 use crate::controller::absences::AbsenceWatch;
 use crate::term::{Effect, Event, LeaderLoop, MAX_UNDER_WAY};
 use skep_base::codec::digest128;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::session::{LEASE, lease_length};
 pub use skep_base::types::session::{MISSED, VOUCH};
@@ -344,9 +345,9 @@ pub fn heartbeat(state: &State) -> Duration {
     state.cluster().map_or(VOUCH, |cluster| Duration::from_millis(cluster.spec.heartbeat_period_ms.max(1)))
 }
 
-/// How long a round lasts, and how often a manager vouches. An older manager speaks only once in a heartbeat period.
+/// How long a round lasts, and how often a manager vouches. A longer heartbeat period does not lengthen it.
 pub fn round_length(state: &State) -> Duration {
-    if state.feature_level() >= SHORT_ROUNDS_LEVEL { heartbeat(state).min(VOUCH) } else { heartbeat(state) }
+    heartbeat(state).min(VOUCH)
 }
 
 /// Returns how many rounds it takes until so many of the node's heartbeat periods have passed.
@@ -359,16 +360,13 @@ fn rounds_in(periods: u32, state: &State, node: NodeId) -> u32 {
 
 /// How long a lease to start tasks lasts in this swarm.
 pub fn lease(state: &State) -> Duration {
-    state.cluster().map_or(LEASE, |cluster| lease_length(cluster.spec.raft.profile, cluster.feature_level))
+    state.cluster().map_or(LEASE, |cluster| lease_length(cluster.spec.raft.profile, OLDEST_LEVEL))
 }
 
 /// A node that has not reported yet has no state to lose.
 fn is_watched(node: &Node) -> bool {
     matches!(node.status.state, NodeState::Ready | NodeState::Down)
 }
-
-/// From this feature level on, managers vouch at the default period even if the swarm has a longer one.
-const SHORT_ROUNDS_LEVEL: u32 = 9;
 
 /// A round that a manager has not spoken in is looked at again so often in a period.
 const LOOKS_PER_ROUND: u64 = 5;

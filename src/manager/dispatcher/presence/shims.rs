@@ -23,9 +23,6 @@ pub struct Shims {
 impl Shims {
     /// Takes the failed tasks of each shim that has reported in the round.
     pub fn end_round(&mut self, state: &State, reported: BTreeMap<NodeId, BTreeSet<ObjectId>>) {
-        if state.feature_level() < Unattended::LEVEL {
-            return;
-        }
         if self.round == 0 {
             // The shims need some time to find a new leader.
             self.reports.extend(state.nodes().filter_map(|node| Some((node.id, (0, node.unattended()?)))));

@@ -296,14 +296,12 @@ fn a_lease_outlasts_a_short_heartbeat_period_and_a_change_of_leader() {
     use skep_base::types::object::Profile;
 
     let long = Duration::from_secs(15);
-    let swarms =
-        [(Profile::Lan, 8, LEASE), (Profile::Wan, 7, LEASE), (Profile::Wan, 8, long), (Profile::Sdcard, 8, long)];
-    for ((profile, level, length), is_new_leader) in swarms.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+    let swarms = [(Profile::Lan, LEASE), (Profile::Wan, long), (Profile::Sdcard, long)];
+    for ((profile, length), is_new_leader) in swarms.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let mut bench = Bench::new(1);
         let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
         cluster.spec.heartbeat_period_ms = 100;
         cluster.spec.raft.profile = profile;
-        cluster.feature_level = level;
         bench.apply(vec![Operation::Create(Object::Cluster(cluster))], 2);
         bench.look();
         bench.round(&[10]);
@@ -428,7 +426,6 @@ fn a_missed_round_is_an_absence_unless_the_worker_has_lost_its_manager() {
 fn a_node_whose_shim_reports_goes_down_as_unattended_and_stays_so_until_the_shim_is_silent() {
     let mut bench = Bench::new(2);
     let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
-    cluster.feature_level = 7;
     cluster.spec.heartbeat_period_ms = ROUND_MS;
     bench.apply(vec![Operation::Create(Object::Cluster(cluster))], 2);
     let unattended = |bench: &Bench| [10, 11].map(|id| bench.state.node(NodeId(id)).unwrap().is_unattended());
@@ -451,7 +448,6 @@ fn a_node_whose_shim_reports_goes_down_as_unattended_and_stays_so_until_the_shim
 fn a_long_heartbeat_period_delays_the_loss_of_a_worker_and_not_that_of_a_manager() {
     let mut bench = Bench::new(2);
     let Object::Cluster(mut cluster) = skep_consensus::store::samples::cluster() else { panic!("it is a cluster") };
-    cluster.feature_level = SHORT_ROUNDS_LEVEL;
     cluster.spec.heartbeat_period_ms = 600_000;
     bench.apply(vec![Operation::Create(Object::Cluster(cluster))], 2);
     let join = MemberChange::AddLearner { raft_id: RaftId(2), node_id: NodeId(11), addr: "b:1".to_owned() };

@@ -11,13 +11,12 @@ use crate::https::settings::is_https_url;
 use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::object::Sensitive;
-use skep_base::types::workload::https::certificate::{AUTHORITY_LEVEL, ExternalAccount, OrderCause};
+use skep_base::types::workload::https::certificate::{ExternalAccount, OrderCause};
 use skep_base::types::{Code, Status};
 use skep_consensus::store::State;
 
 impl Rules for ExternalAccount {
     const NOUN: &'static str = "external account";
-    const LEVEL: u32 = AUTHORITY_LEVEL;
     const LIMIT: Limit =
         Limit { count: 16, bytes: 8 << 10, hint: "`skep https enable --unset eab` removes those of all authorities" };
     const READ: Permission = Permission::Read;

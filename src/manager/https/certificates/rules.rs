@@ -6,20 +6,18 @@ use skep_base::pki::site;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::access::Permission;
 use skep_base::types::object::Sensitive;
-use skep_base::types::record::{Record as _, UPGRADE_HINT};
+use skep_base::types::record::Record as _;
 use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{
-    AUTHORITY_LEVEL, AccountKey, AcmeAccount, Certificate, FormerRoot, KeyRotation, Order, PlacedOrder, PrivateRoot,
-    ROTATION_LEVEL, Source,
+    AccountKey, AcmeAccount, Certificate, FormerRoot, KeyRotation, Order, PlacedOrder, PrivateRoot, Source,
 };
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
-use skep_base::types::workload::https::{self, HttpsSettings};
 use skep_base::types::{Code, Status, Timestamp};
 use skep_consensus::store::State;
 
 impl Rules for Certificate {
     const NOUN: &'static str = "certificate";
-    const LEVEL: u32 = https::LEVEL;
     const LIMIT: Limit =
         Limit { count: MAX_HOSTS, bytes: 64 << 10, hint: "`skep cert ls` lists them, and `skep cert rm` removes one" };
     const READ: Permission = Permission::Observe;
@@ -69,12 +67,8 @@ impl Rules for Certificate {
     }
 
     /// Refuses a certificate that has expired, or that would leave a site without a valid certificate.
-    fn check_write(state: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         let Some(new) = new else { return Ok(()) };
-        if new.is_for_front && state.feature_level() < https::FRONT_LIMITS_LEVEL {
-            let message = "--front needs this version of skep on every manager";
-            return Err(Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT));
-        }
         let now = Timestamp(wall_ms());
         if new.not_after <= now {
             return Err(invalid(format!("the certificate expired at {}", new.not_after)).with_hint("get a new one"));
@@ -91,7 +85,6 @@ impl Rules for Certificate {
 
 impl Rules for Order {
     const NOUN: &'static str = "certificate order";
-    const LEVEL: u32 = https::LEVEL;
     const LIMIT: Limit = Limit { count: MAX_HOSTS, bytes: 16 << 10, hint: "remove the routes that get no certificate" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -119,7 +112,6 @@ impl Rules for Order {
 
 impl Rules for FormerCertificates {
     const NOUN: &'static str = "former certificate";
-    const LEVEL: u32 = AUTHORITY_LEVEL;
     const LIMIT: Limit = Limit { count: MAX_HOSTS, bytes: 256 << 10, hint: "they are removed when they expire" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -140,7 +132,6 @@ impl Rules for FormerCertificates {
 
 impl Rules for RenewalAdvice {
     const NOUN: &'static str = "renewal time";
-    const LEVEL: u32 = AUTHORITY_LEVEL;
     const LIMIT: Limit = Limit { count: MAX_HOSTS, bytes: 16 << 10, hint: "`skep cert rm` removes a certificate" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -153,7 +144,6 @@ impl Rules for RenewalAdvice {
 
 impl Rules for AcmeAccount {
     const NOUN: &'static str = "ACME account";
-    const LEVEL: u32 = https::LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 16 << 10, hint: "use an ACME server with a shorter URL" };
     const READ: Permission = Permission::Read;
     const WRITE: Permission = Permission::Administer;
@@ -191,7 +181,6 @@ impl Rules for AcmeAccount {
 
 impl Rules for PrivateRoot {
     const NOUN: &'static str = "private root";
-    const LEVEL: u32 = https::LEVEL;
     const LIMIT: Limit = Limit { count: 1, bytes: 16 << 10, hint: "`skep cert root` prints it" };
     const READ: Permission = Permission::Observe;
     const WRITE: Permission = Permission::Administer;
@@ -240,11 +229,6 @@ impl Rules for PrivateRoot {
 
 /// Checks that the swarm can rotate its private root or its account's key now.
 fn check_rotation(state: &State) -> Result<(), Status> {
-    // A leader with an older version of skep would store the request for a rotation, but never act on it.
-    if state.feature_level() < ROTATION_LEVEL {
-        return Err(Status::new(Code::FailedPrecondition, "a rotation needs this version of skep on every manager")
-            .with_hint(UPGRADE_HINT));
-    }
     // A swarm on standby may be a restore drill, which shares its ACME account with the real swarm.
     if records::get::<Standby>(state, Standby::KEY).is_some() {
         return Err(Status::new(Code::FailedPrecondition, "this swarm was restored from a backup, and is on standby")

@@ -4,12 +4,13 @@ use std::net::IpAddr;
 
 use super::{Facts, front, is_down};
 use crate::constraint::host;
+use crate::constraint::is_described;
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Availability, Node};
 use skep_base::types::workload::addresses::is_relative;
+use skep_base::types::workload::https::FloatingIp;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport, FloatingState};
 use skep_base::types::workload::https::status::{Cause, EntryStatus, HttpsStatus, Problem, Scope, Severity, is_public};
-use skep_base::types::workload::https::{FloatingIp, LEVEL};
 
 /// Returns the state of each entry node, and the problems that belong to no single node.
 pub(super) fn status(facts: &Facts<'_>) -> HttpsStatus {
@@ -92,7 +93,6 @@ fn of_node(facts: &Facts<'_>, node: &Node, floating_ip: Option<&FloatingIp>) -> 
     status.is_serving = report.fault.is_none();
     status.holds_floating_ip = matches!(report.floating, Some(FloatingState::Holding { .. }));
     status.problems = of_report(name, report);
-    status.problems.extend(front::ignored_settings_problem(facts, node));
     if node.spec.availability == Availability::Drain || node.description.is_shutting_down() {
         let text = format!("entry node {name} is drained or shuts down, so it fails the health path");
         let hint = format!("to end a drain, run `skep node update --availability active {name}`");
@@ -126,16 +126,13 @@ pub fn of_report(name: &str, report: &EntryReport) -> Vec<Problem> {
 /// Returns why the node cannot serve at all, so that there is no point in waiting for its report.
 fn obstacle(node: &Node) -> Option<Problem> {
     let name = &node.description.hostname;
-    let level = node.description.feature_level();
     let (cause, what, remedy) = if node.is_unattended() {
         (Cause::NodeDown, "is down, and serves only the routes that it had", "start its daemon")
     } else if is_down(node) {
         (Cause::NodeDown, "is down", "start it")
-    } else if level.is_none() && node.description.engine_version.is_empty() {
+    } else if !is_described(node) {
         // The node has not described itself yet, so nothing is known against it.
         return None;
-    } else if level < Some(LEVEL) {
-        (Cause::NodeTooOld, "runs a version of skep without HTTPS", "upgrade it")
     } else if node.description.facts().executors.is_empty() {
         (Cause::NoExecutors, "runs no executors, and so no HAProxy", "start it with an executor")
     } else {

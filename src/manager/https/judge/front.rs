@@ -1,12 +1,11 @@
 //! Judges the routes that have a CDN, tunnel or load balancer in front of the entry nodes.
 
 use super::{Facts, Judge};
-use skep_base::types::object::Node;
+use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::Certificate;
 use skep_base::types::workload::https::entry::StuckProxy;
 use skep_base::types::workload::https::route::HttpRoute;
 use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity, is_public};
-use skep_base::types::workload::https::{FRONT_LEVEL, FRONT_LIMITS_LEVEL, HttpsSettings};
 
 /// Returns what keeps the visitors of a proxy from reaching the route.
 pub(super) fn problems(judge: &Judge<'_>, route: &HttpRoute) -> Vec<Problem> {
@@ -54,28 +53,6 @@ pub(super) fn default_certificate_problem(facts: &Facts<'_>) -> Option<Problem> 
         text: format!("{host} {why}, so a proxy that verifies the default certificate cannot connect"),
         hint: "add one with `skep cert add`, or name another host with `skep https enable --default-certificate HOST`"
             .to_owned(),
-    })
-}
-
-/// Returns a warning if the entry node is too old for a setting, and so ignores it.
-pub(super) fn ignored_settings_problem(facts: &Facts<'_>, node: &Node) -> Option<Problem> {
-    let settings = facts.settings.as_ref()?;
-    let level = node.description.feature_level();
-    let has_limits = settings.trusted_headers.is_some() || facts.certificates.iter().any(|it| it.is_for_front);
-    let ignored = if settings.needs_front_level() && level < Some(FRONT_LEVEL) {
-        "--default-certificate and --idle-timeout"
-    } else if has_limits && level < Some(FRONT_LIMITS_LEVEL) {
-        "the limits on a proxy's headers and on its origin certificate"
-    } else {
-        return None;
-    };
-    let name = &node.description.hostname;
-    Some(Problem {
-        cause: Cause::NodeTooOld,
-        scope: Scope::Entry,
-        severity: Severity::Warning,
-        text: format!("entry node {name} is too old for {ignored}"),
-        hint: "upgrade it, or take it out of the load balancer".to_owned(),
     })
 }
 

@@ -39,7 +39,6 @@ use skep_base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
 use skep_base::types::workload::https::status::{
     Cause, HttpsStatus, Problem, RouteStatus, Scope, ServedCertificate, Severity,
 };
-use skep_base::types::workload::https::visit;
 use skep_base::types::{NodeId, Revision, Timestamp};
 use skep_consensus::store::State;
 
@@ -176,10 +175,7 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
             status.problems.extend(login::problem(judge, state, route));
             status.problems.extend(exposure::open_route(route, &routes));
             status.problems.order_by_key(|problem| Reverse(problem.severity));
-            // An older manager would not tell its entry nodes of a round.
-            if state.feature_level() >= visit::LEVEL {
-                status.visit = visits::of(judge, service, &status, round);
-            }
+            status.visit = visits::of(judge, service, &status, round);
             statuses.push(status);
         }
         statuses
@@ -505,7 +501,7 @@ fn route_fault(report: &EntryReport, service: &Service, address: &str) -> Option
 
 /// Whether the report shows that its entry node gets answers from the tasks of the route with this address and port.
 fn gets_answers(report: &EntryReport, service: &Service, address: &str, port: u16) -> bool {
-    // A node of an older version reports no probes and cannot detect silent tasks, so its report is no evidence.
+    // A report without probes is no evidence. An old shim sends none, and cannot detect silent tasks.
     if report.probes.is_none() {
         return false;
     }

@@ -1,5 +1,6 @@
 use super::*;
 use skep_base::types::Role;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Availability, ServiceMode};
 use skep_base::types::workload::https::FloatingIp;
 use skep_base::types::workload::https::certificate::{OrderCause, OrderFailure, Source};
@@ -301,7 +302,7 @@ fn a_route_that_hangs_or_gives_errors_is_down_unless_another_node_knows_better()
 #[test]
 fn an_entry_node_that_is_old_or_cut_off_fails_no_visit() {
     fn report(swarm: &mut Swarm, index: usize, outcome: Option<VisitOutcome>) {
-        swarm.reports[index].level = Some(visit::LEVEL);
+        swarm.reports[index].level = Some(OLDEST_LEVEL);
         swarm.reports[index].visits.insert(HOST.to_owned(), RoundVisit { round: ROUND, outcome });
     }
     fn cut_off(swarm: &mut Swarm, index: usize) {
@@ -331,9 +332,8 @@ fn a_route_fails_only_with_its_last_entry_node() {
     });
     check("Error no_entry_node", "no node matches", |it| it.nodes.clear());
     type Change = fn(&mut Swarm);
-    let changes: [(&str, &str, Change); 5] = [
+    let changes: [(&str, &str, Change); 4] = [
         ("node_down", "n1 is down", |it| it.nodes[0].status.state = NodeState::Down),
-        ("node_too_old", "upgrade it", |it| it.nodes[0].description.update_facts(|it| it.feature_level = Some(4))),
         ("no_executors", "runs no executors", |it| it.nodes[0].description.update_facts(|it| it.executors.clear())),
         ("port_in_use", "nginx holds port 80", |it| it.reports[0].fault = Some(fault(EntryCause::PortInUse))),
         ("program_missing", "apt-get install haproxy", |it| {

@@ -17,7 +17,7 @@ pub(super) fn of(judge: &Judge<'_>, service: &Service, route: &RouteStatus, roun
     let labels = &service.spec.annotations.labels;
     let is_stopped = STOPPED.of(labels) || service.spec.mode == ServiceMode::Replicated { replicas: 0 };
     let mut reports: Vec<&EntryReport> = judge.serving().map(|(_, report)| report).collect();
-    let has_visitor = reports.iter().any(|report| makes_rounds(judge, report, route));
+    let has_visitor = reports.iter().any(|report| makes_rounds(report, route));
     if is_stopped || PROBE.of(labels) == ProbePath::Off || !has_visitor {
         return None;
     }
@@ -29,7 +29,7 @@ pub(super) fn of(judge: &Judge<'_>, service: &Service, route: &RouteStatus, roun
     if reports.is_empty() {
         return Some(without_answer("no entry node reaches its tasks"));
     }
-    reports.retain(|report| makes_rounds(judge, report, route));
+    reports.retain(|report| makes_rounds(report, route));
     if reports.is_empty() {
         return None;
     }
@@ -43,12 +43,10 @@ pub(super) fn of(judge: &Judge<'_>, service: &Service, route: &RouteStatus, roun
     Some(SiteVisit { is_fresh: true, status: best.status(), failure })
 }
 
-/// Whether the node's daemon and shim know rounds, and its report has room for the route.
-fn makes_rounds(judge: &Judge<'_>, report: &EntryReport, route: &RouteStatus) -> bool {
-    let node = judge.facts.entry_nodes.iter().find(|node| node.id == report.node);
-    let daemon_level = node.and_then(|node| node.description.feature_level());
+/// Whether the node's shim knows rounds, and its report has room for the route.
+fn makes_rounds(report: &EntryReport, route: &RouteStatus) -> bool {
     let has_room = !report.omits_visits || report.visits.contains_key(&route.address);
-    daemon_level >= Some(LEVEL) && report.level >= Some(LEVEL) && has_room
+    report.level >= Some(LEVEL) && has_room
 }
 
 fn without_answer(why: &str) -> SiteVisit {

@@ -63,7 +63,6 @@ fn each_later_deploy_is_sent_once_also_after_a_failure_and_by_a_new_leader() {
     record(swarm, DeployOutcome::Succeeded, None);
     swarm.check(MINUTE, &[]);
     let receiver = Receiver { wants_deploys: true, ..records::get(&swarm.state(), "chat").unwrap() };
-    assert!(receiver.check_level(6).is_err());
     swarm.put(&receiver);
     swarm.check(MINUTE, &[]);
 
@@ -314,13 +313,10 @@ fn the_record_of_a_receiver_stays_within_its_limit_and_keeps_all_open_alerts() {
 }
 
 #[test]
-fn newer_types_and_options_need_level_6_and_stay_readable_for_an_older_command_line() {
+fn newer_types_stay_readable_for_an_older_command_line() {
     for format in [Format::Email, Format::Gotify, Format::Telegram, Format::Teams] {
         let receiver = Receiver { format, ..Receiver::default() };
-        assert!(receiver.check_level(5).is_err() && receiver.check_level(6).is_ok());
         assert_eq!(serde_json::json!(receiver)["format"], "json");
         assert_eq!(Receiver::from_json(&receiver.to_json().0), Some(receiver));
     }
-    assert!(Receiver::default().check_level(5).is_ok());
-    assert!(Receiver { least_impact: Some(Impact::Down), ..Receiver::default() }.check_level(5).is_err());
 }

@@ -11,7 +11,7 @@ use crate::records::{self, Limit, Rules};
 use crate::{backup, volumes};
 use skep_base::types::access::Permission;
 use skep_base::types::alert::{Alert, AlertSettings};
-use skep_base::types::finding::{Cause, FindingKey, LEVEL};
+use skep_base::types::finding::{Cause, FindingKey};
 use skep_base::types::flaps::{Flaps, REPEATS};
 use skep_base::types::object::{Service, Task, UpdateState};
 use skep_base::types::record::Record as _;
@@ -79,7 +79,7 @@ impl Tally {
     }
 
     pub fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
-        if state.feature_level() < LEVEL || backup::is_on_standby(state) {
+        if backup::is_on_standby(state) {
             *self = Self { alerts: std::mem::take(&mut self.alerts), ..Self::default() };
             return;
         }
@@ -223,7 +223,6 @@ impl Series {
 
 impl Rules for Flaps {
     const NOUN: &'static str = "flap count";
-    const LEVEL: u32 = LEVEL;
     const LIMIT: Limit = Limit { count: 4 * MAX_SERIES, bytes: 4 << 10, hint: "each ends after a quiet time" };
     const READ: Permission = Permission::Administer;
     const WRITE: Permission = Permission::Administer;

@@ -125,13 +125,12 @@ pub fn recognise(spec: &ServiceSpec) -> Option<Database> {
 
 /// Gives a spec without the label `skep.backup.database` the one of its image. `old` is the deployed spec, if any.
 ///
-/// A database from before recipes stays as it is, and so does each in a swarm that `lacks_recipes`. The exception asks
-/// for a dump that only a recipe can make, which such a swarm must refuse.
-pub fn add_default(old: Option<&ServiceSpec>, new: &mut ServiceSpec, lacks_recipes: bool) {
+/// A database from before recipes stays as it is, unless it asks for a dump that only a recipe can make.
+pub fn add_default(old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
     let has_label = |spec: &ServiceSpec| spec.annotations.labels.contains_key(BACKUP_DATABASE.key);
     let labels = &new.annotations.labels;
     let needs_recipe = BACKUP.of(labels) == Choice::By(Method::Dump) && !labels.contains_key(BACKUP_DUMP.key);
-    let predates_recipes = lacks_recipes || old.is_some_and(|old| !has_label(old) && recognise(old).is_some());
+    let predates_recipes = old.is_some_and(|old| !has_label(old) && recognise(old).is_some());
     if !has_label(new)
         && (needs_recipe || !predates_recipes)
         && let Some(database) = recognise(new)

@@ -96,18 +96,15 @@ fn a_kill_every_ten_minutes_opens_one_alert_in_spite_of_elections() {
 }
 
 #[test]
-fn frequent_kills_cost_few_writes_and_none_below_level_6() {
-    for (level, expected) in [(5, 0..1), (6, 4..8)] {
-        let mut world = rested(1, &[kept(1)], 5 * MINUTE);
-        world.change_cluster(|cluster| cluster.feature_level = level);
-        let before = world.writes;
-        for kills in 1..=150 {
-            report(&mut world, 1, None, kills);
-            world.run(4000);
-        }
-        let beside_statuses = world.writes - before - 150;
-        assert!(expected.contains(&beside_statuses), "{beside_statuses}");
+fn frequent_kills_cost_few_writes() {
+    let mut world = rested(1, &[kept(1)], 5 * MINUTE);
+    let before = world.writes;
+    for kills in 1..=150 {
+        report(&mut world, 1, None, kills);
+        world.run(4000);
     }
+    let beside_statuses = world.writes - before - 150;
+    assert!((4..8).contains(&beside_statuses), "{beside_statuses}");
 }
 
 #[test]

@@ -27,9 +27,6 @@ fn swarm(nodes: u128, specs: &[Spec]) -> World {
     let mut world = World::new(1, nodes);
     world.has_alerts = true;
     world.change_leader(0);
-    for number in 1..=nodes as usize {
-        world.change_node(number, |node| node.description.state_feature_level());
-    }
     for spec in specs {
         world.create(spec);
         world.run(5000);
@@ -186,11 +183,8 @@ fn only_the_newest_ended_alerts_are_kept() {
 }
 
 #[test]
-fn nothing_is_written_below_level_5_or_on_standby() {
+fn nothing_is_written_on_standby() {
     let mut world = swarm(1, &[unplaceable("a")]);
-    world.change_cluster(|cluster| cluster.feature_level = 4);
-    check(&mut world, 20 * MINUTE, &[]);
-    world.change_cluster(|cluster| cluster.feature_level = 5);
     put(&mut world, &Standby { is_drill: true, ..Standby::default() });
     check(&mut world, 20 * MINUTE, &[]);
     remove::<Standby>(&mut world, Standby::KEY);

@@ -202,17 +202,6 @@ fn the_alert_of_a_failed_update_from_0_4_goes_on_without_a_message() {
 }
 
 #[test]
-fn a_site_gets_its_alert_once_no_manager_of_0_4_can_lead() {
-    let mut world = serving(1, &[site("a")]);
-    world.change_cluster(|cluster| cluster.feature_level = 5);
-    report(&mut world, 1, lose_port);
-    check(&mut world, 10 * MINUTE, &[]);
-    assert_eq!(states(&world), [SiteState::Down]);
-    world.change_cluster(|cluster| cluster.feature_level = 6);
-    check(&mut world, 2 * MINUTE, &[(SiteDown, OPEN)]);
-}
-
-#[test]
 fn a_dead_receiver_is_an_alert_until_it_works() {
     let mut world = swarm(1, &[]);
     let delivery = Delivery { receiver: "ops".to_owned(), ..Delivery::default() };

@@ -35,10 +35,6 @@ impl Issuer {
     ) -> Next {
         let renewal_ms = pass.steady(renew_at(certificate, pass));
         let Some(authority) = issuer_of(certificate, pass) else { return Next::At(renewal_ms) };
-        // The answer could not be stored before all managers are upgraded.
-        if records::check_level::<RenewalAdvice>(pass.state).is_err() {
-            return Next::At(renewal_ms.min(pass.now_ms + HOUR_MS));
-        }
         if polling.not_after != certificate.not_after {
             *polling = Polling { not_after: certificate.not_after, ..Polling::default() };
         }

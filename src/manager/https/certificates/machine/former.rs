@@ -56,7 +56,7 @@ fn stored(host: &str, pass: &Pass<'_>) -> Vec<Certificate> {
     records::get::<FormerCertificates>(pass.state, host).map(|former| former.certificates).unwrap_or_default()
 }
 
-/// Replaces the host's kept certificates. Returns false if the store refuses, as it does while a manager is older.
+/// Replaces the host's kept certificates. Returns false if the store refuses.
 fn write(host: &str, certificates: Vec<Certificate>, pass: &mut Pass<'_>) -> bool {
     if certificates.is_empty() {
         pass.remove::<FormerCertificates>(host);

@@ -80,12 +80,3 @@ fn the_advice_is_removed_with_the_last_certificate_of_its_host() {
     swarm.run(90 * DAY);
     assert_eq!(stored(swarm), None);
 }
-
-#[test]
-fn nothing_is_asked_while_a_manager_is_older() {
-    let swarm = &mut Swarm::at_level(5);
-    swarm.route(SHOP);
-    swarm.expect_certificate(SHOP, 3 * SECOND);
-    swarm.run(DAY);
-    assert_eq!(swarm.outside().window_requests, 0);
-}

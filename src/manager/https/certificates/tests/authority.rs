@@ -47,9 +47,8 @@ fn a_binding_for_the_present_authority_ends_the_pause_of_a_refused_account() {
 }
 
 #[test]
-fn accepted_terms_bring_certificates_without_a_contact_once_all_managers_know_them() {
+fn accepted_terms_bring_certificates_without_a_contact() {
     let accepted = HttpsSettings { accepts_terms: true, ..HttpsSettings::default() };
-    assert!(HttpsSettings::check_write(&Swarm::at_level(5).state(), None, Some(&accepted)).is_err());
     let swarm = &mut Swarm::new();
     swarm.put(&accepted);
     swarm.route(SHOP);

@@ -173,5 +173,4 @@ fn a_client_changes_the_wildcards_without_losing_the_credentials() {
     assert_eq!(records::get(&swarm.state(), DnsSettings::KEY), Some(provider("good", &[WILDCARD])));
     let refused = swarm.update(DnsSettings::KEY, |it: &mut DnsSettings| it.provider = "--http".to_owned());
     assert_eq!(refused.map_err(|status| status.code), Err(Code::InvalidArgument));
-    assert!(records::put(&Swarm::at_level(5).state(), &provider("good", &[])).is_err());
 }

@@ -96,17 +96,6 @@ fn a_client_can_only_ask_for_a_rotation_and_not_on_standby() {
 }
 
 #[test]
-fn nothing_is_rotated_while_a_manager_is_older() {
-    let swarm = &mut Swarm::at_level(5);
-    swarm.route(APP);
-    swarm.route(SHOP);
-    swarm.expect_certificate(SHOP, 3 * SECOND);
-    for refused in [rotate_root(swarm, DAY), swarm.update(AcmeAccount::KEY, AcmeAccount::request_rotation)] {
-        assert!(refused.unwrap_err().message.contains("on every manager"));
-    }
-}
-
-#[test]
 fn no_order_is_lost_or_signed_with_the_wrong_key_whenever_the_leader_dies() {
     for leader_lasts_ms in (0..1800).step_by(50) {
         let swarm = &mut served(90 * DAY);

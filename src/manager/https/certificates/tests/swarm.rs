@@ -79,10 +79,6 @@ pub struct Outside {
 impl Swarm {
     /// HTTPS is on.
     pub fn new() -> Self {
-        Self::at_level(api::FEATURE_LEVEL)
-    }
-
-    pub fn at_level(feature_level: u32) -> Self {
         let store = Store::new(State::bootstrap(Lineage(1), NodeId(1), "a:1"), 8 << 20);
         let outside = Outside { now_ms: 1_800_000_000_000, lifetime_ms: 90 * DAY, ..Outside::default() };
         let mut swarm = Self {
@@ -95,7 +91,7 @@ impl Swarm {
             term: Term(1),
         };
         swarm.change_leader();
-        let cluster = Cluster { feature_level, ..Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan) };
+        let cluster = Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan);
         swarm.commit(vec![Operation::Create(cluster.into())]);
         swarm.put(&settings("op@shop.test", "https://ca.test"));
         swarm
