@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use clap::Command;
 use clap::error::ErrorKind;
 
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::labels::{self, Label, OnChange};
-use skep_base::types::workload::WORKLOAD_LEVEL;
 
 /// The help, if the arguments ask for it. clap has help only for commands, so the topic is one during this parse alone.
 pub fn requested(grammar: Command, arguments: &[OsString]) -> Option<clap::Error> {
@@ -30,9 +30,7 @@ fn facts(label: &Label) -> impl Iterator<Item = String> {
         OnChange::Keeps => "does not replace the service's tasks",
         OnChange::Replaces => "replaces the service's tasks",
         OnChange::ReplacesIfPortIsNew => "replaces the service's tasks only if they lack the port",
-        OnChange::ReplacesIfProxied => {
-            "replaces the service's tasks if the service has an ingress port, from feature level 5"
-        }
+        OnChange::ReplacesIfProxied => "replaces the service's tasks if the service has an ingress port",
     };
     let node = label.node.map(|(level, _)| format!(", and {level} or higher on the task's node")).unwrap_or_default();
     let facts = [
@@ -41,7 +39,7 @@ fn facts(label: &Label) -> impl Iterator<Item = String> {
         Some(format!("Example: `{}={}`", label.key, label.example)),
         Some(format!("Default: {}", label.default)),
         Some(format!("Changing this label {change}")),
-        (label.level > WORKLOAD_LEVEL)
+        (label.level > OLDEST_LEVEL)
             .then(|| format!("Requires feature level {} or higher on all managers{node}", label.level)),
         label.set_by.map(|others| format!("Also set by: {others}")),
     ];

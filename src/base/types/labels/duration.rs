@@ -27,13 +27,6 @@ pub fn surprise(text: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether managers of feature level 3 read the label. They use `humantime`, which refuses `.5h` and `0.3333h`.
-pub fn is_read_at_level_3(text: &str) -> bool {
-    // `humantime` panics on a sum that just exceeds a `Duration`.
-    let fits = label_ms(text).is_ok_and(|ms| ms != u64::MAX);
-    text.eq_ignore_ascii_case("never") || fits && humantime::parse_duration(text).is_ok()
-}
-
 fn has_space_between(text: &str, is_of_kind: fn(char) -> bool) -> bool {
     let words = text.split_whitespace();
     words.clone().zip(words.skip(1)).any(|(left, right)| left.ends_with(is_of_kind) && right.starts_with(is_of_kind))
@@ -64,12 +57,12 @@ mod tests {
     #[test]
     fn a_duration_at_the_end_of_the_range_is_never() {
         let text = "18446744073709551615s 1000ms";
-        assert_eq!((label_ms(text), is_read_at_level_3(text)), (Ok(u64::MAX), false));
+        assert_eq!(label_ms(text), Ok(u64::MAX));
     }
 
     proptest::proptest! {
         #[test]
-        fn a_label_of_level_3_keeps_its_value(
+        fn a_stored_label_in_the_syntax_of_humantime_keeps_its_value(
             text in "([0-9][0-9 ]{0,3}(\\.[0-9 ]{1,2})? ?(ns|nanos|µs|usec|ms|s|secs|m|min|h|hrs|d|wk|weeks|y|yr) ?){1,3}"
         ) {
             if let Ok(duration) = humantime::parse_duration(&text) {

@@ -19,9 +19,10 @@ use crate::types::{Code, Status};
 /// One setting. `R` is a [`Reader`] in a named row, and hides the type of the value in [`ALL`].
 pub struct Label<R: ?Sized = dyn AnyReader> {
     pub key: &'static str,
-    /// The feature level that the managers need.
+    /// The feature level that the managers need. A row that states none has `OLDEST_LEVEL`.
     pub level: u32,
-    /// The level that a task's node needs, and what `why` says that an older node is too old for.
+    /// The level that a task's node needs, and what `why` says that an older node is too old for. A row that
+    /// states none runs on every node.
     pub node: Option<(u32, &'static str)>,
     pub on_change: OnChange,
     pub syntax: &'static str,

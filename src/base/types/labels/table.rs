@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 
 use super::schedule::{self, Schedule};
 use super::{Label, OnChange, Reader, duration};
+use crate::types::api::OLDEST_LEVEL;
 use crate::types::duration::any_duration;
 use crate::types::size;
 use crate::types::workload::backup::database::Database;
@@ -15,14 +16,35 @@ use crate::types::workload::backup::labels::Choice;
 use crate::types::workload::backup::{self, Retention};
 use crate::types::workload::devices::{self, Device, PortAddress};
 use crate::types::workload::host_ports::{self, Port};
-use crate::types::workload::https::{self, mounted, route};
-use crate::types::workload::{WORKLOAD_LEVEL, docker_socket, volumes};
+use crate::types::workload::https::{mounted, route};
+use crate::types::workload::{docker_socket, volumes};
 
 /// Declares a constant for each row, and lists them, so that no row can be left out.
+///
+/// A row may leave out `level` and `node`. A label that a peer of [`OLDEST_LEVEL`] does not know states them after `reader`.
 macro_rules! table {
-    ($($name:ident: $value:ty = $row:expr;)*) => {
-        $(pub const $name: Label<Reader<$value>> = $row;)*
+    ($($name:ident: $value:ty = Label {
+        key: $key:expr,
+        reader: $reader:expr,
+        $(level: $level:expr,)?
+        $(node: $node:expr,)?
+        on_change: $($rest:tt)*
+    };)*) => {
+        $(pub const $name: Label<Reader<$value>> = Label {
+            key: $key,
+            reader: $reader,
+            level: first!($($level,)? OLDEST_LEVEL),
+            node: first!($($node,)? None),
+            on_change: $($rest)*
+        };)*
         pub const ALL: &[&Label] = &[$(&$name),*];
+    };
+}
+
+/// Expands to the first of one or two expressions.
+macro_rules! first {
+    ($first:expr $(, $second:expr)?) => {
+        $first
     };
 }
 
@@ -30,8 +52,6 @@ table! {
     ROUTE: Vec<route::HttpRoute> = Label {
         key: route::LABEL,
         reader: Reader::family(route::syntax::parse, Vec::new),
-        level: https::LEVEL,
-        node: None,
         on_change: OnChange::ReplacesIfPortIsNew,
         syntax: "HOST:PORT|host=HOST,port=PORT[,path=PATH][,OPTION=VALUE]...",
         example: "shop.example.com:80",
@@ -44,8 +64,6 @@ table! {
     PROBE: route::ProbePath = Label {
         key: "skep.probe",
         reader: Reader::new(route::ProbePath::parse, route::ProbePath::default),
-        level: 6,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "PATH|off",
         example: "/healthz",
@@ -58,8 +76,6 @@ table! {
     CERTIFICATE: Option<mounted::Options> = Label {
         key: mounted::LABEL,
         reader: Reader::family(|text| mounted::Options::parse(text).map(Some), || None),
-        level: 6,
-        node: None,
         on_change: OnChange::Replaces,
         syntax: "HOST[,chain=FILE][,key=FILE][,uid=UID][,gid=GID]",
         example: "mail.example.com",
@@ -72,8 +88,6 @@ table! {
     DISCONNECT_WAIT: u64 = Label {
         key: "skep.disconnect.wait",
         reader: Reader::new(duration::label_ms, || 0),
-        level: WORKLOAD_LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "DURATION|never",
         example: "10m",
@@ -86,8 +100,6 @@ table! {
     UPDATE_DEADLINE: u64 = Label {
         key: "skep.update.deadline",
         reader: Reader::new(deadline_ms, || 600_000),
-        level: WORKLOAD_LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "DURATION|never",
         example: "30m",
@@ -100,8 +112,6 @@ table! {
     SCHEDULE: Option<Schedule> = Label {
         key: "skep.schedule",
         reader: Reader::new(|text| Schedule::parse(text).map(Some), || None),
-        level: WORKLOAD_LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "MINUTE HOUR DAY MONTH WEEKDAY",
         example: "30 3 * * *",
@@ -114,8 +124,6 @@ table! {
     TIME_ZONE: TimeZone = Label {
         key: "skep.schedule.timezone",
         reader: Reader::new(|text| Ok(schedule::time_zone(text)?), || TimeZone::UTC),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "ZONE",
         example: "Europe/Berlin",
@@ -128,8 +136,6 @@ table! {
     RUN_AT_CREATION: bool = Label {
         key: "skep.schedule.run-at-creation",
         reader: Reader::new(boolean, || true),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "true|false",
         example: "false",
@@ -142,8 +148,6 @@ table! {
     JOB_TIMEOUT: u64 = Label {
         key: "skep.job.timeout",
         reader: Reader::new(deadline_ms, || u64::MAX),
-        level: 7,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "DURATION|never",
         example: "1h",
@@ -156,8 +160,6 @@ table! {
     VOLUMES: bool = Label {
         key: volumes::LABEL,
         reader: Reader::protection(|text| keyword(text, volumes::PIN)),
-        level: volumes::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "pin",
         example: "pin",
@@ -170,8 +172,6 @@ table! {
     SHARED_PATHS: BTreeSet<String> = Label {
         key: "skep.volumes.shared",
         reader: Reader::new(|text| mount_list(text, false), BTreeSet::new),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "PATH,...",
         example: "/mnt/media",
@@ -184,8 +184,6 @@ table! {
     BACKUP: Choice = Label {
         key: "skep.backup",
         reader: Reader::new(Choice::parse, || Choice::Unset),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "freeze|stop|live|dump|none",
         example: "stop",
@@ -198,8 +196,6 @@ table! {
     BACKUP_DATABASE: Option<Database> = Label {
         key: "skep.backup.database",
         reader: Reader::new(Database::parse, || None),
-        level: backup::database::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "postgres|mysql|redis|none",
         example: "postgres",
@@ -212,8 +208,6 @@ table! {
     BACKUP_DUMP: Option<String> = Label {
         key: "skep.backup.dump",
         reader: Reader::new(backup::labels::command, || None),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "COMMAND",
         example: "pg_dump -U postgres -Fc shop",
@@ -226,8 +220,6 @@ table! {
     BACKUP_LOAD: Option<String> = Label {
         key: "skep.backup.load",
         reader: Reader::new(backup::labels::command, || None),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "COMMAND",
         example: "pg_restore -h 127.0.0.1 -U postgres -d shop --clean --if-exists --single-transaction",
@@ -240,8 +232,6 @@ table! {
     BACKUP_TEST: Option<String> = Label {
         key: "skep.backup.test",
         reader: Reader::new(backup::labels::command, || None),
-        level: backup::trial::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "COMMAND|off",
         example: "psql -U postgres -d shop -c 'table orders limit 1'",
@@ -254,8 +244,6 @@ table! {
     BACKUP_DUMP_VOLUME: Option<String> = Label {
         key: "skep.backup.dump.volume",
         reader: Reader::new(|text| mount(text, true).map(Some), || None),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "NAME|TARGET",
         example: "/var/lib/postgresql/data",
@@ -268,8 +256,6 @@ table! {
     BACKUP_SCHEDULE: Option<String> = Label {
         key: "skep.backup.schedule",
         reader: Reader::new(|text| Schedule::parse(text).map(|_| Some(text.to_owned())), || None),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "MINUTE HOUR DAY MONTH WEEKDAY",
         example: "0 * * * *",
@@ -282,8 +268,6 @@ table! {
     BACKUP_KEEP: Option<Retention> = Label {
         key: "skep.backup.keep",
         reader: Reader::new(|text| text.parse().map(Some), || None),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "last|hourly|daily|weekly|monthly|yearly=COUNT,...",
         example: "daily=7,weekly=4",
@@ -296,8 +280,6 @@ table! {
     BACKUP_MAX_PAUSE: Option<u64> = Label {
         key: "skep.backup.max-pause",
         reader: Reader::new(backup::labels::pause_ms, || None),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "DURATION",
         example: "2m",
@@ -310,8 +292,6 @@ table! {
     BACKUP_PATHS: BTreeSet<String> = Label {
         key: "skep.backup.paths",
         reader: Reader::new(|text| mount_list(text, false), BTreeSet::new),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "PATH,...",
         example: "/srv/uploads",
@@ -324,8 +304,6 @@ table! {
     BACKUP_EXCLUDE: BTreeSet<String> = Label {
         key: "skep.backup.exclude",
         reader: Reader::new(|text| mount_list(text, true), BTreeSet::new),
-        level: backup::LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "NAME|PATH,...",
         example: "/var/cache/app",
@@ -338,8 +316,6 @@ table! {
     SECRET_ARCHIVES: bool = Label {
         key: "skep.secret-archives",
         reader: Reader::new(boolean, || false),
-        level: 5,
-        node: Some((5, "a directory that is sent with the service")),
         on_change: OnChange::Replaces,
         syntax: "true|false",
         example: "true",
@@ -352,8 +328,6 @@ table! {
     FILES_OWNER: Option<(u32, u32)> = Label {
         key: "skep.files.owner",
         reader: Reader::new(|text| owner(text).map(Some), || None),
-        level: 6,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "UID:GID",
         example: "0:0",
@@ -366,8 +340,6 @@ table! {
     CONCURRENT_VOLUMES: BTreeSet<String> = Label {
         key: "skep.volumes.concurrent",
         reader: Reader::new(|text| mount_list(text, true), BTreeSet::new),
-        level: 6,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "NAME|TARGET,...",
         example: "/app/uploads",
@@ -380,8 +352,6 @@ table! {
     DISPOSABLE_VOLUMES: BTreeSet<String> = Label {
         key: "skep.volumes.disposable",
         reader: Reader::new(|text| mount_list(text, true), BTreeSet::new),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "NAME|TARGET,...",
         example: "/var/cache/nginx",
@@ -394,8 +364,6 @@ table! {
     REPLICATED_VOLUMES: bool = Label {
         key: "skep.volumes.replicated",
         reader: Reader::new(boolean, || false),
-        level: 6,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "true|false",
         example: "true",
@@ -408,8 +376,6 @@ table! {
     DOCKER_SOCKET: bool = Label {
         key: docker_socket::LABEL,
         reader: Reader::protection(|text| keyword(text, docker_socket::READ_ONLY)),
-        level: docker_socket::LEVEL,
-        node: Some((docker_socket::LEVEL, docker_socket::LABEL)),
         on_change: OnChange::Replaces,
         syntax: "read-only",
         example: "read-only",
@@ -422,8 +388,6 @@ table! {
     DEVICES: Vec<Device> = Label {
         key: "skep.devices",
         reader: Reader::new(devices::parse_list, Vec::new),
-        level: devices::LEVEL,
-        node: HOST_ACCESS,
         on_change: OnChange::Replaces,
         syntax: "PATH[:TARGET][:rwm],...",
         example: "/dev/dri,/dev/ttyUSB0",
@@ -436,8 +400,6 @@ table! {
     PRIVILEGED: bool = Label {
         key: "skep.privileged",
         reader: Reader::new(boolean, || false),
-        level: devices::LEVEL,
-        node: HOST_ACCESS,
         on_change: OnChange::Replaces,
         syntax: "true|false",
         example: "true",
@@ -450,8 +412,6 @@ table! {
     SHM_SIZE: Option<u64> = Label {
         key: "skep.shm-size",
         reader: Reader::new(|text| size_bytes(text).map(Some), || None),
-        level: devices::LEVEL,
-        node: HOST_ACCESS,
         on_change: OnChange::Replaces,
         syntax: "SIZE",
         example: "256m",
@@ -464,8 +424,6 @@ table! {
     PORT_ADDRESSES: BTreeSet<PortAddress> = Label {
         key: "skep.port-addresses",
         reader: Reader::new(devices::parse_addresses, BTreeSet::new),
-        level: devices::LEVEL,
-        node: HOST_ACCESS,
         on_change: OnChange::Replaces,
         syntax: "IP:PUBLISHED:TARGET[/udp],...",
         example: "127.0.0.1:8080:80",
@@ -478,8 +436,6 @@ table! {
     FIREWALL: BTreeSet<Port> = Label {
         key: "skep.firewall",
         reader: Reader::new(host_ports::parse_list, BTreeSet::new),
-        level: 6,
-        node: Some((6, "skep.firewall")),
         on_change: OnChange::Replaces,
         syntax: "PORT[-PORT][/udp],...|none",
         example: "5432,53/udp",
@@ -492,8 +448,6 @@ table! {
     DRAIN: Option<u64> = Label {
         key: "skep.drain",
         reader: Reader::new(|text| drain_ms(text).map(Some), || None),
-        level: 5,
-        node: Some((5, "skep.drain")),
         on_change: OnChange::Replaces,
         syntax: "DURATION",
         example: "30s",
@@ -506,8 +460,6 @@ table! {
     PROXY_PROTOCOL: Option<u8> = Label {
         key: "skep.proxy-protocol",
         reader: Reader::new(|text| proxy_version(text).map(Some), || None),
-        level: WORKLOAD_LEVEL,
-        node: None,
         on_change: OnChange::ReplacesIfProxied,
         syntax: "v1|v2",
         example: "v2",
@@ -520,8 +472,6 @@ table! {
     DNS_UNREADY: bool = Label {
         key: "skep.dns.unready",
         reader: Reader::new(boolean, || false),
-        level: WORKLOAD_LEVEL,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "true|false",
         example: "true",
@@ -534,8 +484,6 @@ table! {
     DNS_SELF: bool = Label {
         key: "skep.dns.self",
         reader: Reader::new(boolean, || false),
-        level: 5,
-        node: Some((5, "skep.dns.self")),
         on_change: OnChange::Replaces,
         syntax: "true|false",
         example: "true",
@@ -548,8 +496,6 @@ table! {
     VIRTUAL_IPS: BTreeSet<Ipv4Addr> = Label {
         key: "skep.virtual-ips",
         reader: Reader::new(addresses, BTreeSet::new),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "IP,...",
         example: "172.20.0.53",
@@ -562,8 +508,6 @@ table! {
     KEEPS_UNHEALTHY: bool = Label {
         key: "skep.unhealthy",
         reader: Reader::new(keeps_unhealthy, || false),
-        level: 5,
-        node: Some((5, "skep.unhealthy")),
         on_change: OnChange::Replaces,
         syntax: "replace|keep",
         example: "keep",
@@ -576,8 +520,6 @@ table! {
     ASKS_FOR_ROLLBACK: Option<bool> = Label {
         key: "skep.rollback",
         reader: Reader::new(asks_for_rollback, || None),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "ask|allow",
         example: "ask",
@@ -590,8 +532,6 @@ table! {
     STOPPED: bool = Label {
         key: "skep.stopped",
         reader: Reader::new(boolean, || false),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "true|false",
         example: "true",
@@ -604,8 +544,6 @@ table! {
     DEPENDS_ON: BTreeMap<String, bool> = Label {
         key: "skep.depends-on",
         reader: Reader::new(dependencies, BTreeMap::new),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "SERVICE[:ready],...",
         example: "shop_db:ready",
@@ -618,8 +556,6 @@ table! {
     UP: bool = Label {
         key: "skep.up",
         reader: Reader::new(boolean, || false),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "true|false",
         example: "true",
@@ -632,8 +568,6 @@ table! {
     COMPOSE_NAME: bool = Label {
         key: "skep.compose-name",
         reader: Reader::new(boolean, || false),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "true|false",
         example: "true",
@@ -646,8 +580,6 @@ table! {
     RUN_ONLY: bool = Label {
         key: "skep.run-only",
         reader: Reader::new(boolean, || false),
-        level: 7,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "true|false",
         example: "true",
@@ -660,8 +592,6 @@ table! {
     PINNED_BY_SWARM: bool = Label {
         key: "skep.volumes.by-swarm",
         reader: Reader::new(boolean, || false),
-        level: 5,
-        node: None,
         on_change: OnChange::Keeps,
         syntax: "true|false",
         example: "true",
@@ -671,9 +601,6 @@ table! {
         page: Some("reference/volumes.md#pinned-volumes"),
     };
 }
-
-const HOST_ACCESS: Option<(u32, &str)> =
-    Some((devices::LEVEL, "devices, privileges, --shm-size and the addresses of ports"));
 
 fn boolean(text: &str) -> Result<bool, String> {
     text.to_ascii_lowercase().parse().map_err(|_| "it must be true or false".into())

@@ -70,24 +70,6 @@ pub fn parse(text: &str) -> Result<Vec<HttpRoute>, String> {
     Ok(hosts.into_iter().map(|host| HttpRoute { host, ..route.clone() }).collect())
 }
 
-/// Names a spelling in the text of a valid label that managers below feature level 6 cannot read.
-pub fn spelling_of_level_6(text: &str) -> Option<&'static str> {
-    let label_fields = if text.contains('=') { fields(text) } else { short_form(text.trim()) };
-    for (key, value) in label_fields.ok()? {
-        if key == "path" && is_at_or_below(&value, CHALLENGE_PATH) {
-            return Some("a route for ACME challenges");
-        }
-        // If one of these options is switched off, the parsed route does not show that the label has its key.
-        if matches!(key, "compress" | "sticky") {
-            return Some("a route with compress= or sticky=");
-        }
-        if matches!(key, "host" | "redirect") && !value.is_ascii() {
-            return Some("a host that is not in its xn-- form");
-        }
-    }
-    None
-}
-
 /// Returns the secret of `auth=` and the config of `error-page=` in the text of a valid label.
 pub fn data(text: &str) -> Vec<(Kind, String)> {
     let label_fields = fields(text).unwrap_or_default();

@@ -35,8 +35,7 @@ fn a_host_with_an_umlaut_is_read_as_its_ascii_form() {
     let typed = "host=www.Bücher.example,redirect=https://bücher.example:8443/x";
     let ascii = "host=www.xn--bcher-kva.example,redirect=https://xn--bcher-kva.example:8443/x";
     assert_eq!(one(typed), one(ascii));
-    let are_new = [typed, "bücher.example:80", ascii].map(|text| super::spelling_of_level_6(text).is_some());
-    assert_eq!(are_new, [true, true, false]);
+    assert_eq!(one("bücher.example:80").host, "xn--bcher-kva.example");
 }
 
 #[test]
