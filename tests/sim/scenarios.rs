@@ -1,7 +1,7 @@
 //! What a swarm must do, one story each.
 
 use skep::raft::{Order, OrderResult, Stop};
-use skep::types::api::{Answer, FEATURE_LEVEL};
+use skep::types::api::Answer;
 use skep::types::{Code, NodeId, RaftId};
 
 use crate::node::Cause;
@@ -12,7 +12,7 @@ const MIB: u64 = 1 << 20;
 
 fn join_order(world: &World, node_id: NodeId, addr: &str) -> Order {
     let _ = world;
-    Order::Join { node_id, addr: addr.to_owned(), feature_level: FEATURE_LEVEL }
+    Order::Join { node_id, addr: addr.to_owned() }
 }
 
 fn refusal(result: OrderResult) -> Code {
@@ -140,8 +140,6 @@ fn a_join_under_an_address_that_another_member_has_is_refused() {
         let mut world = World::cluster(seed, 2);
         let taken = world.order(&join_order(&world, NodeId(99), "manager-1:4242"));
         assert_eq!(refusal(taken), Code::AlreadyExists);
-        let old = Order::Join { node_id: NodeId(99), addr: "x:1".into(), feature_level: FEATURE_LEVEL - 1 };
-        assert_eq!(refusal(world.order(&old)), Code::FailedPrecondition);
         world.recover_and_check();
     });
 }

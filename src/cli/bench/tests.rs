@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex};
 use super::*;
 use skep_base::codec::frame::{self, END, FrameKind, HEADER, Header};
 use skep_base::codec::{envelope, request};
-use skep_base::types::api::{Action, Call, Hello, PROTOCOL, WatchEvent, WatchItem, WatchRequest, WriteRequest};
+use skep_base::types::api::{
+    Action, Call, FEATURE_LEVEL, Hello, PROTOCOL, WatchEvent, WatchItem, WatchRequest, WriteRequest,
+};
 use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::object::{Annotations, Resource};
 use skep_base::types::{ChangeId, ClusterId, Code, Lineage, NodeId, Object, Revision, Status};
@@ -39,7 +41,7 @@ fn hello() -> Hello {
         nonce: 1,
         last: Default::default(),
         advertise: String::new(),
-        feature_level: 1,
+        feature_level: FEATURE_LEVEL,
         revision: Revision(9),
     }
 }

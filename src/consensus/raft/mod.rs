@@ -128,8 +128,6 @@ pub enum Order {
         node_id: NodeId,
         /// The node's advertised address.
         addr: String,
-        /// The newest format level that the node supports.
-        feature_level: u32,
     },
     /// Removes a member. With `force` and no reachable leader, a manager leaves without being removed, and the others
     /// still count it as a member.

@@ -67,13 +67,7 @@ pub(super) fn join(state: &State, request: &Incoming, join: JoinRequest) -> Step
         let hint = "start it on an empty data directory with a join token: `skep token show --role manager` prints one";
         return Step::RefuseIfConfirmed(Status::new(Code::PermissionDenied, message).with_hint(hint));
     }
-    // Raft compares the level in the order with this build's level. A joining manager needs only the swarm's level,
-    // which was checked above. Pass at least this build's level, so that Raft's check succeeds.
-    Step::Raft(Order::Join {
-        node_id,
-        addr,
-        feature_level: join.feature_level.max(skep_base::types::api::FEATURE_LEVEL),
-    })
+    Step::Raft(Order::Join { node_id, addr })
 }
 
 pub(super) fn leave(request: &Incoming, leave: LeaveRequest) -> Step<Feed> {

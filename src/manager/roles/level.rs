@@ -26,7 +26,7 @@ impl PeerLevels {
     }
 
     /// The members, other than `here`, that have not announced at least the level `needed`.
-    pub fn below(&self, state: &State, here: NodeId, needed: u32) -> Vec<NodeId> {
+    fn below(&self, state: &State, here: NodeId, needed: u32) -> Vec<NodeId> {
         let levels = self.lock();
         let members = state.members().values().map(|member| member.node_id);
         members.filter(|node| *node != here && levels.get(node).is_none_or(|level| *level < needed)).collect()

@@ -15,7 +15,6 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::access::Principal;
 use skep_base::types::api::Call;
-use skep_base::types::workload::WORKLOAD_LEVEL;
 use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::wire::{NodeCall, NodeReport, WorkloadAnswer, WorkloadQuery, WorkloadRead};
 use skep_base::types::{Code, NodeId, ObjectId, Outcome, Status};
@@ -97,12 +96,7 @@ impl Workloads {
         let node =
             || request.caller.node_id().ok_or_else(|| Status::new(Code::PermissionDenied, "this call is for a node"));
         Ok(match request.call {
-            Call::Write => {
-                let state = store.snapshot();
-                control::workload::decide(&state, &decode(request)?, by, attempt, wall_ms(), || {
-                    self.levels.below(&state, here, WORKLOAD_LEVEL)
-                })
-            }
+            Call::Write => control::workload::decide(&store.snapshot(), &decode(request)?, by, attempt, wall_ms()),
             Call::Query => match decode(request)? {
                 WorkloadQuery::Read { stale: false, .. } if !confirmed => Step::Barrier,
                 // One lookup costs less than the way to the `queries` thread.

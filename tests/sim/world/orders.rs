@@ -1,7 +1,7 @@
 //! Orders to the swarm: begin, join, leave, transfer.
 
 use skep::raft::{Event, Order, OrderResult, Token};
-use skep::types::api::{Answer, FEATURE_LEVEL};
+use skep::types::api::Answer;
 use skep::types::{NodeId, RaftId};
 
 use super::World;
@@ -21,7 +21,7 @@ impl World {
     /// Adds a manager, by way of the leader.
     pub fn join(&mut self) -> NodeId {
         let id = NodeId(self.next_node);
-        let order = Order::Join { node_id: id, addr: address(id), feature_level: FEATURE_LEVEL };
+        let order = Order::Join { node_id: id, addr: address(id) };
         let end = self.now + ms(20_000);
         loop {
             match self.order(&order) {
@@ -41,8 +41,7 @@ impl World {
     /// A join that may come to nothing; the next attempt is then made by the same node.
     pub fn try_to_join(&mut self, leader: NodeId) {
         let id = NodeId(self.next_node);
-        let feature_level = FEATURE_LEVEL;
-        let order = Order::Join { node_id: id, addr: address(id), feature_level };
+        let order = Order::Join { node_id: id, addr: address(id) };
         if let Some(OrderResult::Done(Answer::Joined(answer))) = self.order_at(leader, order) {
             self.new_node(answer.raft_id);
             self.boot(id, &Start::Disk);

@@ -16,7 +16,7 @@ use skep::roles::Roles;
 use skep::store::State;
 use skep::sys::entropy::Entropy;
 use skep::term::{Changes, Ended, Machine, Request, View, Work};
-use skep::types::api::{Answer, Call, FEATURE_LEVEL, Write, WriteRequest};
+use skep::types::api::{Answer, Call, Write, WriteRequest};
 use skep::types::log::Command;
 use skep::types::object::{Cluster, Node, RootCa};
 use skep::types::{
@@ -341,7 +341,7 @@ impl World {
             if is_to_manage && !asks && !self.nodes.contains_key(&id) {
                 let token = self.token(leader);
                 self.court.joining.insert(token, (id, now));
-                let order = Order::Join { node_id: id, addr: address(id), feature_level: FEATURE_LEVEL };
+                let order = Order::Join { node_id: id, addr: address(id) };
                 self.request(leader, Event::Order { token, order });
             }
         }

@@ -408,10 +408,9 @@ mod tests {
         let other = machine.voters().map(|member| member.node_id).max().unwrap();
         machine.peers.entry(other).or_default().up = true;
         machine.step(now, Event::PeerDisk { node: other, level: DiskLevel::Full });
-        for result in [
-            machine.order_leave(1, other, true, false),
-            machine.order_join(2, NodeId(77), "new:1".to_owned(), FEATURE_LEVEL),
-        ] {
+        for result in
+            [machine.order_leave(1, other, true, false), machine.order_join(2, NodeId(77), "new:1".to_owned())]
+        {
             let Some(OrderResult::Refused(status)) = result else { panic!("{result:?}") };
             assert!(status.message.contains("is full"), "{status}");
         }

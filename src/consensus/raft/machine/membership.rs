@@ -30,7 +30,7 @@ impl Machine {
         let immediate = match order {
             Order::Snapshot => None,
             Order::Transfer { to } => self.order_transfer(token, to),
-            Order::Join { node_id, addr, feature_level } => self.order_join(token, node_id, addr, feature_level),
+            Order::Join { node_id, addr } => self.order_join(token, node_id, addr),
             Order::Leave { node_id, force, for_good } => self.order_leave(token, node_id, force, for_good),
             Order::SetAddress { node_id, addr } => self.order_address(token, node_id, &addr),
         };
@@ -71,19 +71,7 @@ impl Machine {
         None
     }
 
-    pub(super) fn order_join(
-        &mut self,
-        token: Token,
-        node_id: NodeId,
-        addr: String,
-        level: u32,
-    ) -> Option<OrderResult> {
-        if level < FEATURE_LEVEL {
-            let message =
-                format!("the joining node supports formats up to level {level}; this swarm writes {FEATURE_LEVEL}");
-            let status = Status::new(Code::FailedPrecondition, message).with_hint("install a newer skep there");
-            return Some(OrderResult::Refused(status));
-        }
+    pub(super) fn order_join(&mut self, token: Token, node_id: NodeId, addr: String) -> Option<OrderResult> {
         if let Some(member) = self.replicated.members.iter().find(|member| member.node_id == node_id) {
             if member.addr == addr {
                 return Some(OrderResult::Done(self.join_answer(member.raft_id, addr)));

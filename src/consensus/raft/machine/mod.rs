@@ -45,7 +45,7 @@ use skep_base::codec::envelope;
 use skep_base::sys::backoff::Backoff;
 use skep_base::sys::faults::{Fault, planted};
 use skep_base::sys::time::Instant;
-use skep_base::types::api::{Answer, DiskLevel, DiskSpace, FEATURE_LEVEL, JoinAnswer, Progress, RaftState};
+use skep_base::types::api::{Answer, DiskLevel, DiskSpace, JoinAnswer, Progress, RaftState};
 use skep_base::types::log::{Command, Configuration, StateHash};
 use skep_base::types::member::MemberChange;
 use skep_base::types::object::Profile;

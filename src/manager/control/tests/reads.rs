@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::*;
 use skep_base::types::api::{
-    Admin, FEATURE_LEVEL, Filter, JoinRequest, LeaveRequest, PAGE_BYTES, ResolveAddress, SetAddressRequest,
+    Admin, FEATURE_LEVEL, Filter, JoinRequest, LeaveRequest, OLDEST_LEVEL, PAGE_BYTES, ResolveAddress,
+    SetAddressRequest,
 };
 use skep_transport::net::requests::Order;
 
@@ -309,23 +310,22 @@ fn membership_requests_apply_only_to_the_calling_manager() {
     assert_eq!(order(&swarm, &by(manager(3), Call::SetAddress, address)), format!("{moved:?}"));
 
     let join = |level| envelope::encode(&JoinRequest { advertise: "0.0.0.0:4242".to_owned(), feature_level: level });
-    let joined = Order::Join { node_id: NodeId(3), addr: "10.0.0.3:4242".to_owned(), feature_level: FEATURE_LEVEL };
+    let joined = Order::Join { node_id: NodeId(3), addr: "10.0.0.3:4242".to_owned() };
     assert_eq!(order(&swarm, &by(manager(3), Call::Join, join(FEATURE_LEVEL))), format!("{joined:?}"));
     let older = order(&swarm, &by(manager(3), Call::Join, join(FEATURE_LEVEL - 1)));
-    assert!(
-        older.starts_with(&*format!(
-            "refuse if confirmed FailedPrecondition: the swarm's data has format {FEATURE_LEVEL}"
-        )),
-        "{older}"
-    );
-    let unknown = order(&swarm, &by(manager(9), Call::Join, join(1)));
+    let refusal = format!("refuse if confirmed FailedPrecondition: the swarm has feature level {FEATURE_LEVEL}");
+    assert!(older.starts_with(&refusal), "{older}");
+    let below_floor = order(&swarm, &by(manager(3), Call::Join, join(OLDEST_LEVEL - 1)));
+    assert!(below_floor.starts_with("refuse if confirmed FailedPrecondition: manager"), "{below_floor}");
+    assert!(below_floor.contains("runs a skep older than 0.8.0"), "{below_floor}");
+    let unknown = order(&swarm, &by(manager(9), Call::Join, join(FEATURE_LEVEL)));
     assert!(unknown.starts_with("refuse if confirmed PermissionDenied: node"), "{unknown}");
 
     // A removed node is refused, even if another manager forwards its call.
     let revoke = Operation::Revoke { node: NodeId(3), until: Timestamp(u64::MAX) };
     let remove = Operation::Remove { kind: Kind::Node, id: NodeId(3).into(), version: None };
     assert!(matches!(swarm.apply(vec![revoke, remove]), Outcome::Committed(_)));
-    let removed = Incoming { forwarded: true, ..by(manager(3), Call::Join, join(1)) };
+    let removed = Incoming { forwarded: true, ..by(manager(3), Call::Join, join(FEATURE_LEVEL)) };
     assert!(order(&swarm, &removed).starts_with("refuse PermissionDenied: node"), "{}", order(&swarm, &removed));
     // A lagging manager may not know a new node, so it reports a removal only after a read barrier. Raft's own calls
     // are exempt from this check.

@@ -57,7 +57,7 @@ impl Responder for Scripted {
             "snapshot" => Step::Raft(Order::Snapshot),
             "leave" => Step::Raft(Order::Leave { node_id: NodeId(1), force: false, for_good: true }),
             "leave!" => Step::Raft(Order::Leave { node_id: NodeId(1), force: true, for_good: true }),
-            "join" => Step::Raft(Order::Join { node_id: NodeId(9), addr: "new:1".to_owned(), feature_level: 1 }),
+            "join" => Step::Raft(Order::Join { node_id: NodeId(9), addr: "new:1".to_owned() }),
             "watch" => Step::Stream(()),
             "elsewhere" => Step::Elsewhere,
             "huge" => Step::Propose(change(attempt, MAX_CHANGE_BYTES)),
