@@ -124,7 +124,7 @@ pub fn migrating_tasks(context: &mut CommandContext, plan: &DeployPlan) -> Resul
         let stops_tasks = step.kind == Kind::Service && (step.replaces_tasks || step.action() == Action::Remove);
         if stops_tasks && let Some(id) = step.id {
             let readiness = context.client.readiness(&id.to_string(), context.timeout)?;
-            tasks.extend(readiness.unwrap_or_default().migrating);
+            tasks.extend(readiness.migrating);
         }
     }
     Ok(tasks)

@@ -141,7 +141,7 @@ impl<'a> SiteCheck<'a> {
         facts.stack =
             client.services(&filter, false, timeout)?.into_iter().map(|summary| summary.service.spec).collect();
         if let Some(routed) = facts.stack.iter().find(|spec| !route::ports(&spec.annotations.labels).is_empty()) {
-            facts.outages = client.readiness(&routed.annotations.name, timeout)?.unwrap_or_default().outages;
+            facts.outages = client.readiness(&routed.annotations.name, timeout)?.outages;
         }
         Ok(facts)
     }

@@ -87,7 +87,7 @@ pub fn note_services(
     let before_deploy = lease.revision(context)?;
     for summary in services_of(context, Some(stack))? {
         let readiness = context.client.readiness(&summary.service.id.to_string(), context.timeout)?;
-        let facts = ServiceFacts { summary, readiness: readiness.unwrap_or_default(), tasks: Vec::new() };
+        let facts = ServiceFacts { summary, readiness, tasks: Vec::new() };
         comparison.note_service(&facts, watches_unchanged.then_some(before_deploy));
     }
     Ok(())

@@ -459,7 +459,7 @@ fn show_tolerance(context: &mut CommandContext, members: &[MemberReport]) -> Res
         return Ok(());
     }
     // The table is worth showing even if the findings cannot be read.
-    let found = context.client.findings(context.timeout).ok().flatten().unwrap_or_default();
+    let found = context.client.findings(context.timeout).unwrap_or_default();
     let voters = status::Voters::of(members, &found);
     let mut line = voters.tolerance();
     if !voters.is_complete() {

@@ -279,8 +279,9 @@ fn read(
         // The earlier summary could count an old task as running although the list shows that it has been replaced.
         summary = client.service(&id, false, timeout)?;
     }
-    let readiness = if criterion.needs_readiness(&summary.service) { client.readiness(&id, timeout)? } else { None };
-    Ok(ServiceFacts { summary, readiness: readiness.unwrap_or_default(), tasks })
+    let readiness =
+        if criterion.needs_readiness(&summary.service) { client.readiness(&id, timeout)? } else { Default::default() };
+    Ok(ServiceFacts { summary, readiness, tasks })
 }
 
 /// Returns the time for a verdict.

@@ -16,9 +16,7 @@ use skep_transport::client::{Client, ClientError};
 pub fn open_alerts(client: &mut Client, status: &StatusReport, timeout: Duration) -> Result<Vec<Alert>, ClientError> {
     let records = client.records::<Alert>("", true, timeout)?;
     let mut alerts: Vec<Alert> = records.into_iter().map(|record| record.value).collect();
-    if let Some(judgement) = client.findings(timeout)? {
-        refresh(&mut alerts, judgement);
-    }
+    refresh(&mut alerts, client.findings(timeout)?);
     if status.leader.is_none() {
         let record = client.record::<AlertSettings>(AlertSettings::KEY, true, timeout)?;
         let settings = record.map(|record| record.value).unwrap_or_default();
@@ -31,7 +29,7 @@ pub fn open_alerts(client: &mut Client, status: &StatusReport, timeout: Duration
 
 /// Returns what is wrong now, as the connected manager sees it. This works without a leader.
 pub fn judgement(client: &mut Client, status: &StatusReport, timeout: Duration) -> Result<Judgement, ClientError> {
-    let mut judgement = client.findings(timeout)?.unwrap_or_default();
+    let mut judgement = client.findings(timeout)?;
     if status.leader.is_none() && status.leaderless_ms >= outage::ELECTION_MS {
         let lost = outage::alert(&status.name, status.leaderless_ms, Timestamp(wall_ms()));
         judgement.findings.insert(0, lost.into());

@@ -148,7 +148,7 @@ impl Client {
 
     /// What a deploy must know of the service's new tasks.
     #[doc(hidden)]
-    pub fn readiness(&mut self, service: &str, timeout: Duration) -> Result<Option<Readiness>, ClientError> {
+    pub fn readiness(&mut self, service: &str, timeout: Duration) -> Result<Readiness, ClientError> {
         match self.read_workload(WorkloadRead::Readiness(service.to_owned()), false, timeout)? {
             WorkloadAnswer::Readiness(json) => serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected()),
             _ => Err(self.unexpected()),
@@ -157,7 +157,7 @@ impl Client {
 
     /// Returns what the connected manager finds in its own copy of the store.
     #[doc(hidden)]
-    pub fn findings(&mut self, timeout: Duration) -> Result<Option<Judgement>, ClientError> {
+    pub fn findings(&mut self, timeout: Duration) -> Result<Judgement, ClientError> {
         match self.read_workload(WorkloadRead::Findings, true, timeout)? {
             WorkloadAnswer::Findings(json) => serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected()),
             _ => Err(self.unexpected()),

@@ -75,7 +75,7 @@ impl Swarm {
             false => status.links.iter().any(|link| link.node_id == id && link.alive && link.disk_low),
         };
         let managers = member_reports(context)?;
-        let findings = context.client.findings(context.timeout)?.unwrap_or_default().findings;
+        let findings = context.client.findings(context.timeout)?.findings;
         // Such a manager is reachable too, and of no use to a majority.
         for finding in findings.iter().filter(|finding| finding.cause == Cause::ManagerBehind) {
             activities.push(activity(finding.summary.clone(), "see `skep status`"));
