@@ -574,7 +574,7 @@ table! {
         default: "false",
         help: "Records that the stack got its name by Compose's rules. skep 0.3.0 named stacks differently, and this label keeps a deploy from mistaking the stack for another project's stack from that version.",
         set_by: Some("`stack deploy --compose`"),
-        page: Some("releases/0.4.0.md#names-from-030"),
+        page: Some("releases/older.md#names-from-030"),
     };
 
     RUN_ONLY: bool = Label {
