@@ -16,8 +16,6 @@ use crate::types::{NodeId, Timestamp};
 pub struct Manager {
     pub node: NodeId,
     pub name: String,
-    /// Its version has no history.
-    pub is_older: bool,
     /// `None` while it does not answer.
     pub address: Option<String>,
 }
@@ -35,6 +33,7 @@ pub struct Peers {
 #[serde(default)]
 pub struct Standing {
     name: String,
+    /// It ran a version without a history when it was last seen. Only a standing that an earlier release has saved says so.
     is_older: bool,
     /// Its events from this time on may be missing here.
     missing_since: Option<Timestamp>,
@@ -76,16 +75,15 @@ impl Peers {
         for peer in self.peers.values_mut() {
             peer.is_removed = true;
         }
-        for Manager { node, name, is_older, address } in managers {
+        for Manager { node, name, address } in managers {
             let peer = self.peers.entry(node).or_insert_with(|| Peer {
                 standing: Standing { missing_since: Some(Timestamp(joined)), ..Standing::default() },
                 ..Peer::default()
             });
-            if peer.standing.is_older && !is_older {
+            if peer.standing.is_older {
                 gaps.extend(peer.gap().map(|gap| Gap { until: Some(time), ..gap }));
                 peer.standing.missing_since = Some(time);
             }
-            let address = if is_older { None } else { address };
             if address.is_none() {
                 peer.miss();
             } else if peer.address.is_none() {
@@ -94,7 +92,7 @@ impl Peers {
                 peer.has_failed = false;
             }
             peer.standing.name = name;
-            peer.standing.is_older = is_older;
+            peer.standing.is_older = false;
             peer.address = address;
             peer.is_removed = false;
             peer.heard = time;
@@ -127,7 +125,7 @@ impl Peers {
 
     /// Whether this manager has only just started, and lacks a connection that may be about to come.
     pub fn is_connecting(&self, now: Instant) -> bool {
-        let is_unconnected = |peer: &Peer| peer.address.is_none() && !peer.is_removed && !peer.standing.is_older;
+        let is_unconnected = |peer: &Peer| peer.address.is_none() && !peer.is_removed;
         now < self.started + CONNECTING && self.peers.values().any(is_unconnected)
     }
 

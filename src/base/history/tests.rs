@@ -118,7 +118,7 @@ fn action(user: &str, text: &str) -> Event {
 
 fn manager(number: u128, answers: bool) -> Manager {
     let address = answers.then(|| "somewhere".to_owned());
-    Manager { node: NodeId(number), name: format!("m{number}"), is_older: false, address }
+    Manager { node: NodeId(number), name: format!("m{number}"), address }
 }
 
 fn second(number: u64) -> Instant {
@@ -458,9 +458,10 @@ fn a_read_waits_for_connections_only_just_after_a_start() {
 }
 
 #[test]
-fn an_older_manager_is_sent_nothing_and_leaves_a_gap_until_its_upgrade() {
-    let mut peers = Peers::default();
-    peers.observe(vec![Manager { is_older: true, ..manager(2, true) }], second(1), Timestamp(1000));
+fn a_manager_that_was_saved_as_older_leaves_a_gap_until_it_is_seen_again() {
+    let saved = serde_json::json!({"name": "m2", "is_older": true, "missing_since": Timestamp(0)});
+    let standing: super::peers::Standing = serde_json::from_value(saved).unwrap();
+    let mut peers = Peers::new(&[(NodeId(2), standing)].into(), Timestamp(1000), second(1));
     peers.share(None, second(1));
     peers.hurry(second(1));
     assert_eq!(peers.begin_due(second(9)), []);

@@ -15,8 +15,6 @@ use crate::sys::time::monotonic;
 use crate::types::object::Sensitive;
 use crate::types::workload::volumes::system::volume_targets;
 
-/// The feature level from which a manager looks up images for a client.
-pub const LEVEL: u32 = 7;
 /// The most images in one request to a manager, which starts a thread for each.
 pub const MAX_IMAGES: usize = 16;
 

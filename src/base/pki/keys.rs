@@ -146,7 +146,7 @@ impl PublicKey {
         Ok(Self { algorithm, bytes })
     }
 
-    /// Whether it is ed25519 or P-256: the kinds that nodes may have, and that every version can use in a root.
+    /// Whether it is ed25519 or P-256: the kinds that nodes may have.
     pub(super) const fn is_basic(&self) -> bool {
         matches!(self.algorithm, Algorithm::Ed25519 | Algorithm::P256)
     }

@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(RowTemplate::new("{{json .}}")?.row(&row, &labels)?, row.to_string());
         assert!(RowTemplate::new("{{.Name}}")?.row(&row, &labels).is_err());
         assert!(RowTemplate::new("{{secret \"a\"}}").is_err());
-        // A spec with these would fail on an older node.
+        // The templates of a spec have none of these.
         assert!(
             super::super::check(b"{{upper .Task.ID}}").is_err() && super::super::check(b"{{.Label \"a\"}}").is_err()
         );

@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::user::UserRef;
 use super::{Caller, NodeId, ObjectId, Role};
 
-/// The feature level from which a forwarded request can name its [`Principal`].
-pub const PRINCIPAL_LEVEL: u32 = 5;
-
 /// The caller for whom a request is made. New variants go at the end, because the encoding stores their position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Principal {
@@ -28,7 +25,7 @@ pub enum Principal {
 pub enum LocalCaller {
     /// The daemon's own process, which includes a program that embeds the node.
     Daemon,
-    /// Another process. `uid` is `None` if a manager below [`PRINCIPAL_LEVEL`] has forwarded the request.
+    /// Another process. `uid` is `None` if the account is not known.
     Account { uid: Option<u32> },
     /// A container that mounts the Docker socket. `task` is `None` if the shim cannot see the container's process.
     Task { task: Option<ObjectId>, is_read_only: bool },

@@ -9,8 +9,6 @@ use super::record::Record;
 use super::{ObjectId, Timestamp};
 use crate::sys::order::Order as _;
 
-/// The feature level from which a swarm has alerts.
-pub const LEVEL: u32 = 5;
 /// At most this many alerts are open.
 /// One further alert, of the kind [`AlertKind::TooMany`], stands for all other failures.
 pub const MAX_OPEN: usize = 100;

@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::finding::Cause;
 use super::{NodeId, Timestamp};
 
-/// The feature level from which a manager keeps a history.
-pub const LEVEL: u32 = 5;
-
 /// One thing that has happened. It holds names, codes and skep's own words, and never a value or a task's output.
 ///
 /// The history sets the fields up to `order`. An empty text means that the event has none.

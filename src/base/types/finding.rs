@@ -12,8 +12,6 @@ use super::alert::{Alert, AlertKind, Subject};
 use super::duration::short_duration;
 use super::{NodeId, ObjectId, Timestamp};
 
-/// The feature level from which a manager answers with findings.
-pub const LEVEL: u32 = 6;
 /// A finding names at most this many sites.
 pub const NAMED_SITES: usize = 16;
 

@@ -42,10 +42,6 @@ pub struct Vacancy {
     pub labels: BTreeMap<String, String>,
 }
 
-impl Vacancy {
-    pub const FEATURE_LEVEL: u32 = 9;
-}
-
 impl Record for Vacancy {
     const KIND: &'static str = " skep.vacancy";
 

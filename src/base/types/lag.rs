@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::NodeId;
 use super::record::Record;
 
-/// The feature level from which the leader stores who is behind.
-pub const LEVEL: u32 = 9;
-
 /// The leader's record of a manager that is behind. It exists only while that lasts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

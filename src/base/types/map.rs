@@ -11,11 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::api::Filter;
 use super::object::{Meta, PackedResource, Sensitive};
-use super::record::UPGRADE_HINT;
 use super::{Code, Object, ObjectId, Revision, Status, Term};
 
-/// The feature level from which managers know maps.
-pub const LEVEL: u32 = 8;
 /// The kind of the resources. It is that of a record, so no call for resources finds one.
 pub const KIND: &str = " skep.map";
 
@@ -92,14 +89,6 @@ pub fn check_name(map: &str) -> Result<(), Status> {
 
 pub fn check_key(key: &str) -> Result<(), Status> {
     check_length("a key", key, MAX_KEY_BYTES)
-}
-
-/// Refuses to use maps with a manager, or in a swarm, of this feature level.
-pub fn check_level(level: u32) -> Result<(), Status> {
-    if level >= LEVEL {
-        return Ok(());
-    }
-    Err(Status::new(Code::Unimplemented, "maps need skep 0.7.0 on every manager").with_hint(UPGRADE_HINT))
 }
 
 fn check_length(noun: &str, text: &str, limit: usize) -> Result<(), Status> {

@@ -8,10 +8,6 @@ use super::record::Record;
 use super::user;
 use super::workload::https::route::syntax;
 
-/// The feature level from which a deployer can have patterns and hosts.
-pub const LEVEL: u32 = 6;
-/// The feature level from which a grant of hosts can carry options.
-pub const OPTIONS_LEVEL: u32 = 7;
 /// Describes the names that a pattern matches, for error messages.
 pub const PATTERN_RULE: &str = "a pattern ends in one *, which stands for lower-case letters, digits and hyphens";
 

@@ -8,11 +8,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::alert::{Alert, AlertKind};
-use super::finding::{self, Impact};
+use super::finding::Impact;
 use super::object::Sensitive;
-use super::record::{Record, UPGRADE_HINT};
+use super::record::Record;
 use super::workload::revision::{DeployOutcome, GitCommit};
-use super::{Code, ObjectId, Status, Timestamp};
+use super::{ObjectId, Timestamp};
 
 /// A destination for alerts or heartbeats, such as a webhook or a mailbox.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,8 +189,7 @@ pub enum SilenceScope {
 
 /// The form in which a `Receiver` is stored as JSON.
 ///
-/// A newer format goes into a field of its own, because the command line of 0.4.0 cannot list any receiver if one of
-/// them has an unknown `format`.
+/// A format that came after 0.4.0 is stored in a field of its own.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct StoredReceiver {
@@ -251,38 +250,6 @@ impl From<Receiver> for StoredReceiver {
     }
 }
 
-impl Receiver {
-    /// Refuses a receiver with a format or an option that the managers of `feature_level` would ignore.
-    pub fn check_level(&self, feature_level: u32) -> Result<(), Status> {
-        if self.format.is_newer() {
-            check_level(feature_level, &format!("the type {}", self.format.name()))?;
-        }
-        if self.least_impact.is_some() {
-            check_level(feature_level, "--impact")?;
-        }
-        if self.wants_deploys && feature_level < DEPLOYS_LEVEL {
-            return Err(needs_upgrade("--deploys"));
-        }
-        Ok(())
-    }
-}
-
-/// Refuses an `option` that version 0.4.0 lacks, unless `feature_level` shows that all managers are newer.
-pub fn check_level(feature_level: u32, option: &str) -> Result<(), Status> {
-    if feature_level >= finding::LEVEL {
-        return Ok(());
-    }
-    Err(needs_upgrade(option))
-}
-
-fn needs_upgrade(option: &str) -> Status {
-    let message = format!("{option} needs this version of skep on every manager");
-    Status::new(Code::FailedPrecondition, message).with_hint(UPGRADE_HINT)
-}
-
-/// The feature level from which the leader sends deploys.
-const DEPLOYS_LEVEL: u32 = 7;
-
 impl Format {
     pub const ALL: [Self; 9] = [
         Self::Slack,
@@ -300,7 +267,7 @@ impl Format {
         Self::ALL.into_iter().find(|format| format.name() == name)
     }
 
-    /// Returns whether version 0.4.0 does not know this format.
+    /// Returns whether the format is stored in `StoredReceiver::newer_format`.
     const fn is_newer(self) -> bool {
         !matches!(self, Self::Slack | Self::Discord | Self::Ntfy | Self::Json | Self::Heartbeat)
     }

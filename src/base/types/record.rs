@@ -7,10 +7,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::object::{Meta, PackedResource, Sensitive};
-use super::{Code, Expect, Object, ObjectId, Revision, Status};
+use super::{Expect, Object, ObjectId, Revision};
 
-/// The feature level from which peers know the messages of this module.
-pub const PROTOCOL_LEVEL: u32 = 5;
 /// The start of every kind. No user's resource has such a kind: the name of an extension cannot begin with a space.
 pub const KIND_PREFIX: &str = " skep.";
 pub const UPGRADE_HINT: &str = "upgrade the managers one at a time; `skep members` lists them";
@@ -37,14 +35,6 @@ pub trait Record: Serialize + DeserializeOwned {
 pub fn id(kind: &str, key: &str) -> ObjectId {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("{kind} {key}").as_bytes());
     ObjectId(u128::from_le_bytes(*digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes")))
-}
-
-/// Refuses to send the messages of this module to a manager, or into a swarm, of this feature level.
-pub fn check_protocol(level: u32) -> Result<(), Status> {
-    if level >= PROTOCOL_LEVEL {
-        return Ok(());
-    }
-    Err(Status::new(Code::Unimplemented, "this needs a newer version of skep on every manager").with_hint(UPGRADE_HINT))
 }
 
 /// Also true for a kind that only a later version knows.

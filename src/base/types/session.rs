@@ -17,26 +17,16 @@ pub const MISSED: u32 = 6;
 /// period, which can be shortened while a lease lasts.
 pub const LEASE: Duration = Duration::from_secs(3);
 
-/// From this feature level on, a node understands `Assignment::LeaseLength`, and a manager lets a session be silent for as long
-/// as the heartbeat period implies.
-pub const SLOW_LINKS_LEVEL: u32 = 8;
-
-/// Returns the length of a lease in a swarm with this profile and feature level. Neither ever goes back, so every leader honours
-/// the length that any manager has stated.
+/// Returns the length of a lease in a swarm with this profile. The profile never changes, so every leader honours the length
+/// that any manager has stated.
 ///
 /// A start takes two calls within one lease. Each crosses up to three links: to the node's manager, to the leader, and to a
 /// majority. At 2 s for each round trip, that makes 12 s.
-pub const fn lease_length(profile: Profile, feature_level: u32) -> Duration {
+pub const fn lease_length(profile: Profile) -> Duration {
     match profile {
-        Profile::Wan | Profile::Sdcard if feature_level >= SLOW_LINKS_LEVEL => Duration::from_secs(15),
+        Profile::Wan | Profile::Sdcard => Duration::from_secs(15),
         _ => LEASE,
     }
-}
-
-/// Returns the period at which a node speaks to a manager of this feature level. An older manager closes a connection that is
-/// silent for a minute.
-pub fn usable_period(period: Duration, manager_level: u32) -> Duration {
-    if manager_level >= SLOW_LINKS_LEVEL { period } else { period.min(VOUCH) }
 }
 
 /// Returns the time between two heartbeats of a node.

@@ -9,10 +9,6 @@ use super::record::Record;
 use super::workload::https::route::syntax::Inherited;
 use super::{Code, ObjectId, Status, Timestamp, preview};
 
-/// The feature level from which a swarm can have users.
-pub const LEVEL: u32 = 5;
-/// The feature level from which a user's role and stacks can be changed.
-pub const UPDATE_LEVEL: u32 = 6;
 pub const MAX_NAME_BYTES: usize = 32;
 
 /// The role decides what a user may do. New variants go at the end, because the encoding stores their position.
@@ -51,8 +47,7 @@ pub struct User {
     pub role: UserRole,
     /// The stacks that a deployer may change. It is empty for the other roles.
     pub stacks: BTreeSet<String>,
-    /// The patterns through which a deployer may create previews, such as `shop-pr-*`. They are kept apart from
-    /// `stacks`, so that a manager of feature level 5 grants nothing for them.
+    /// The patterns through which a deployer may create previews, such as `shop-pr-*`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stack_patterns: BTreeSet<String>,
     /// The hosts on which a deployer may have routes. Each is a host, or a pattern such as `*.preview.example.com`.
@@ -67,7 +62,7 @@ pub struct User {
     /// The key from before the last renewal, if it was given time to overlap with the new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<FormerKey>,
-    /// The lifetime of the newest key, which a renewal uses again. Managers of feature level 5 do not store it.
+    /// The lifetime of the newest key, which a renewal uses again. A user that 0.4.0 has stored has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
     /// The text of the [`Inherited`] options of each entry in `hosts` that has any. Such an entry is only for previews.
@@ -168,7 +163,7 @@ impl User {
         Inherited::parse(text).ok()
     }
 
-    /// Returns whether the user has a right that needs [`preview::LEVEL`].
+    /// Returns whether the user may create previews, or has a grant of hosts.
     pub fn has_patterns_or_hosts(&self) -> bool {
         !self.stack_patterns.is_empty() || !self.hosts.is_empty()
     }

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::controller::{Batch, Changed, Clock, Controller};
 use skep_base::sys::metrics::Gauge;
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
@@ -96,7 +95,7 @@ impl Controller for StatusWriter {
             let status = &reported.status;
             let is_known = (task.status.state, task.status.timestamp) == (status.state, status.timestamp);
             if !is_known && status.state >= task.status.state && !task.status.state.is_terminal() {
-                batch.edit(task, reported.into_edit(task, OLDEST_LEVEL));
+                batch.edit(task, reported.into_edit(task));
             }
         }
         self.inbox.depth.set(waiting.len() as u64);

@@ -31,7 +31,7 @@ use skep_base::types::workload::network::{Overlay, overlays_of};
 use skep_base::types::workload::restart::Grant;
 use skep_base::types::workload::tunnel::Encryption;
 use skep_base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
-use skep_base::types::workload::{IngressPort, docker_socket, pull};
+use skep_base::types::workload::{IngressPort, pull};
 use skep_base::types::{Kind, NodeId, Object, ObjectId, Revision, Selector, Timestamp};
 use skep_consensus::store::State;
 
@@ -397,7 +397,7 @@ impl Stream {
 
 /// Returns the task as its node needs it for a start.
 fn whole(state: &State, task: &Task) -> Box<Task> {
-    let task = names::labelled(state, docker_socket::guarded(mounted::with_secrets(task.clone())));
+    let task = names::labelled(state, mounted::with_secrets(task.clone()));
     Box::new(isolation::applied(volumes::labelled(state, grants::labelled(state, task))))
 }
 

@@ -120,7 +120,7 @@ pub(super) fn restore_next(look: &Look<'_>, to: u64, is_overdue: bool) -> Result
         };
         operations.extend(look.edit_lease(|lease| {
             if let Some(handover) = &mut lease.handover {
-                // The leader completes the undo of an older command whole.
+                // A lease that 0.7.0 has stored may spare services. The leader completes its undo whole.
                 handover.work.spared.clear();
                 revisions::mark_written(look.state, &mut handover.work, name);
             }

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::records;
 use skep_base::sys::order::Order as _;
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::finding::{Judgement, SiteState};
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::record::Record as _;
@@ -102,7 +101,7 @@ impl OwnFacts {
                 || current.status.error != task.status.error
                 || current.status.container != task.status.container;
             if has_changed {
-                let edited = current.into_edit(task, OLDEST_LEVEL).applied_to(task, now);
+                let edited = current.into_edit(task).applied_to(task, now);
                 operations.extend(edited.map(|task| Operation::Update(task.into())));
             }
         }

@@ -20,7 +20,6 @@ use crate::traffic;
 use crate::volumes::presence::{self, MountPoints};
 use crate::volumes::search::Search;
 use crate::volumes::{self, Inquiries, Surveys, Ties, affinity};
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{
     Availability, ContainerSpec, GenericResource, NodeState, Service, Task, TaskState, TaskStatus,
 };
@@ -475,7 +474,7 @@ impl<'a> Round<'a, '_> {
             let message = message.to_owned();
             let error = error.to_owned();
             let status = TaskStatus { timestamp: Timestamp(self.wall_ms), message, error, ..task.status.clone() };
-            batch.edit(task, DetailedStatus::new(status, cause).into_edit(task, OLDEST_LEVEL));
+            batch.edit(task, DetailedStatus::new(status, cause).into_edit(task));
         }
     }
 }

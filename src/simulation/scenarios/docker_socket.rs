@@ -1,6 +1,6 @@
 use super::*;
 use skep_base::types::Code;
-use skep_base::types::workload::docker_socket::{LABEL, READ_ONLY, guarded};
+use skep_base::types::workload::docker_socket::{LABEL, READ_ONLY};
 
 fn mounting(kind: MountKind, source: &str) -> Spec {
     let source = source.to_owned();
@@ -41,17 +41,6 @@ fn a_spec_that_would_get_the_full_socket_in_spite_of_the_label_is_refused() {
         let status = world.try_write(WorkloadWrite::CreateService(spec.0.into())).unwrap_err();
         assert!(status.code == Code::InvalidArgument && status.message.contains(expected), "{status:?}");
     }
-}
-
-#[test]
-fn a_node_that_does_not_know_the_label_cannot_expand_the_task() {
-    let mut world = World::new(1, 1);
-    world.create(&read_only());
-    world.settle();
-    let sent = guarded(world.tasks("a").remove(0));
-    let context = skep_base::template::Context::new(&sent, &Default::default());
-    let error = context.expand_spec(&mut sent.spec.container().unwrap().clone()).unwrap_err();
-    assert!(error.contains("needs_a_newer_skep"), "{error}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Opens streams, and the requests that operators make on them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,7 +14,6 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Sensitive, Task};
 use skep_base::types::workload::stream::{MachineUsage, Message, Request, TaskAction, TaskUsage, VolumeAction};
 use skep_base::types::workload::survey::{Query, Survey};
@@ -87,18 +86,17 @@ impl Dialer {
         receive_json(&self.request(Request::Volumes { node, action }, timeout)?)
     }
 
-    /// Asks the nodes that are the keys of `levels` for their data, and waits at most `timeout` for them all.
+    /// Asks the nodes for their data, and waits at most `timeout` for them all.
     pub fn survey(
         &self,
         query: &Query,
-        levels: &BTreeMap<NodeId, u32>,
+        nodes: &BTreeSet<NodeId>,
         timeout: Duration,
     ) -> BTreeMap<NodeId, Result<Survey, String>> {
         let dialer = self.clone();
         let query = query.clone();
-        ask_nodes("survey", levels.keys().copied().collect(), timeout, move |node| {
-            let json = dialer.ask_for_volumes::<serde_json::Value>(node, query.action(OLDEST_LEVEL), timeout)?;
-            Survey::decode(OLDEST_LEVEL, &json.to_string()).ok_or_else(unexpected)
+        ask_nodes("survey", nodes.iter().copied().collect(), timeout, move |node| {
+            dialer.ask_for_volumes(node, query.action(), timeout)
         })
     }
 

@@ -225,19 +225,18 @@ mod tests {
 
     #[test]
     fn roots_made_by_other_tools_take_over_sign_and_hand_over() {
-        for (name, suits_older_nodes) in [
-            ("p256-sec1", true),
-            ("p256-no-public-key", true),
-            ("p384-pkcs8", false),
-            ("p384-sec1", false),
-            ("rsa2048-pkcs8", false),
-            ("rsa4096-pkcs1", false),
-            ("repeated-attributes", false),
-            ("multi-valued-name", false),
+        for name in [
+            "p256-sec1",
+            "p256-no-public-key",
+            "p384-pkcs8",
+            "p384-sec1",
+            "rsa2048-pkcs8",
+            "rsa4096-pkcs1",
+            "repeated-attributes",
+            "multi-valued-name",
         ] {
             let file = root_file(name);
             let given = || RootCa::load(&file, &file).unwrap_or_else(|error| panic!("{name}: {error}"));
-            assert_eq!(given().suits_older_nodes(), suits_older_nodes, "{name}");
             assert_eq!(PrivateKey::from_pem(&given().key().to_pem(), "key").unwrap().public(), given().key().public());
             for (old, new) in [(root(1), given()), (given(), root(2))] {
                 let new = succeeding(&old, new);

@@ -1,6 +1,5 @@
 //! The root certificate authority: generates or loads a root, and signs nodes' requests.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use rcgen::{
@@ -12,10 +11,8 @@ use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use time::OffsetDateTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::certification_request::X509CertificationRequest;
-use x509_parser::der_parser::asn1_rs::Tag;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::FromDer;
-use x509_parser::x509::X509Name;
 
 use super::keys::{PrivateKey, PublicKey, Signer, generate_key};
 use super::{PkiError, identity, pem, tls};
@@ -78,13 +75,6 @@ impl RootCa {
         let candidates: Vec<PublicKey> =
             pem::certificates(certificate_pem, ROOT)?.iter().filter_map(public_key).collect();
         Self::with_key(certificate_pem.to_owned(), PrivateKey::from_pem_among(key_pem, "root key", &candidates)?)
-    }
-
-    /// Whether builds below feature level 3 can use this root. They know ed25519 and P-256 only, and sign only under
-    /// simple names.
-    #[doc(hidden)]
-    pub fn suits_older_nodes(&self) -> bool {
-        self.key.public().is_basic() && identity::parse(&self.certificate).is_ok_and(|root| is_simple(root.subject()))
     }
 
     /// All root certificates, PEM. Nodes receive this text, and join tokens hold its digest.
@@ -219,17 +209,6 @@ fn key_identifier(certificate: &X509Certificate<'_>) -> Option<Vec<u8>> {
         ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0.to_vec()),
         _ => None,
     })
-}
-
-/// Whether each component of a name is a single text attribute, and no type of attribute occurs twice.
-fn is_simple(name: &X509Name<'_>) -> bool {
-    let mut seen = HashSet::new();
-    name.iter().all(|component| component.iter().count() == 1)
-        && name.iter_attributes().all(|attribute| {
-            let is_text =
-                matches!(attribute.attr_value().tag(), Tag::Utf8String | Tag::PrintableString | Tag::Ia5String);
-            is_text && seen.insert(attribute.attr_type().as_bytes())
-        })
 }
 
 /// Validates a signing request (PEM) as [`RootCa::sign_request`] does, without signing it.

@@ -181,9 +181,6 @@ impl CaSettings {
     /// The grace of a swarm that sets no limit: a hundred years, which is the most that every release accepts.
     #[doc(hidden)]
     pub const UNLIMITED_GRACE: Duration = Duration::from_secs(36_500 * 86_400);
-    /// The feature level from which every manager admits members whose certificates have expired.
-    #[doc(hidden)]
-    pub const GRACE_LEVEL: u32 = 9;
 }
 
 /// A certificate authority outside the swarm.

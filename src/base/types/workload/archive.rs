@@ -1,8 +1,8 @@
 //! Encodes a small directory, or a file, as the data of secrets. A node mounts it in a container as one read-only tree.
 //!
 //! The encoded bytes are cut into parts that each fit into a secret. Part `N` of the tree at `PATH` has the target
-//! `PATH/.skep-archive-N`. The service has the label `skep.secret-archives`, which keeps it off older nodes that would
-//! mount the parts as plain files. Archives are stored, so the encoding must never change.
+//! `PATH/.skep-archive-N`. The service has the label `skep.secret-archives`.
+//! Archives are stored, so the encoding must never change.
 
 use std::collections::BTreeSet;
 

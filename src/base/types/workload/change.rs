@@ -1,4 +1,4 @@
-//! The log entry that controllers write. It needs feature level 3 and travels in envelope version 2.
+//! The log entry that controllers write. It travels in envelope version 2.
 //!
 //! Task operations name no version, so reports of nodes and decisions of controllers never conflict. Each does nothing if
 //! its task is gone or has passed that point.
@@ -43,7 +43,7 @@ pub enum TaskEdit {
     Remove,
     /// Gives an assigned task its addresses, before its node has seen it.
     SetAddresses(Vec<NetworkAttachment>),
-    /// As [`Self::SetStatus`]. Needs feature level 5.
+    /// As [`Self::SetStatus`], with the details of the status.
     SetDetailedStatus {
         status: Box<TaskStatus>,
         /// JSON that is stored unread, so that managers which know different details store the same.

@@ -7,8 +7,6 @@ use crate::types::NodeId;
 use crate::types::finding::Impact;
 use crate::types::record::Record;
 
-/// The feature level from which a swarm announces what falls due.
-pub const LEVEL: u32 = 7;
 /// The name of the check that asks for a reboot.
 pub const REBOOT_CHECK: &str = "reboot";
 

@@ -12,8 +12,6 @@ use crate::sys::order::Order as _;
 use crate::types::labels::{DEVICES, PORT_ADDRESSES, PRIVILEGED, SHM_SIZE};
 use crate::types::object::{PortConfig, Protocol, PublishMode, ServiceSpec};
 
-/// A manager or node below this level would ignore the labels.
-pub const LEVEL: u32 = 4;
 /// Of all services together. The answers for so many fit into a node's description.
 pub const MAX_PATHS: usize = 50;
 

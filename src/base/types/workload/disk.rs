@@ -9,8 +9,6 @@ use crate::types::NodeId;
 use crate::types::record::Record;
 use crate::types::size::binary_size;
 
-pub const LEVEL: u32 = 5;
-
 /// The file systems of a node that are nearly full. The record exists only while there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

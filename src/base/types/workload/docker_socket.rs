@@ -8,8 +8,6 @@ use crate::types::object::{Mount, MountKind, Runtime, Task};
 
 pub const LABEL: &str = "skep.docker-socket";
 pub const READ_ONLY: &str = "read-only";
-/// A manager or node below this level would ignore the label, and give the task the full socket.
-pub const LEVEL: u32 = 4;
 /// The sources with which a bind mount asks for the Docker socket.
 pub const USUAL_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 /// The first byte of a connection to the Docker API that makes it read-only. No HTTP request begins with it, so a daemon
@@ -19,13 +17,13 @@ pub const READ_ONLY_MARK: u8 = 0;
 /// A request with this header is about the node's own containers, and is not passed to another node.
 pub const LOCAL_ONLY_HEADER: &str = "X-Skep-Local";
 
-/// A node below [`LEVEL`] fails to expand this variable, and shows the failure as the task's error.
+/// A manager of 0.8.0 adds this variable to each task with the label. It is a template that cannot be expanded.
 const GUARD: &str = "skep.docker-socket={{needs_a_newer_skep_on_this_node}}";
 
 /// The container for which the shim connects to the Docker API.
 ///
 /// The shim binds its end of the connection to an abstract address that names the container. Unlike bytes in the connection,
-/// the container cannot forge that address, and an older daemon ignores it.
+/// the container cannot forge that address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Relayed {
     /// A built-in container.
@@ -65,17 +63,7 @@ pub fn is_read_only(labels: &BTreeMap<String, String>) -> bool {
     labels.contains_key(LABEL)
 }
 
-/// The task as it is sent to its node. The scheduler avoids older nodes, but a node may be downgraded after it was chosen.
-pub fn guarded(mut task: Task) -> Task {
-    if let Runtime::Container(container) = &mut task.spec.runtime
-        && is_read_only(&task.service_annotations.labels)
-    {
-        container.env.push(GUARD.to_owned());
-    }
-    task
-}
-
-/// Undoes [`guarded`], on a node that honours the label.
+/// Removes the variable that a manager of 0.8.0 adds to a task with the label.
 pub fn remove_guard(task: &mut Task) {
     if let Runtime::Container(container) = &mut task.spec.runtime {
         container.env.pop_if(|entry| entry == GUARD);
@@ -106,4 +94,19 @@ pub fn clean(path: &str) -> PathBuf {
 /// Whether a clean path is one of [`USUAL_PATHS`], or a directory above one.
 pub fn leads_to_usual_path(path: &Path) -> bool {
     path.is_absolute() && USUAL_PATHS.iter().any(|socket| Path::new(socket).starts_with(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::object::ContainerSpec;
+
+    #[test]
+    fn the_variable_that_0_8_0_adds_is_removed() {
+        let env = ["A=1", "skep.docker-socket={{needs_a_newer_skep_on_this_node}}"].map(str::to_owned).into();
+        let mut task = Task::default();
+        task.spec.runtime = Runtime::Container(ContainerSpec { env, ..ContainerSpec::default() }.into());
+        remove_guard(&mut task);
+        assert_eq!(task.spec.container().unwrap().env, ["A=1"]);
+    }
 }

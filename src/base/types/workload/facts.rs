@@ -2,7 +2,7 @@
 //!
 //! A new fact is a new field of [`NodeFacts`]. Such fields are JSON in one entry of `plugins`, which managers of every release
 //! store unread. The facts of 0.3.0 stay in the entries that its managers read and edit (`legacy::plugins`), and have no copy
-//! in the JSON that could fall behind. Each report replaces the whole description, so a downgraded node leaves nothing stale.
+//! in the JSON that could fall behind. Each report replaces the whole description, so nothing stale remains.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -90,16 +90,11 @@ pub struct Unattended {
     pub failed_tasks: BTreeSet<ObjectId>,
 }
 
-impl Unattended {
-    /// An older leader would never remove the fact.
-    pub const LEVEL: u32 = 7;
-}
-
 /// The images that a node can run. Each text is a platform, such as `linux/arm/v7`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodePlatforms {
-    /// The node also runs what this platform falls back on. A node below feature level 6 states none.
+    /// The node also runs what this platform falls back on. A description from before 0.5.0 has none.
     pub native: Option<String>,
     pub emulated: Vec<String>,
 }

@@ -26,8 +26,6 @@ impl Record for FailoverSettings {
 
 impl FailoverSettings {
     pub const KEY: &'static str = "default";
-    /// An older leader would neither start early successors nor remove the mark of a silent node.
-    pub const FEATURE_LEVEL: u32 = 6;
 }
 
 impl Node {

@@ -8,13 +8,6 @@ use super::https::route::Login;
 use crate::types::access::Principal;
 use crate::types::{ObjectId, Revision, Timestamp};
 
-/// The feature level from which entry nodes visit sites for a deploy, and the leader finishes the deploy of a dead
-/// command.
-pub const LEVEL: u32 = 7;
-/// The feature level from which a deploy watches the services that it does not change. An older leader tells neither a
-/// crash loop nor an exit that the deploy's own update has caused.
-pub const UNCHANGED_SERVICES_LEVEL: u32 = 8;
-
 /// What a command is about to do to its stack. It sends this before its first write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

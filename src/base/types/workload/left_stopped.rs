@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 use crate::types::Timestamp;
 use crate::types::record::Record;
 
-/// The feature level from which the leader writes the record.
-pub const LEVEL: u32 = 8;
-
 /// Tells skep's own stop of a stack from a user's. The next command that succeeds on the stack removes the record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

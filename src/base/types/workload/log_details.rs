@@ -1,7 +1,7 @@
-//! The fields of log pages that feature level 3 has no place for: [`LogLine::is_partial`] and `LogPage::end`.
+//! The fields of log pages that the frozen encoding has no place for: [`LogLine::is_partial`] and `LogPage::end`.
 //!
-//! They travel as one more page, for a task id that no task has. Older managers pass that page on and older readers ignore it,
-//! so nobody needs to know the version of anybody else. It has a line for each real page. The line's time is `end` (0 for
+//! They travel as one more page, for a task id that no task has. Managers pass that page on unread.
+//! It has a line for each real page. The line's time is `end` (0 for
 //! none), and its text has one bit for each line of that page.
 
 use super::wire::LogPages;
@@ -18,7 +18,7 @@ pub fn attach(mut pages: LogPages) -> LogPages {
     pages
 }
 
-/// For the reader. The answer of an older node stays as it is.
+/// For the reader. An answer without that page stays as it is.
 pub fn detach(mut pages: LogPages) -> LogPages {
     let Some((_, details)) = pages.pop_if(|(id, _)| *id == NO_TASK) else { return pages };
     for ((_, page), details) in pages.iter_mut().zip(details.lines) {

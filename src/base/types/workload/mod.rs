@@ -66,7 +66,8 @@ pub const HOST_IMAGE: &str = "host";
 pub const PROCESS_EXECUTOR: &str = "process";
 /// The executor of tasks with any other image.
 pub const DOCKER_EXECUTOR: &str = "docker";
-/// The feature level from which a swarm runs services.
+/// The feature level from which a swarm runs services. Every running swarm has it. The constant exists because 0.8.0 documents
+/// it as a public item.
 pub const WORKLOAD_LEVEL: u32 = 3;
 /// The most tasks that all services together may ask for.
 pub const MAX_DESIRED_TASKS: u64 = 1_000_000;

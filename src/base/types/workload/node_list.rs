@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::addresses::is_public;
 use crate::types::NodeId;
 
-/// The feature level of the list, and of the test of the paths.
-pub const LEVEL: u32 = 6;
 /// Each change sends the whole list to each node, so a larger swarm has no list.
 pub const MAX_NODES: usize = 512;
 

@@ -13,12 +13,8 @@ use crate::types::ObjectId;
 use crate::types::labels::RUN_ONLY;
 use crate::types::object::{ServiceMode, ServiceSpec, Task};
 
-/// The feature level from which a node runs them.
-pub const LEVEL: u32 = 5;
 /// The task label with the id of the service.
 pub const LABEL: &str = "skep.one-off";
-/// The feature level from which a task can be detached.
-pub const DETACH_LEVEL: u32 = 7;
 /// The task label that marks a detached task.
 pub const DETACHED_LABEL: &str = "skep.detached";
 /// The leader removes a task whose lease was not renewed for so long.
@@ -31,7 +27,7 @@ pub enum Step {
     Create(Box<Overrides>),
     Renew(ObjectId),
     Remove(ObjectId),
-    /// As [`Self::Create`], for a task to which no client attaches. Needs [`DETACH_LEVEL`].
+    /// As [`Self::Create`], for a task to which no client attaches.
     CreateDetached(Box<Overrides>),
 }
 

@@ -5,8 +5,6 @@ use serde::{Deserialize, Serialize};
 use crate::types::Timestamp;
 use crate::types::record::Record;
 
-/// The feature level from which the leader can check the images.
-pub const LEVEL: u32 = 6;
 pub const WEEK_MS: u64 = 7 * 86_400_000;
 
 /// What is known about the image of a service. Scripts read the serialized names.

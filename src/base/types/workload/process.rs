@@ -9,8 +9,6 @@ use crate::types::size;
 pub const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", JOURNALD, "none"];
 /// The log driver that also sends each line to systemd's journal.
 pub const JOURNALD: &str = "journald";
-/// The feature level of a node that has [`JOURNALD`] without an engine.
-pub const JOURNALD_LEVEL: u32 = 6;
 
 /// How much of a task's log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

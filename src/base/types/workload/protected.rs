@@ -11,10 +11,6 @@ pub struct ProtectedStack {
     pub stack: String,
 }
 
-impl ProtectedStack {
-    pub const FEATURE_LEVEL: u32 = 7;
-}
-
 impl Record for ProtectedStack {
     const KIND: &'static str = " skep.protected-stack";
 

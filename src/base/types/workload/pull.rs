@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::types::Revision;
 use crate::types::object::{Service, Task, TaskState};
 
-/// The feature level from which a node pulls on request.
-pub const LEVEL: u32 = 4;
 /// Its value is the version of the spec whose image the task's node should pull.
 pub const LABEL: &str = "skep.pull-for";
 

@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::ObjectId;
 
-/// The feature level of managers that judge a deploy by its routes, and of entry nodes that report their probes.
-pub const LEVEL: u32 = 6;
-
 /// How far the tasks with a service's present spec are from doing their work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -34,7 +34,7 @@ pub struct Terms {
 
 /// What a node must know to do the leader's part in starting a task.
 ///
-/// [`Grant`] is released and cannot grow. So a manager sends this as a label of the grant's task, which older nodes ignore.
+/// [`Grant`] is released and cannot grow. So a manager sends this as a label of the grant's task.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Directions {
@@ -107,10 +107,6 @@ const CRASHES_BEFORE_GROWTH: u64 = 10;
 const DEFAULT_DELAY_MS: u64 = 5000;
 const LONGEST_GROWN_DELAY_MS: u64 = 60_000;
 
-/// The feature level of a node that understands a grant.
-pub const LEVEL: u32 = 6;
-/// The feature level from which a task gets its node, and its grant, while it waits for its restart.
-pub const FIRST_START_LEVEL: u32 = 9;
 /// The label of a task that names the node on which the task before it has ended.
 pub const RESTART_NODE_LABEL: &str = "skep.restart-node";
 const DIRECTIONS_LABEL: &str = "skep.directions";

@@ -14,8 +14,6 @@ use crate::types::object::{Runtime, Sensitive, ServiceSpec};
 use crate::types::record::Record;
 use crate::types::{ObjectId, Timestamp};
 
-/// The feature level from which a swarm has leases and revisions.
-pub const LEVEL: u32 = 5;
 /// The leader ends a lease that was not renewed for this long.
 pub const LEASE_MS: u64 = 10_000;
 /// The most revisions that are kept for one stack.
@@ -27,8 +25,7 @@ pub struct DeployStep {
     /// The id of the lease, which the client chooses at random.
     pub lease: u64,
     pub action: LeaseAction,
-    /// The commit that is deployed. The leader reads it only when the lease begins, and a leader of version 0.4.0
-    /// ignores it.
+    /// The commit that is deployed. The leader reads it only when the lease begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<GitCommit>,
     /// What the deploy was read from. The leader reads it only when the lease begins.
@@ -40,7 +37,7 @@ pub struct DeployStep {
     /// With a renewal, this replaces [`StackLease::held_jobs`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_jobs: Option<BTreeSet<String>>,
-    /// With the beginning of a rollback, this tells a running deploy to give way. A leader before 0.7.0 ignores it.
+    /// With the beginning of a rollback, this tells a running deploy to give way.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends_deploy: bool,
     /// With the renewal of a rollback, this says that its revision has made something worse, and so is no longer good.
@@ -49,8 +46,7 @@ pub struct DeployStep {
 }
 
 /// A client's report that it has refused a change which the user's role does not allow. It is sent in place of a
-/// [`DeployStep`]. The leader denies it, which puts the refusal into the audit log. A leader of version 0.4.0 cannot
-/// read it.
+/// [`DeployStep`]. The leader denies it, which puts the refusal into the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeniedDeploy {
     /// The key of the Compose file, or the flag, that was refused. It is empty if the whole stack was refused.
@@ -78,18 +74,16 @@ pub enum LeaseAction {
     RollBack(u64),
     /// Ends the lease, and records the outcome.
     Finish(DeployOutcome),
-    /// Sets [`StackLease::is_restart`]. A leader of version 0.4.0 refuses this action.
+    /// Sets [`StackLease::is_restart`].
     Restart,
-    /// Ends the lease of a command that was refused before it changed a service. A leader of version 0.4.0 refuses this
-    /// action.
+    /// Ends the lease of a command that was refused before it changed a service.
     FinishRefused,
     /// Begins a new round of visits: the entry nodes visit the stack's sites at once, and then often until the lease
-    /// ends. A leader before version 0.6.0 refuses this action.
+    /// ends.
     Visit,
-    /// Begins a backup of the stack's data, or updates [`StackLease::backup`] if it has begun. A leader before version
-    /// 0.6.0 refuses this action.
+    /// Begins a backup of the stack's data, or updates [`StackLease::backup`] if it has begun.
     BackUp,
-    /// Sets [`StackLease::dump_hold`]. A leader before version 0.8.0 refuses this action.
+    /// Sets [`StackLease::dump_hold`].
     HoldDumps,
 }
 

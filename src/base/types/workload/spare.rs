@@ -11,9 +11,6 @@ use crate::types::object::{Platform, Sensitive};
 use crate::types::record::Record;
 use crate::types::{NodeId, ObjectId};
 
-/// The feature level from which nodes keep spare images.
-pub const LEVEL: u32 = 7;
-
 /// The image of one service, and the nodes that keep it whether or not they run the service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

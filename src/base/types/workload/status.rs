@@ -1,8 +1,8 @@
 //! Carries the [`TaskDetails`] of a status from the node to the store, and reads them there.
 //!
-//! The layouts of a status and of a task are frozen, so the details are JSON: an extra entry in the node's report, and from
-//! feature level 5 a label of the task. Every edit that replaces the status replaces or removes that label. Details therefore
-//! never outlive their status, as when a node is downgraded. Without the JSON, `legacy::sentences` reads the status.
+//! The layouts of a status and of a task are frozen, so the details are JSON: an extra entry in the node's report, and
+//! a label of the task. Every edit that replaces the status replaces or removes that label. Details therefore
+//! never outlive their status. Without the JSON, `legacy::sentences` reads the status.
 
 use std::collections::BTreeMap;
 
@@ -52,13 +52,13 @@ impl DetailedStatus {
         self
     }
 
-    /// The edit that makes it the status of `task`, in a swarm at this feature level.
-    pub fn into_edit(self, task: &Task, level: u32) -> TaskEdit {
+    /// The edit that makes it the status of `task`.
+    pub fn into_edit(self, task: &Task) -> TaskEdit {
         let finishes_job = task.job_iteration.is_some()
             && (self.status.state, self.details.cause) == (TaskState::Complete, Some(TaskCause::Finished));
         let details = self.json().filter(|json| task.has_room_for(json));
         let status = Box::new(self.status);
-        match level >= LEVEL && (finishes_job || details.is_some()) {
+        match finishes_job || details.is_some() {
             true => TaskEdit::SetDetailedStatus { status, details, finishes_job },
             false => TaskEdit::SetStatus(status),
         }
@@ -206,8 +206,6 @@ impl Task {
     }
 }
 
-/// The feature level of [`TaskEdit::SetDetailedStatus`].
-const LEVEL: u32 = 5;
 const LABEL: &str = "skep.details";
 /// Kept free for the records that the orchestrator adds later.
 const SPARE_LABEL_BYTES: usize = 512;
@@ -228,7 +226,7 @@ mod tests {
     /// The task after its node has sent this report.
     fn stored(task: &Task, report: DetailedStatus) -> Task {
         let (_, report) = StatusBatch::of(ObjectId(1), report).into_statuses().next().expect("it has one");
-        report.bounded().into_edit(task, LEVEL).applied_to(task, Timestamp(1)).expect("it is news")
+        report.bounded().into_edit(task).applied_to(task, Timestamp(1)).expect("it is news")
     }
 
     fn notes() -> Notes {

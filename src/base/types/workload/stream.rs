@@ -13,13 +13,6 @@ use crate::types::access::Principal;
 use crate::types::object::Sensitive;
 use crate::types::{NodeId, ObjectId, Status};
 
-/// The feature level from which a node knows streams and pushed images.
-pub const LEVEL: u32 = 4;
-pub const DOCTOR_LEVEL: u32 = 5;
-pub const MACHINE_LEVEL: u32 = 6;
-pub const COPY_LEVEL: u32 = 7;
-/// The feature level from which a worker serves [`Request::needs_no_leader`] on its control socket.
-pub const OWN_TASKS_LEVEL: u32 = 9;
 /// The most data in one message.
 pub const CHUNK_BYTES: usize = 128 << 10;
 pub const MAX_ACCESS_LINES: u32 = 10_000;
@@ -58,7 +51,7 @@ pub enum Message {
         needed: usize,
     },
     Done,
-    /// As [`Self::Open`], from a manager that passes on the request of this principal. Sent only at feature level 5.
+    /// As [`Self::Open`], from a manager that passes on the request of this principal.
     OpenFor(Principal, Request),
 }
 
@@ -125,49 +118,46 @@ pub enum Request {
         node: NodeId,
         action: VolumeAction,
     },
-    /// Asks an entry node. Sent only at feature level 5.
+    /// Asks an entry node.
     Entry {
         node: NodeId,
         action: EntryAction,
     },
-    /// The JSON of an [`Order`](super::backup::order::Order). Sent only at feature level 5.
+    /// The JSON of an [`Order`](super::backup::order::Order).
     Backup {
         node: NodeId,
         order: Sensitive,
     },
     /// The JSON of a [`Reading`](crate::types::event::Reading). Answered with the `Json` of each
-    /// [`Reply`](crate::types::event::Reply), and `Done`. Sent only at feature level 5.
+    /// [`Reply`](crate::types::event::Reply), and `Done`.
     Events(String),
     /// The summary of a manager's history. Answered with the `Json` of the other's. Then the requester, and after it the
-    /// server, sends the `Data` of the events that the other lacks, and `End`. Sent only at feature level 5.
+    /// server, sends the `Data` of the events that the other lacks, and `End`.
     CopyEvents(String),
     /// Whether a receiver has heard that the managers have no leader. Answered with `Done` if so, and else with `NotHere`.
-    /// Sent only at feature level 5.
     OutageTold {
         receiver: ObjectId,
     },
-    /// Answered with the `Json` of `skep doctor` on that node. Sent only at [`DOCTOR_LEVEL`].
+    /// Answered with the `Json` of `skep doctor` on that node.
     Doctor {
         node: NodeId,
     },
-    /// The node answers with the `Json` of its [`MachineUsage`]. Sent only at [`MACHINE_LEVEL`].
+    /// The node answers with the `Json` of its [`MachineUsage`].
     MachineUsage {
         node: NodeId,
     },
-    /// The JSON of a test of the paths to the other nodes. The node answers with the `Json` of its report. Sent only at
-    /// [`node_list::LEVEL`](super::node_list::LEVEL).
+    /// The JSON of a test of the paths to the other nodes. The node answers with the `Json` of its report.
     TestPaths {
         node: NodeId,
         test: String,
     },
-    /// The node answers with the `Json` of its [`Trend`](super::trend::Trend). Sent only at
-    /// [`trend::LEVEL`](super::trend::LEVEL).
+    /// The node answers with the `Json` of its [`Trend`](super::trend::Trend).
     Trend {
         node: NodeId,
         subject: super::trend::Subject,
     },
     /// Has the manager ask the registries about these images, each with a `registry_auth` that may be empty. Answered with
-    /// the `Json` of what `image::lookup::look_up` returns. Sent only at feature level 7.
+    /// the `Json` of what `image::lookup::look_up` returns.
     LookUpImages {
         images: BTreeMap<String, Sensitive>,
         reads_config: bool,
@@ -205,17 +195,6 @@ pub enum VolumeAction {
     Transfer(Box<transfer::Action>),
 }
 
-impl VolumeAction {
-    /// The feature level from which a node can read it.
-    pub const fn level(&self) -> u32 {
-        match self {
-            Self::Measure(_) | Self::Remove(_) => LEVEL,
-            Self::Survey(_) | Self::Adopt(_) => super::survey::LEVEL,
-            Self::Transfer(_) => transfer::LEVEL,
-        }
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TaskAction {
     /// Answered with `Started`, the output, and `Exited`.
@@ -228,10 +207,9 @@ pub enum TaskAction {
     Processes,
     /// Answered with the `Json` of a [`Usage`].
     Usage,
-    /// Starts the container of a one-off task, with a terminal of this size. Answered as [`Self::Exec`] is. Sent only at feature
-    /// level 5.
+    /// Starts the container of a one-off task, with a terminal of this size. Answered as [`Self::Exec`] is.
     Attach(Option<WindowSize>),
-    /// Answered with `Accepted`. Then the files flow as `transport::stream::files` says. Sent only at [`COPY_LEVEL`].
+    /// Answered with `Accepted`. Then the files flow as `transport::stream::files` says.
     Copy(CopyAction),
 }
 

@@ -8,10 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::stream::VolumeAction;
-use super::volumes;
-
-/// The feature level from which a node answers a [`Query`], and from which paths have claims.
-pub const LEVEL: u32 = 5;
 
 /// What a node is asked in a survey.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,13 +30,9 @@ pub struct Query {
 }
 
 impl Query {
-    /// Returns the request for a node that speaks this feature level. Below [`LEVEL`] a node can only measure volumes.
-    pub fn action(&self, level: u32) -> VolumeAction {
-        if level >= LEVEL {
-            VolumeAction::Survey(serde_json::to_string(self).expect("it has only strings"))
-        } else {
-            VolumeAction::Measure(self.sources.iter().filter(|source| volumes::is_name(source)).cloned().collect())
-        }
+    /// Returns the request that asks a node this query.
+    pub fn action(&self) -> VolumeAction {
+        VolumeAction::Survey(serde_json::to_string(self).expect("it has only strings"))
     }
 }
 
@@ -58,24 +50,6 @@ pub struct Survey {
     pub image_volumes: BTreeMap<String, Vec<String>>,
     /// The digests under which the node has pulled each of those images.
     pub image_digests: BTreeMap<String, Vec<String>>,
-}
-
-impl Survey {
-    /// Decodes the answer to the request that [`Query::action`] has made for this feature level.
-    pub fn decode(level: u32, json: &str) -> Option<Self> {
-        if level >= LEVEL {
-            return serde_json::from_slice(json.as_bytes()).ok();
-        }
-        // An older node answers with the size of each volume, or `null` for one that it does not have.
-        let sizes: BTreeMap<String, Option<u64>> = serde_json::from_slice(json.as_bytes()).ok()?;
-        let mut survey = Self::default();
-        for (name, size) in sizes {
-            if size.is_some() {
-                survey.found.insert(name, Found::default());
-            }
-        }
-        Some(survey)
-    }
 }
 
 /// One node's copy of a volume or path.
@@ -97,7 +71,7 @@ pub struct Found {
     pub writers: Vec<WritingContainer>,
     /// The Compose project, or else the stack, that has created the volume.
     pub project: Option<String>,
-    /// The mount point of the file system that has this path. A node below feature level 6 does not report it.
+    /// The mount point of the file system that has this path.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mount_point: Option<String>,
     /// The resolved path, if the source contains symbolic links.

@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The feature level from which a node keeps trends.
-pub const LEVEL: u32 = 7;
-
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Subject {
     /// A route, by its address. Its figures are the requests, the answers with 5xx, and the milliseconds that requests

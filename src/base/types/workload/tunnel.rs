@@ -13,8 +13,6 @@ use serde::{Deserialize, Serialize};
 use crate::types::NodeId;
 use crate::types::object::{Cluster, NetworkSpec, NodeDescription};
 
-/// A manager or node below this level would send in the clear.
-pub const LEVEL: u32 = 4;
 /// The driver option of a network.
 pub const OPTION: &str = "encrypted";
 pub const DEFAULT_PORT: u16 = 4243;
@@ -181,19 +179,10 @@ impl NodeDescription {
     /// Why the node cannot encrypt traffic now.
     #[doc(hidden)]
     pub fn tunnel_obstacle(&self) -> Option<&str> {
-        match self.lasting_tunnel_obstacle() {
+        match self.tunnel_error() {
             None if !self.has_tunnel_end() => Some("it has made no key yet"),
             obstacle => obstacle,
         }
-    }
-
-    /// Why the node cannot encrypt traffic, unless the reason is only that it has not reported a key yet.
-    #[doc(hidden)]
-    pub fn lasting_tunnel_obstacle(&self) -> Option<&str> {
-        if self.feature_level() < Some(LEVEL) {
-            return Some("its skep is too old");
-        }
-        self.tunnel_error()
     }
 }
 

@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::types::record::{Edit, Record, RecordWrite};
 use crate::types::{Code, Status};
 
-/// The feature level from which a swarm keeps variables.
-pub const LEVEL: u32 = 7;
-
 /// All variables of one stack. The type has no `Debug`, because the values are often passwords.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -81,13 +81,13 @@ pub enum WorkloadWrite {
     RemoveNetwork {
         network: String,
     },
-    /// Without `pools` the swarm keeps those that it has. Needs feature level 4.
+    /// Without `pools` the swarm keeps those that it has.
     SetAddressPool {
         pools: Vec<String>,
         mask_length: Option<u32>,
         if_version: Option<Revision>,
     },
-    /// Gives a name to an image whose blobs a majority of the managers has. Needs feature level 4.
+    /// Gives a name to an image whose blobs a majority of the managers has.
     PutImage {
         name: String,
         version: Version,
@@ -101,41 +101,38 @@ pub enum WorkloadWrite {
         name: String,
         node: Option<String>,
     },
-    /// Needs feature level 4.
     ChangeEncryption {
         change: EncryptionChange,
         if_version: Option<Revision>,
     },
-    /// As [`Self::RollbackService`], if the service has this version. Needs feature level 5.
+    /// As [`Self::RollbackService`], if the service has this version.
     RollbackVersion {
         service: String,
         version: Revision,
     },
-    /// Needs feature level 5.
     Record(RecordWrite),
-    /// Makes the first claim of a volume or a path. Refused if it has one on another node. Needs feature level 5.
+    /// Makes the first claim of a volume or a path. Refused if it has one on another node.
     ClaimVolume {
         name: String,
         node: String,
         /// The node has shown this generation of the data.
         found: Option<u64>,
     },
-    /// A step of a move or an import. Needs feature level 5.
+    /// A step of a move or an import.
     Transfer {
         hold: u64,
         step: Step,
     },
-    /// A step of `skep service run`. Needs feature level 5.
+    /// A step of `skep service run`.
     OneOff {
         service: String,
         step: super::one_off::Step,
     },
-    /// A step of the lease under which a command changes a stack: a `DeployStep` in JSON. Needs feature level 5.
+    /// A step of the lease under which a command changes a stack: a `DeployStep` in JSON.
     Deploy {
         stack: String,
         step: String,
     },
-    /// Needs feature level 8.
     Map(crate::types::map::MapWrite),
 }
 
@@ -202,31 +199,25 @@ pub enum WorkloadRead {
     Volumes {
         after: String,
     },
-    /// Needs a manager of feature level 5.
     Records(RecordRead),
-    /// The reasons of [`Self::ExplainService`] with their kinds. Needs a manager of feature level 5.
+    /// The reasons of [`Self::ExplainService`] with their kinds.
     Reasons(String),
-    /// Needs a manager of feature level 5.
     PlanTransfer(Intent),
-    /// Answered with one [`HttpsStatus`](super::https::status::HttpsStatus). Needs a manager of feature level 5.
+    /// Answered with one [`HttpsStatus`](super::https::status::HttpsStatus).
     HttpsStatus,
     /// Answered with a list of [`RouteStatus`](super::https::status::RouteStatus) for each matching service that has routes.
-    /// Needs a manager of feature level 5.
     HttpRoutes {
         filter: Filter,
         after: Option<ObjectId>,
     },
-    /// Without its first `skip` parts. Needs a manager of feature level 5.
+    /// Without its first `skip` parts.
     BackupStatus {
         skip: u32,
     },
-    /// Needs a manager of feature level 6.
     Readiness(String),
-    /// Reads the key that opens all backups. Needs a manager of feature level 6.
+    /// Reads the key that opens all backups.
     RecoveryKey,
-    /// Needs a manager of feature level 6.
     Findings,
-    /// Needs a manager of feature level 8.
     MapEntry {
         map: String,
         key: String,
@@ -304,22 +295,22 @@ pub enum NodeCall {
     Heartbeat,
     /// The answer to [`Assignment::ReadLogs`].
     Logs { request: u64, result: Result<LogPages, Status> },
-    /// Asks for [`Assignment::Confirmed`] on this connection's stream. Needs a manager of feature level 4.
+    /// Asks for [`Assignment::Confirmed`] on this connection's stream.
     Confirm { request: u64 },
     /// Asks the node of a control socket, in either role, for its [`ShutdownState`]. With `begins` it stops its tasks.
     Shutdown { begins: bool },
     /// The answer to [`Assignment::ReadUsage`].
     Usage { request: u64, result: Result<Vec<TaskUsage>, String> },
-    /// As [`Self::Assignments`], unless another instance holds the node. Needs a manager of feature level 5.
+    /// As [`Self::Assignments`], unless another instance holds the node.
     AssignmentsOf(super::instance::Instance),
     /// Asks for a [`VolumeSummary`] of each claim of this node that holds a service's data. A worker's control socket passes
-    /// the call on. A node below feature level 6 refuses it.
+    /// the call on.
     LiveVolumes,
     /// Opens a stream that has only the ways to other tasks, for the shim of a node whose daemon is down. It does not show that
-    /// the node is alive. Needs a manager of feature level 6.
+    /// the node is alive.
     Routing(super::instance::Instance),
     /// Tells the node of a control socket, in either role, that its tasks must not resume after a boot. It then announces its
-    /// shutdown. Needs a node of feature level 8.
+    /// shutdown.
     StopBootingAlone,
 }
 
@@ -335,27 +326,27 @@ pub enum ShutdownState {
 /// What a node asks of the leader. It concerns that node alone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum NodeReport {
-    /// An empty batch asks for a lease to start tasks. A leader below feature level 4 answers it and promises nothing.
+    /// An empty batch asks for a lease to start tasks.
     Statuses(StatusBatch),
     Attachment(AttachmentRequest),
-    /// Removes the node, which is a worker, from the swarm. Needs a leader of feature level 4.
+    /// Removes the node, which is a worker, from the swarm.
     Leave {
         change: ChangeId,
     },
     /// The caller was refused because another machine holds its node, and still runs. A leader of version 0.3.0 refuses it.
     Duplicate,
-    /// Answered once it is stored. Needs feature level 5.
+    /// Answered once it is stored.
     Record {
         change: ChangeId,
         record: ReportedRecord,
     },
-    /// The caller is the shim of a node whose daemon does not run. It repeats this every second. Needs feature level 7.
+    /// The caller is the shim of a node whose daemon does not run. It repeats this every second.
     Unattended {
         instance: super::instance::Instance,
         failed_tasks: BTreeSet<ObjectId>,
     },
     /// The caller is a manager that has lost acknowledged writes, and asks to go on as a worker. It is answered once the node
-    /// is one, and refused with `AlreadyExists` while another machine runs as the node. Needs feature level 7.
+    /// is one, and refused with `AlreadyExists` while another machine runs as the node.
     RolledBack {
         change: ChangeId,
         instance: Option<super::instance::Instance>,
@@ -439,75 +430,71 @@ pub enum Assignment {
         request: u64,
     },
     /// The addresses and the host name of a node; none if it has left. The list is complete once it has the receiver itself.
-    /// Sent only to nodes of feature level 4 that run containers.
+    /// Sent only to nodes that run containers.
     Peer {
         node: NodeId,
         hosts: Vec<String>,
     },
-    /// Asks the node to open a stream to this manager, with a ticket that works once. Sent only at feature level 4.
+    /// Asks the node to open a stream to this manager, with a ticket that works once.
     OpenStream {
         ticket: u128,
     },
-    /// Asks what the node's running tasks use. Sent only at feature level 4.
+    /// Asks what the node's running tasks use.
     ReadUsage {
         request: u64,
     },
     /// Asks the node to pull the image of the task that will replace `task`, or with `None` no longer. That task has only
-    /// its service, its version and its image. Sent only at feature level 4.
+    /// its service, its version and its image.
     Pull {
         task: ObjectId,
         next: Option<Box<Task>>,
     },
-    /// The devices that services ask for. The node says in its description which of them it has. Sent only at feature level 4.
+    /// The devices that services ask for. The node says in its description which of them it has.
     Devices(BTreeSet<String>),
-    /// The swarm's settings, or `None` if it encrypts nothing any more, and the node's own address. Sent only at feature level 4.
+    /// The swarm's settings, or `None` if it encrypts nothing any more, and the node's own address.
     Tunnel {
         settings: Option<tunnel::TunnelSettings>,
         host: String,
     },
-    /// A node has a key, or has none any more. Sent only at feature level 4.
+    /// A node has a key, or has none any more.
     TunnelPeer {
         node: NodeId,
         peer: Option<tunnel::Peer>,
     },
-    /// As [`Self::Overlay`], for a network with the option `encrypted`. Sent only at feature level 4.
+    /// As [`Self::Overlay`], for a network with the option `encrypted`.
     EncryptedOverlay(Box<Overlay>),
-    /// A stored record is new to the node, has changed or is withdrawn. Sent only to nodes of feature level 5.
+    /// A stored record is new to the node, has changed or is withdrawn.
     Record(AssignedRecord),
     /// The JSON of the node's [`EntryConfig`](super::https::entry::EntryConfig), or `None` if it is no entry node any more.
-    /// Sent only to nodes of feature level 5.
     Entry(Option<String>),
     /// The JSON of a service's [`ServiceRoutes`](super::https::route::ServiceRoutes), or `None` if the node needs them no more.
-    /// Sent only to nodes of feature level 5.
     HttpRoutes {
         service: ObjectId,
         json: Option<Sensitive>,
     },
     /// An entry node now has all [`Self::Entry`] and [`Self::HttpRoutes`] of this revision. It applies them only then, and
-    /// reports the revision. Sent only to nodes of feature level 5.
+    /// reports the revision.
     HttpRoutesAsOf(Revision),
     /// The JSON of the [`NodeList`](super::node_list::NodeList), which is `null` in a swarm that is too large for one. Sent
     /// only to nodes whose facts ask for it.
     NodeList(String),
-    /// The task ports of a node that exist only for routes. Sent only to nodes of feature level 6.
+    /// The task ports of a node that exist only for routes.
     RoutePorts {
         node: NodeId,
         ports: BTreeSet<u16>,
     },
     /// Allows the node to restart a task while it has no leader, or with `None` no longer. It follows the task and its files.
-    /// Sent only to nodes of feature level 6.
     Restartable {
         task: ObjectId,
         grant: Option<super::restart::Grant>,
     },
-    /// Changes an overlay that this stream has sent. Sent only after [`Self::Synced`], and only to nodes of feature level 6.
+    /// Changes an overlay that this stream has sent. Sent only after [`Self::Synced`].
     Endpoints(EndpointChange),
     /// The same for one of a service's [`Self::IngressPorts`].
     Backends(BackendChange),
     /// The tasks that were last known to run on the receiver or on a node that is down. Sent only after [`NodeCall::Routing`].
     UnattendedTasks(BTreeSet<ObjectId>),
-    /// How long a lease to start tasks lasts. A stream without this record has leases of 3 s. Sent only to nodes of feature
-    /// level 8.
+    /// How long a lease to start tasks lasts. A stream without this record has leases of 3 s.
     LeaseLength {
         length_ms: u64,
     },

@@ -4,7 +4,6 @@ use serde_json::json;
 
 use super::{nodes, print_result};
 use skep_base::types::Code;
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::workload::survey::Query;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::Absence;
@@ -53,8 +52,7 @@ pub fn run(context: &mut CommandContext, reference: &str) -> Result<(), Failure>
 /// Asks the claim's node whether the data is missing there.
 fn is_gone(context: &mut CommandContext, claim: &Claim) -> Result<bool, Failure> {
     let query = Query { sources: [claim.name.clone()].into(), ..Query::default() };
-    let levels = [(claim.node, OLDEST_LEVEL)].into();
-    let mut answers = context.client.dialer().survey(&query, &levels, context.timeout);
+    let mut answers = context.client.dialer().survey(&query, &[claim.node].into(), context.timeout);
     let Some(Ok(answer)) = answers.remove(&claim.node) else {
         let why = format!("node {} has not said what the volume holds", clean(&claim.hostname));
         return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(

@@ -19,7 +19,7 @@ use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
-use skep_base::types::api::{Answer, Filter, OLDEST_LEVEL, QueryKind};
+use skep_base::types::api::{Answer, Filter, QueryKind};
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::stream::VolumeAction;
@@ -224,8 +224,7 @@ fn claim(context: &mut CommandContext, name: &str, node: &str, args: &WriteArgs)
     let Object::Node(node) = &*object else { return Err(unexpected()) };
 
     let query = Query { sources: [name.to_owned()].into(), ..Query::default() };
-    let levels = [(node.id, OLDEST_LEVEL)].into();
-    let mut answers = context.client.dialer().survey(&query, &levels, context.timeout);
+    let mut answers = context.client.dialer().survey(&query, &[node.id].into(), context.timeout);
     let generation = match answers.remove(&node.id) {
         Some(Ok(survey)) => survey.found.get(name).map(|found| found.generation),
         _ => None,

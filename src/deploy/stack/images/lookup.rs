@@ -7,7 +7,6 @@ use super::{Declared, KnownImages};
 use crate::stack::{Swarm, stack_labels};
 use skep_base::image::lookup::{self, Answers, FoundImage, ask_at_once};
 use skep_base::image::platform::Platform;
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{ContainerSpec, Sensitive};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::image::{is_pinned, without_digest};
@@ -140,11 +139,10 @@ impl Swarm<'_> {
         // Ask the nodes that have tasks of the stack. A node that fails to answer is skipped.
         let filter = TaskFilter::default().with_labels(stack_labels(Some(stack)));
         let task_nodes = self.client.tasks_as(&filter, false, self.timeout, |listed| listed.task.node_id)?;
-        let assigned_nodes = task_nodes.into_iter().flatten();
-        let level_by_node = assigned_nodes.map(|node| (node, OLDEST_LEVEL)).collect();
+        let assigned_nodes = task_nodes.into_iter().flatten().collect();
         let images = containers.iter().map(|container| container.image.clone()).collect();
         let query = Query { stack: Some(stack.to_owned()), images, ..Query::default() };
-        for (_, answer) in self.client.dialer().survey(&query, &level_by_node, TIMEOUT) {
+        for (_, answer) in self.client.dialer().survey(&query, &assigned_nodes, TIMEOUT) {
             let report = answer.unwrap_or_default();
             for (image, paths) in report.image_volumes {
                 known.insert(image, Declared { platforms: Vec::new(), volumes: Some(paths) });

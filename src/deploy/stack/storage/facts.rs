@@ -9,7 +9,6 @@ use super::sources::claimable;
 use crate::stack::{Dialect, IMAGE_LABEL, Stack, Swarm, stack_labels};
 use skep_base::sys::order::Order as _;
 use skep_base::types::NodeId;
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Node, NodeState, Service, Task, TaskState};
 use skep_base::types::workload::survey::{Found, Query, Survey};
 use skep_base::types::workload::volumes::paths::{Absence, has_only_placeholders};
@@ -168,16 +167,16 @@ impl Facts {
     /// Sends `query` to each node for which `is_asked` is true, and adds the results to `surveys` and `silent`.
     fn survey(&mut self, client: &Client, query: Query, is_asked: impl Fn(NodeId) -> bool, timeout: Duration) {
         // Choose the nodes. A node that was silent before is not asked again.
-        let mut level_by_node = BTreeMap::new();
+        let mut asked_nodes = BTreeSet::new();
         for node in self.nodes.iter().filter(|node| may_have_volumes(node) && is_asked(node.id)) {
             if node.status.state == NodeState::Down {
                 self.silent.insert(node.id, "it is down".to_owned());
             } else if !self.silent.contains_key(&node.id) {
-                level_by_node.insert(node.id, OLDEST_LEVEL);
+                asked_nodes.insert(node.id);
             }
         }
 
-        for (node, answer) in client.dialer().survey(&query, &level_by_node, timeout.max(SHORTEST_WAIT)) {
+        for (node, answer) in client.dialer().survey(&query, &asked_nodes, timeout.max(SHORTEST_WAIT)) {
             match answer {
                 Ok(answer) => {
                     if let Some(earlier) = self.surveys.get_mut(&node) {

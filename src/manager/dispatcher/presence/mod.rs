@@ -27,7 +27,6 @@ use std::time::Duration;
 use crate::controller::absences::AbsenceWatch;
 use crate::term::{Effect, Event, LeaderLoop, MAX_UNDER_WAY};
 use skep_base::codec::digest128;
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::session::{LEASE, lease_length};
 pub use skep_base::types::session::{MISSED, VOUCH};
@@ -360,7 +359,7 @@ fn rounds_in(periods: u32, state: &State, node: NodeId) -> u32 {
 
 /// How long a lease to start tasks lasts in this swarm.
 pub fn lease(state: &State) -> Duration {
-    state.cluster().map_or(LEASE, |cluster| lease_length(cluster.spec.raft.profile, OLDEST_LEVEL))
+    state.cluster().map_or(LEASE, |cluster| lease_length(cluster.spec.raft.profile))
 }
 
 /// A node that has not reported yet has no state to lose.

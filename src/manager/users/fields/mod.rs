@@ -16,8 +16,7 @@
 //! - If a template in a restricted setting may read labels, all labels of the service become restricted.
 //! - The template of a secret or config reads only the task's own files and variables, so it stays free.
 //!
-//! The nodes do not repeat the check. They would need to know the owner of each volume, and older nodes could then not
-//! run the tasks.
+//! The nodes do not repeat the check. They would need to know the owner of each volume.
 //!
 //! | file | decides |
 //! |---|---|

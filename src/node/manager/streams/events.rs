@@ -94,7 +94,7 @@ impl Server {
         let founded = state.member_of(self.here).and(state.cluster()).map(|cluster| cluster.meta.created_at);
         let Some(founded) = founded else { return };
         let others = state.members().values().map(|member| member.node_id).filter(|node| *node != self.here);
-        let manager = |node: NodeId| Manager { node, name: self.name(node), is_older: false, address: None };
+        let manager = |node: NodeId| Manager { node, name: self.name(node), address: None };
         let mut managers: Vec<_> = others.map(manager).collect();
         drop(state);
         let asked = if managers.is_empty() { None } else { self.ask(Vec::new()).ok() };

@@ -6,7 +6,6 @@ use super::{Admitted, Requester, Server};
 use crate::manager::leader::LeaderHandle;
 use skep_base::sys::thread;
 use skep_base::types::access::Principal;
-use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::workload::stream::{Message, Request};
 use skep_base::types::workload::survey::{Query, Survey};
 use skep_base::types::{Code, NodeId, Status};
@@ -33,10 +32,10 @@ pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, controllers: Weak<L
 
 impl Server {
     fn survey(&self, node: NodeId, query: &Query) -> Result<Survey, Status> {
-        let request = Request::Volumes { node, action: query.action(OLDEST_LEVEL) };
+        let request = Request::Volumes { node, action: query.action() };
         let by = Admitted { requester: Requester::Local, principal: Principal::DAEMON, action: None };
         match self.open(None, node, &request, &by)? {
-            Some((_, Message::Json(text))) => Survey::decode(OLDEST_LEVEL, &text).ok_or_else(unexpected),
+            Some((_, Message::Json(text))) => serde_json::from_slice(text.as_bytes()).map_err(|_| unexpected()),
             Some(_) => Err(unexpected()),
             None => Err(Status::new(Code::Unavailable, "it is not connected to a manager")),
         }

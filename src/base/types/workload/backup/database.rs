@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::types::ObjectId;
 use crate::types::labels::UPDATE_DEADLINE;
 
-/// The feature level from which services have recipes, and trials count rows.
-pub const LEVEL: u32 = 8;
 /// A recipe's command exits with this code, `EX_TEMPFAIL` of sysexits(3), if it cannot log in.
 pub const NO_LOGIN_EXIT_CODE: i32 = 75;
 /// A command that names this variable finds the arguments of its task in it, one on each line. Redis may have its

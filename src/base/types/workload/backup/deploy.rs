@@ -8,10 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Timestamp;
 
-/// The feature level from which a deploy can ask for a backup, and a node spares it.
-pub const LEVEL: u32 = 7;
-/// The feature level from which a deploy can keep the dumps of its stack away.
-pub const DUMP_HOLD_LEVEL: u32 = 9;
 /// How long the backup of a deploy stays, whatever the retention policy says.
 pub const KEPT_MS: u64 = 7 * 86_400_000;
 

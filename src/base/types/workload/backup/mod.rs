@@ -32,12 +32,6 @@ use crate::types::record::Record;
 use crate::types::workload::volumes::paths::quoted;
 use crate::types::{NodeId, ObjectId, Timestamp};
 
-/// The feature level that managers and nodes need to make backups.
-pub const LEVEL: u32 = 5;
-/// The feature level from which `skep backup enable` makes the default schedule hourly.
-pub const HOURLY_LEVEL: u32 = 6;
-/// The feature level from which the removal of old backups can be turned off.
-pub const APPEND_ONLY_LEVEL: u32 = 7;
 /// The default limit on how long a backup may freeze a volume's tasks. The label `skep.backup.max-pause` overrides it.
 pub const DEFAULT_PAUSE_MS: u64 = 15_000;
 /// The default limit on how long a backup may stop a volume's tasks. The label `skep.backup.max-pause` overrides it.

@@ -60,7 +60,7 @@ pub enum Job {
         part: Part,
         lineage: String,
         keep: Retention,
-        /// The snapshots of copies that stay in any case. A node before version 0.6.0 ignores them.
+        /// The snapshots of copies that stay in any case.
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         spared: BTreeSet<String>,
     },
@@ -110,13 +110,13 @@ pub struct Save {
 #[serde(default)]
 pub struct Volume {
     pub subject: Subject,
-    /// The node of the volume's claim. A leader before 0.6.0 does not name it.
+    /// The node of the volume's claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
     /// The generation of the volume's claim. The leader uses it to notice that the volume was replaced during the
     /// backup. The node cannot verify it, because a volume that was created after its claim stores no generation.
     pub generation: u64,
-    /// Always true. Without it, a node before 0.7.0 refuses a volume that is empty.
+    /// Always true. It is part of the order as 0.8.0 sends it.
     pub may_be_empty: bool,
     /// Whether a person has accepted that the volume shrinks.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

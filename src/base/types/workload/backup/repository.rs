@@ -160,7 +160,7 @@ pub struct GoodCopy {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serial: Option<Serial>,
     /// The time of the newest good copy that the repository had before this one, or 0 if it had none. It is `None` if
-    /// the node could not list all snapshots, or is older than 0.6.0.
+    /// the node could not list all snapshots, or the copy is from before 0.6.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follows: Option<Timestamp>,
     /// The size of the volume's files. Only 0.6.0 has measured it, for a dump that was the volume's first backup.
@@ -198,8 +198,7 @@ pub struct GoodCopy {
 }
 
 impl GoodCopy {
-    /// Returns the copy with only the fields that a restore needs. The cleared fields are newer than 0.4.0, and a
-    /// leader of that version refuses a record that has them.
+    /// Returns the copy with only the fields that a restore needs.
     pub fn without_remarks(&self) -> Self {
         Self {
             may_follow_loss: false,

@@ -13,8 +13,6 @@ use super::{Cause, Fault};
 use crate::types::workload::volumes::paths::quoted;
 use crate::types::{ObjectId, Timestamp};
 
-/// The feature level that managers and nodes need for trials.
-pub const LEVEL: u32 = 7;
 /// A new set-up tries the parts of up to this size by itself. There is a limit because downloads cost money.
 pub const DEFAULT_LIMIT_BYTES: u64 = 10 << 30;
 /// The value of the label `skep.backup.test` with which a service gets no twin.

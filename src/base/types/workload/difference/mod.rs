@@ -19,9 +19,6 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-/// The feature level from which nodes can decode differences.
-pub const LEVEL: u32 = 6;
-
 /// A difference was made for another list. That list is unchanged.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OtherBase;

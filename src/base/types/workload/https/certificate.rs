@@ -8,12 +8,6 @@ use crate::types::Timestamp;
 use crate::types::object::Sensitive;
 use crate::types::record::Record;
 
-/// The feature level from which the private root and the key of the ACME account can be replaced.
-pub const ROTATION_LEVEL: u32 = 6;
-/// The feature level from which the leader knows external accounts, accounts without a contact, renewal information,
-/// and the certificates of former authorities.
-pub const AUTHORITY_LEVEL: u32 = 6;
-
 /// A site's certificate with its key. Entry nodes receive the whole record. Clients get it without `private_key`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

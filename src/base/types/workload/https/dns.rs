@@ -12,9 +12,6 @@ use crate::types::object::Sensitive;
 use crate::types::record::Record;
 use crate::types::{Code, NodeId, Revision, Status};
 
-/// The feature level of managers that run lego.
-pub const LEVEL: u32 = 6;
-
 /// The settings that `skep https enable --dns` stores. DNS-01 is on while this record exists. No node receives it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

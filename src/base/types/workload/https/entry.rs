@@ -18,7 +18,7 @@ pub struct EntryConfig {
     /// The thumbprint with which the node answers ACME challenges. `None` until the swarm has an ACME account.
     pub acme_thumbprint: Option<String>,
     /// The hosts for which the leader has an open order. The node answers their challenges, and passes the others to
-    /// the routes. With `None`, which an older manager sends, the node answers all challenges.
+    /// the routes. With `None`, as in a configuration that an earlier release has stored, the node answers all challenges.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ordered_hosts: Option<BTreeSet<String>>,
     pub trusted_proxies: Vec<Cidr>,
@@ -73,7 +73,7 @@ pub struct EntryReport {
     pub refused_certificates: BTreeMap<String, String>,
     /// Whether the node holds the floating address. `None` if the swarm has no floating address.
     pub floating: Option<FloatingState>,
-    /// The result of probing each backend. `None` if the node is too old to report that, or has more backends than a
+    /// The result of probing each backend. `None` if the shim is too old to report that, or has more backends than a
     /// report holds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probes: Option<Probes>,
@@ -87,7 +87,7 @@ pub struct EntryReport {
     /// test requests. A route stays in this list for seconds at most.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unchecked_routes: Vec<String>,
-    /// The feature level of the node's shim. `None` if the shim or its daemon has level 5.
+    /// The feature level of the node's shim. `None` if the shim has level 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
     /// Whether HAProxy cannot compress responses, or could do so only by delaying streams.

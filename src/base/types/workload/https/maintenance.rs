@@ -6,7 +6,7 @@ use super::Cidr;
 use crate::types::record::Record;
 use crate::types::{Code, Status};
 
-/// The feature level of the managers and entry nodes that know pauses and `error-page=`.
+/// The feature level from which the shim of an entry node knows pauses and `error-page=`.
 pub const LEVEL: u32 = 7;
 
 /// While this record exists, all routes of a host answer 503. It is no label, so no deploy and no rollback ends it.

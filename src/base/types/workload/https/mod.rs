@@ -27,12 +27,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::record::Record;
 
-/// The feature level of managers and nodes that know routes.
+/// The feature level of the first shims that serve routes. A shim that states no level has this one.
 pub const LEVEL: u32 = 5;
-/// The feature level from which the settings may have a default certificate or an idle timeout.
-pub const FRONT_LEVEL: u32 = 6;
-/// The feature level from which the swarm can limit the headers of trusted proxies, and the reach of a certificate.
-pub const FRONT_LIMITS_LEVEL: u32 = 7;
 /// The value of [`HttpsSettings::default_certificate`] for a certificate that each entry node signs itself.
 pub const SELF_SIGNED: &str = "self-signed";
 pub const HTTP_PORT: u16 = 80;
@@ -75,7 +71,7 @@ pub struct HttpsSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_ms: Option<u64>,
     /// The [forwarding headers](forwarding_header) that the trusted proxies vouch for, besides the client's address and
-    /// the scheme. `None` means all of them, as in a swarm that has trusted a proxy before [`FRONT_LIMITS_LEVEL`].
+    /// the scheme. `None` means all of them, as in a swarm that has trusted a proxy before 0.6.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trusted_headers: Option<BTreeSet<String>>,
 }
@@ -86,11 +82,6 @@ impl HttpsSettings {
     /// Returns the host whose certificate is the default. It is `None` for a self-signed default too.
     pub fn default_host(&self) -> Option<&str> {
         self.default_certificate.as_deref().filter(|host| *host != SELF_SIGNED)
-    }
-
-    /// Whether a setting needs [`FRONT_LEVEL`].
-    pub const fn needs_front_level(&self) -> bool {
-        self.default_certificate.is_some() || self.idle_timeout_ms.is_some()
     }
 
     /// Whether certificates are ordered from an authority, which needs the acceptance of its terms of service.

@@ -130,7 +130,7 @@ pub struct RouteStatus {
     /// The route's problems, the gravest first.
     pub problems: Vec<Problem>,
     /// What the entry nodes find when they visit the site. It is `None` if nothing visits it: the route is a redirect,
-    /// its service is meant to have no task or has `skep.probe=off`, no entry node serves, or the swarm is too old.
+    /// its service is meant to have no task or has `skep.probe=off`, or no entry node serves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visit: Option<SiteVisit>,
 }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The feature level from which entry nodes make the rounds of visits that a deploy asks for.
+/// The feature level from which the shim of an entry node makes the rounds of visits that a deploy asks for.
 pub const LEVEL: u32 = 7;
 
 /// How a visit has ended. Each number is the status of the last answer.

@@ -4,7 +4,6 @@
 
 use crate::types::Revision;
 use crate::types::object::{TaskState, TaskStatus};
-use crate::types::workload::ReasonKind;
 use crate::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
 use crate::types::workload::pull::PullState;
 
@@ -143,15 +142,6 @@ pub fn read_notes(parts: &str) -> Notes {
     notes
 }
 
-/// For a reason from an older manager, which ends with the message of its task.
-pub fn read_reason(text: &str) -> ReasonKind {
-    match text.rsplit(": ").next().unwrap_or_default() {
-        step if PLAIN_STEPS.contains(&step) || step == "is about to start" => ReasonKind::Step,
-        _ if text.split(": ").any(|part| part.starts_with(PULLING)) => ReasonKind::Pull,
-        _ => ReasonKind::Obstacle,
-    }
-}
-
 fn read_pull(note: &str) -> Option<(Revision, PullState)> {
     let (version, text) = note.split_once(": ")?;
     let state = match text.strip_prefix(PULL_FAILED) {
@@ -212,18 +202,6 @@ mod tests {
                     ..TaskDetails::default()
                 }
             );
-        }
-    }
-
-    #[test]
-    fn a_slow_start_is_no_obstacle_unless_its_reason_names_a_cause() {
-        for (text, kind) in [
-            ("is assigned on vm2: assigned to a node", ReasonKind::Step),
-            ("is about to start", ReasonKind::Step),
-            ("is preparing on vm2: pulling app: 1 MiB", ReasonKind::Pull),
-            ("is starting on vm2: starting; volume data may be waiting for its server nas", ReasonKind::Obstacle),
-        ] {
-            assert_eq!(read_reason(text), kind, "{text}");
         }
     }
 

@@ -6,11 +6,6 @@ use serde::{Deserialize, Serialize};
 use super::paths::quoted;
 use crate::types::Timestamp;
 
-/// The feature level from which claims record losses.
-pub const LEVEL: u32 = 7;
-/// The feature level from which a claim records that its volume may shrink.
-pub const SHRINK_LEVEL: u32 = 8;
-
 /// A loss that waits for a person's decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -21,8 +21,6 @@ use crate::types::record::Record;
 /// The service label that asks for claims. Its only value is [`PIN`].
 pub const LABEL: &str = "skep.volumes";
 pub const PIN: &str = "pin";
-/// The feature level from which managers keep claims, and nodes honour them and give volumes to processes.
-pub const LEVEL: u32 = 4;
 /// The first character in the name of a *place*: the record of the node on which an unclaimed volume was last used. A
 /// place is stored as a [`Claim`], but does not bind any task to that node.
 pub const PLACE_PREFIX: char = '~';

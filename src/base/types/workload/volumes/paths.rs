@@ -10,8 +10,6 @@ use crate::sys::file_names::is_finder_file;
 use crate::types::record::Record;
 use crate::types::workload::survey::Found;
 
-/// The feature level from which the swarm remembers a stack's paths, and nodes check a path before they mount it.
-pub const LEVEL: u32 = 6;
 /// The directory for the relative paths of stacks whose project is not checked out on the node. For example, `./data`
 /// of the stack `shop` becomes `/srv/skep/shop/data`.
 pub const MANAGED_ROOT: &str = "/srv/skep";

@@ -23,12 +23,6 @@ use crate::types::NodeId;
 use crate::types::workload::backup::coverage::Commands;
 use crate::types::workload::survey::WritingContainer;
 
-/// The feature level that a transfer needs in the swarm and on both nodes.
-pub const LEVEL: u32 = 5;
-/// The feature level from which a client can read or delete one particular replaced copy.
-pub const COPY_LEVEL: u32 = 6;
-/// The feature level from which a restore can be undone, can load another volume's dump, and says that it is loading.
-pub const RELOAD_LEVEL: u32 = 7;
 /// The time after which the leader ends a hold that was not renewed.
 pub const LEASE_MS: u64 = 15_000;
 
@@ -155,12 +149,12 @@ pub enum Action {
     ListReplaced,
     /// Deletes the replaced copies of one name. The answer is the `Json` of their number.
     DeleteReplaced { name: String },
-    /// Reads the replaced copy with this [`Replaced::path`], and answers as `Read` does. It needs [`COPY_LEVEL`].
+    /// Reads the replaced copy with this [`Replaced::path`], and answers as `Read` does.
     ReadCopy { subject: Subject, path: String },
-    /// Deletes the replaced copy with this path, and answers as `DeleteReplaced` does. It needs [`COPY_LEVEL`].
+    /// Deletes the replaced copy with this path, and answers as `DeleteReplaced` does.
     DeleteCopy { name: String, path: String },
     /// Makes the replaced copy with this path the node's copy again, with this generation. The answer is that of step 5
-    /// of `Write`. It needs [`RELOAD_LEVEL`].
+    /// of `Write`.
     Reinstate { subject: Subject, path: String, generation: u64 },
 }
 

@@ -607,7 +607,7 @@ fn a_stream_reaches_only_the_stacks_own_tasks_volumes_and_blobs() {
         let adoption = Adoption { volume, name: name.to_owned(), labels: named("shop", "").labels };
         volumes(VolumeAction::Adopt(serde_json::json!(adoption).to_string()))
     };
-    let survey = |stack: &str| volumes(survey::Query { stack: Some(stack.into()), ..Default::default() }.action(5));
+    let survey = |stack: &str| volumes(survey::Query { stack: Some(stack.into()), ..Default::default() }.action());
     let figures = |subject| Request::Trend { node: FIRST, subject };
     let blob = |digit| Request::Blob { digest: digest(digit), offset: 0 };
     let reaches_node = [ROLE, "service shop_agent reaches its node through", OK];
