@@ -44,7 +44,7 @@ pub struct Event {
     pub text: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub outcome: String,
-    /// The cause of the alert that has opened, got worse or ended. A manager up to 0.5.0 neither records nor copies it.
+    /// The cause of the alert that has opened, got worse or ended. An event that 0.5.0 or older has stored has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
     /// How often it has happened. Both 0 and 1 mean once.

@@ -290,7 +290,7 @@ const ROOT: &str = "root certificate";
 /// swarmkit's root validity, 630,720,000 s.
 const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 86_400);
 
-/// How far certificates are backdated, in milliseconds. A node of 0.6.0 whose clock lags by up to this much still accepts a new
+/// How far certificates are backdated, in milliseconds. A node whose clock lags by up to this much still accepts a new
 /// certificate.
 pub const BACKDATED_MS: u64 = 86_400_000;
 

@@ -62,7 +62,7 @@ pub struct Baseline {
     /// In an undo, the sites that worked before its deploy. They are judged even if the undo changes nothing behind them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub sites_to_restore: BTreeSet<String>,
-    /// Whether the failing sites are listed. A command of version 0.6.0 lists only those that work.
+    /// Whether the failing sites are listed. A handover that 0.6.0 has stored lists only those that work.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lists_failing_sites: bool,
     /// The label `skep.probe` of each site that had one. A visit to another path cannot be compared.

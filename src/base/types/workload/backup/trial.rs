@@ -121,7 +121,7 @@ pub struct TwinOrder {
     /// Whether the load command is a recipe's.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub loads_by_recipe: bool,
-    /// How long the twin may take to start. A leader before 0.7.0 does not say.
+    /// How long the twin may take to start. An order from before 0.7.0 does not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_limit_ms: Option<u64>,
 }
