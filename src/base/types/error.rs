@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::NodeId;
-use super::workload::legacy::refusals::{DEMOTED, REMOVED, RefusalCause};
+use super::workload::wording::refusals::{DEMOTED, REMOVED, RefusalCause};
 
 /// Why a request failed, in gRPC's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -37,7 +37,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::workload::legacy::refusals::RefusalCause;
+    use crate::types::workload::wording::refusals::RefusalCause;
 
     #[test]
     fn a_peer_below_the_floor_is_told_the_step_and_does_not_take_itself_for_removed() {

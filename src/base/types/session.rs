@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Status;
 use super::object::Profile;
-use super::workload::legacy::refusals::RefusalCause;
+use super::workload::wording::refusals::RefusalCause;
 
 /// The default heartbeat period, as in SwarmKit.
 pub const VOUCH: Duration = Duration::from_secs(5);

@@ -5,8 +5,8 @@
 
 use skep_base::types::event::{Event, Kind};
 use skep_base::types::finding::{Cause, Finding};
-use skep_base::types::workload::legacy::reports::alert_cause;
 use skep_base::types::workload::volumes::path_of;
+use skep_base::types::workload::wording::reports::alert_cause;
 
 /// The other kinds name authors, secrets, programs or directories.
 pub(super) const EVENT_KINDS: [Kind; 7] =

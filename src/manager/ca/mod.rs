@@ -63,7 +63,7 @@ use skep_base::types::object::{
     NodeDescription, Sensitive,
 };
 pub use skep_base::types::session::{FORGOTTEN, is_forgotten};
-use skep_base::types::workload::legacy::refusals::{APPROVAL, NOT_ISSUED, RefusalCause};
+use skep_base::types::workload::wording::refusals::{APPROVAL, NOT_ISSUED, RefusalCause};
 use skep_base::types::{ChangeId, ClusterId, Code, Kind, NodeId, Object, Role, Status, Timestamp};
 use skep_consensus::store::State;
 

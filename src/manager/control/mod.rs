@@ -75,7 +75,7 @@ pub use report::{
     certificate_warning, certificate_warnings, clock_skew_ms, clock_words, even_managers, joining_status,
     locked_status, no_majority, root_warning, unset_clock_warning,
 };
-pub use skep_base::types::workload::legacy::reports::OUTLIVED;
+pub use skep_base::types::workload::wording::reports::OUTLIVED;
 pub use watch::Watch;
 pub use write::{Decision, decide_write, nodes_attempt_id, object_id};
 

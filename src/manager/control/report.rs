@@ -8,7 +8,7 @@ use skep_base::types::api::{
 use skep_base::types::duration::short_duration;
 use skep_base::types::error::{Code, Status};
 use skep_base::types::object::{IssuanceState, MembershipState, NodeState};
-use skep_base::types::workload::legacy::reports::is_outlived_notice;
+use skep_base::types::workload::wording::reports::is_outlived_notice;
 use skep_base::types::{
     ClusterId, Index, Kind, Member, MemberRole, NodeId, Object, Revision, Selector, Term, Timestamp,
 };

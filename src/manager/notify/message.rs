@@ -13,8 +13,8 @@ use skep_base::types::alert::{Alert, AlertKind};
 use skep_base::types::duration::short_duration;
 use skep_base::types::finding::{Cause, Impact};
 use skep_base::types::receiver::{Delivery, DeliveryEntry, DeployNote, Resend};
-use skep_base::types::workload::legacy::reports::what_fails;
 use skep_base::types::workload::revision::DeployOutcome;
+use skep_base::types::workload::wording::reports::what_fails;
 
 /// The content of one message to one receiver.
 #[derive(Clone, Debug, Default)]

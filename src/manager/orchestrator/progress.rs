@@ -15,7 +15,7 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::https::entry::ProbeResult;
-use skep_base::types::workload::legacy::reports::blames_task;
+use skep_base::types::workload::wording::reports::blames_task;
 use skep_base::types::workload::{Convergence, ReasonKind, ServiceSummary};
 use skep_consensus::store::State;
 

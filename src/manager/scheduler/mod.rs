@@ -26,10 +26,10 @@ use skep_base::types::object::{
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::change::TaskEdit;
 use skep_base::types::workload::details::TaskCause;
-use skep_base::types::workload::legacy::sentences::NEEDS_STOP_FIRST;
 use skep_base::types::workload::restart::restart_node;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::wording::sentences::NEEDS_STOP_FIRST;
 use skep_base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
 use skep_consensus::store::State;
 

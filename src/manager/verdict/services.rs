@@ -488,7 +488,7 @@ const PORT_PATIENCE_MS: u64 = 15_000;
 mod tests {
     use super::*;
     use skep_base::types::object::{EndpointSpec, PortConfig, TaskStatus};
-    use skep_base::types::workload::legacy::sentences;
+    use skep_base::types::workload::wording::sentences;
 
     #[test]
     fn each_command_that_a_closed_new_port_would_fail_waits_for_the_reports_of_the_nodes() {

@@ -37,7 +37,7 @@ use skep_base::sys::files::{self, RealDisk};
 use skep_base::sys::time::Instant;
 use skep_base::types::api::{Hello, PROTOCOL};
 use skep_base::types::object::MembershipState;
-use skep_base::types::workload::legacy::refusals::{OUTLIVED, ROLLED_BACK, RefusalCause, TWICE};
+use skep_base::types::workload::wording::refusals::{OUTLIVED, ROLLED_BACK, RefusalCause, TWICE};
 use skep_base::types::{Caller, Code, Index, Kind, Lineage, NodeId, Object, Revision, Role, Status};
 use skep_consensus::store::{ERA, State};
 use skep_transport::net::handler::{Demotion, ManagerClaim};

@@ -12,9 +12,9 @@ use skep_base::types::workload::addresses::AddressCheck;
 use skep_base::types::workload::details::{Notes, TaskCause, TaskError};
 use skep_base::types::workload::facts::NodeFacts;
 use skep_base::types::workload::image;
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::pull::{self, PullState};
 use skep_base::types::workload::tunnel::{Encryption, End, Fault, Report};
+use skep_base::types::workload::wording::sentences;
 use skep_base::types::{NodeId, Revision};
 
 #[test]

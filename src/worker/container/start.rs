@@ -29,11 +29,11 @@ use skep_base::types::object::{ContainerSpec, Driver, MountKind, PublishMode, Ta
 use skep_base::types::workload::details::Notes;
 use skep_base::types::workload::docker_socket;
 use skep_base::types::workload::image::noted_digests;
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::network::overlays_of;
 use skep_base::types::workload::process::{check_ulimits, unknown_log_options};
 use skep_base::types::workload::survey::{Query, Survey};
 use skep_base::types::workload::volumes::{check_not_vanished, existing_names};
+use skep_base::types::workload::wording::sentences;
 
 /// The task's spec, unless it asks for what only an engine has. It is checked before the image is pulled.
 pub fn check(task: &Task) -> Result<&ContainerSpec, String> {

@@ -21,7 +21,7 @@ use skep_base::sys::time::wall_ms;
 use skep_base::sys::wake::Wake;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::details::TaskError;
-use skep_base::types::workload::legacy::reports::BUILTIN;
+use skep_base::types::workload::wording::reports::BUILTIN;
 use skep_base::types::{ObjectId, Timestamp};
 
 /// What the executor's threads share.

@@ -12,7 +12,7 @@ use super::task::{Next, Order, Step, Task};
 use skep_base::http::encode_path;
 use skep_base::types::object::{ContainerStatus, TaskState};
 use skep_base::types::workload::details::{TaskCause, TaskError};
-use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::wording::sentences;
 
 impl Task {
     pub(super) fn attach(&mut self, step: &Step<'_>, container: &str) -> Result<(), Obstacle> {

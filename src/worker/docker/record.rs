@@ -20,7 +20,7 @@ use crate::executor::status::{Status, next_timestamp};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
-use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::wording::sentences;
 use skep_base::types::{NodeId, ObjectId};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

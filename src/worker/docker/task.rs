@@ -24,7 +24,7 @@ use skep_base::sys::queue::Latest;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::object::{ContainerStatus, TaskState};
 use skep_base::types::workload::details::{TaskCause, TaskError};
-use skep_base::types::workload::legacy::sentences::{self, FINISHED, STARTED};
+use skep_base::types::workload::wording::sentences::{self, FINISHED, STARTED};
 use skep_base::types::{NodeId, ObjectId};
 
 pub struct Task {

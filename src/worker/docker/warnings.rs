@@ -7,8 +7,8 @@ use super::spec::Setting;
 use crate::executor::ignored::Ignored;
 use skep_base::types::object::{ContainerSpec, MountKind, Task};
 use skep_base::types::workload::details::Notes;
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::network::HOST_NETWORK;
+use skep_base::types::workload::wording::sentences;
 
 /// `has_health_check`: the spec or the image has a command for it.
 pub fn of_spec(task: &Task, spec: &ContainerSpec, setting: &Setting<'_>, has_health_check: bool) -> Vec<String> {

@@ -8,8 +8,8 @@ use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
 use skep_base::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
 use skep_base::types::workload::details::{TaskCause, TaskDetails, TaskError};
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::wording::sentences;
 
 /// A [`DetailedStatus`] that can be read from JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

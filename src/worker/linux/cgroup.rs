@@ -23,7 +23,7 @@ use skep_base::sys::error::describe;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::ObjectId;
 use skep_base::types::workload::details::Notes;
-use skep_base::types::workload::legacy::sentences;
+use skep_base::types::workload::wording::sentences;
 
 /// The kills for memory in a running task are read so often. Each rise is a write to the swarm's log.
 pub const KILL_POLL: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use super::power_cuts;
 use super::volumes::{DATA, has_files};
-use skep_base::types::workload::legacy::sentences::vanished;
+use skep_base::types::workload::wording::sentences::vanished;
 
 /// Notes whether the directory `contents` has files, after a task that mounted it has ended, or skep has filled it.
 pub fn note(contents: &Path) {

@@ -41,7 +41,7 @@ use skep_base::sys::wake::Wake;
 use skep_base::types::ObjectId;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::difference::BackendChange;
-use skep_base::types::workload::legacy::reports::HUNG;
+use skep_base::types::workload::wording::reports::HUNG;
 use skep_base::types::workload::{IngressPort, LogPage, LogPosition};
 use skep_transport::client::connect_unix;
 

@@ -25,8 +25,8 @@ use crate::linux::spawn::Environment;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::object::{ContainerStatus, TaskState};
 use skep_base::types::workload::details::{Notes, TaskCause, TaskDetails, TaskError};
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::process::{Rotation, signal_name};
+use skep_base::types::workload::wording::sentences;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

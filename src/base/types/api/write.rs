@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::types::object::{Availability, JoinTokens, Kind, Sensitive};
-use crate::types::workload::legacy::refusals::RefusalCause;
+use crate::types::workload::wording::refusals::RefusalCause;
 use crate::types::{ChangeId, Revision, Role, Status};
 
 /// The message for a write that is too old for the managers to remember its outcome. This attempt had no effect. If the

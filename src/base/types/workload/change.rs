@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::legacy::sentences::NEVER_STARTED;
+use super::wording::sentences::NEVER_STARTED;
 use crate::types::object::{GenericResource, NetworkAttachment, Task, TaskState, TaskStatus};
 use crate::types::{Change, NodeId, ObjectId, Operation, Timestamp};
 

@@ -1,7 +1,7 @@
 //! What a node states of itself beyond the fields of its description, whose layout is frozen.
 //!
 //! A new fact is a new field of [`NodeFacts`]. Such fields are JSON in one entry of `plugins`, which managers of every release
-//! store unread. The facts of 0.3.0 stay in the entries that its managers read and edit (`legacy::plugins`), and have no copy
+//! store unread. The facts of 0.3.0 stay in the entries that its managers read and edit (`wording::plugins`), and have no copy
 //! in the JSON that could fall behind. Each report replaces the whole description, so nothing stale remains.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::addresses::AddressCheck;
 use super::https::dns::LegoReport;
 use super::instance::Instance;
-use super::legacy::plugins;
+use super::wording::plugins;
 use super::{extensible, printable, tunnel};
 use crate::types::api::FEATURE_LEVEL;
 use crate::types::object::NodeDescription;

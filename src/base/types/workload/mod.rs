@@ -35,7 +35,6 @@ pub mod image;
 pub mod inputs;
 pub mod instance;
 pub mod left_stopped;
-pub mod legacy;
 pub mod log_details;
 pub mod network;
 pub mod node_list;
@@ -59,6 +58,7 @@ pub mod tunnel;
 pub mod variables;
 pub mod volumes;
 pub mod wire;
+pub mod wording;
 
 /// The image that means: run the command as a process on the node.
 pub const HOST_IMAGE: &str = "host";

@@ -2,15 +2,15 @@
 //!
 //! The layouts of a status and of a task are frozen, so the details are JSON: an extra entry in the node's report, and
 //! a label of the task. Every edit that replaces the status replaces or removes that label. Details therefore
-//! never outlive their status. Without the JSON, `legacy::sentences` reads the status.
+//! never outlive their status. Without the JSON, `wording::sentences` reads the status.
 
 use std::collections::BTreeMap;
 
 use super::change::TaskEdit;
 use super::details::{TaskCause, TaskDetails};
-use super::legacy::sentences;
 use super::pull::PullState;
 use super::wire::StatusBatch;
+use super::wording::sentences;
 use super::{extensible, image, printable};
 use crate::types::labels::KEEPS_UNHEALTHY;
 use crate::types::limits::MAX_LABEL_BYTES;

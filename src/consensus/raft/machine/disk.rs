@@ -229,7 +229,7 @@ mod tests {
     use super::*;
     use skep_base::types::object::{Config, TaskState, TaskStatus};
     use skep_base::types::workload::change::TaskOperation;
-    use skep_base::types::workload::legacy::sentences;
+    use skep_base::types::workload::wording::sentences;
     use skep_base::types::{Change, ChangeId, Expect, Kind, ObjectId, Revision};
 
     /// The only voter of a group, its log empty after a snapshot at index 1.

@@ -1,7 +1,7 @@
 //! What runs the node's containers, and what it lacks.
 
 use super::{Facts, Found, manager, ok, warn};
-use skep_base::types::workload::legacy::reports::{BUILTIN, is_of_builtin};
+use skep_base::types::workload::wording::reports::{BUILTIN, is_of_builtin};
 
 pub(super) fn engine(facts: &Facts) -> Vec<Found> {
     let machine = &facts.dir.containers;

@@ -4,7 +4,7 @@ use super::{DAY_MS, Found, Severity, damage, disk, fail, manager, ok, status, wa
 use crate::doctor::facts::{Facts, JOINING, NoReport};
 use skep_base::types::api::{ReportedState, StatusReport};
 use skep_base::types::duration::short_duration;
-use skep_base::types::workload::legacy::reports::{ShimFailure, WarningKind, is_about_tunnel};
+use skep_base::types::workload::wording::reports::{ShimFailure, WarningKind, is_about_tunnel};
 use skep_deploy::command::exit::Exit;
 use skep_manager::control::even_managers;
 

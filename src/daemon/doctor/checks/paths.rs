@@ -2,8 +2,8 @@
 
 use super::{Facts, Found, fail, ok, warn};
 use crate::advertise::NO_WAY_OUT;
-use skep_base::types::workload::legacy::reports::is_of_builtin;
 use skep_base::types::workload::path_test::Reply;
+use skep_base::types::workload::wording::reports::is_of_builtin;
 use skep_worker::network::paths::{Echo, Forwarding, NodePath};
 
 pub(super) fn nodes(facts: &Facts) -> Vec<Found> {

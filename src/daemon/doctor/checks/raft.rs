@@ -6,7 +6,7 @@ use skep_base::types::MemberRole;
 use skep_base::types::api::MemberReport;
 use skep_base::types::finding::{Cause, SiteState};
 use skep_base::types::workload::backup::repository::Part;
-use skep_base::types::workload::legacy::reports::is_outlived_notice;
+use skep_base::types::workload::wording::reports::is_outlived_notice;
 
 pub(super) fn voters(facts: &Facts) -> Vec<Found> {
     let Some(status) = status(facts) else { return Vec::new() };

@@ -7,7 +7,7 @@ use skep_base::types::finding::{Cause, Finding, FindingKey};
 use skep_base::types::object::Service;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::{self, Problem, RouteStatus};
-use skep_base::types::workload::legacy::reports::OPEN_LOGIN_WORDS;
+use skep_base::types::workload::wording::reports::OPEN_LOGIN_WORDS;
 
 /// Adds the verdicts on the service's routes that can only be notices.
 pub(super) fn judge(round: &mut Round<'_>, service: &Service, routes: &[RouteStatus]) {

@@ -8,10 +8,10 @@ use skep_base::types::object::{Node, NodeState, Task};
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::details::TaskCause;
-use skep_base::types::workload::legacy::sentences::lacks_volume;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::transfer::Intent;
+use skep_base::types::workload::wording::sentences::lacks_volume;
 use skep_base::types::{NodeId, Selector, Timestamp};
 use skep_consensus::store::State;
 

@@ -11,7 +11,7 @@ use crate::executor::Executor as _;
 use skep_base::sys::time::{monotonic, wall_ms};
 use skep_base::types::ObjectId;
 use skep_base::types::object::{ContainerSpec, HealthConfig, TaskState};
-use skep_base::types::workload::legacy::sentences::ended_by_reboot;
+use skep_base::types::workload::wording::sentences::ended_by_reboot;
 
 const HOUR_MS: u64 = 3_600_000;
 

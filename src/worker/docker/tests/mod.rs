@@ -24,8 +24,8 @@ use crate::process::ProcessExecutor;
 use skep_base::sys::time::monotonic;
 use skep_base::sys::wake::Wake;
 use skep_base::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskStatus};
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::wording::sentences;
 use skep_base::types::{NodeId, ObjectId};
 
 use mock::{MockContainer, MockEngine};

@@ -6,7 +6,7 @@
 //!
 //! Not here: replacing the tasks of a lost node (the managers).
 
-use skep_base::types::workload::legacy::reports::IN_TUNNEL;
+use skep_base::types::workload::wording::reports::IN_TUNNEL;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;

@@ -29,8 +29,8 @@ use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::LogPosition;
 use skep_base::types::workload::details::TaskCause;
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::process::signal_number;
+use skep_base::types::workload::wording::sentences;
 
 impl Task {
     pub fn start_container(spec: &ContainerSpec, token: Token, context: &mut Context) -> Self {

@@ -30,7 +30,7 @@ use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::ObjectId;
 use skep_base::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
 use skep_base::types::workload::details::TaskCause;
-use skep_base::types::workload::legacy::sentences::{self, STARTED};
+use skep_base::types::workload::wording::sentences::{self, STARTED};
 
 mod container;
 mod process;

@@ -26,9 +26,9 @@ use skep_base::types::object::{PortConfig, RestartCondition, Task, TaskState};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::https::certificate::Certificate;
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::restart::Grant;
 use skep_base::types::workload::wire::{AssignedTask, Assignment};
+use skep_base::types::workload::wording::sentences;
 use skep_base::types::{ObjectId, Timestamp};
 
 /// What a node keeps on its disk, so that it can boot alone.

@@ -20,13 +20,13 @@ use skep_base::template::NodeFields;
 use skep_base::types::object::{RestartCondition, Task, TaskState, TaskStatus};
 use skep_base::types::workload::IngressPort;
 use skep_base::types::workload::details::TaskDetails;
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::workload::pull::PullState;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::tunnel::Encryption;
 use skep_base::types::workload::volumes;
 use skep_base::types::workload::wire::{AssignedTask, Assignment, ShutdownState};
+use skep_base::types::workload::wording::sentences;
 use skep_base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 
 mod assignments;

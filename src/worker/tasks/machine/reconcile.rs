@@ -9,9 +9,9 @@ use skep_base::types::object::{Task, TaskState, TaskStatus};
 use skep_base::types::session::LEASE;
 use skep_base::types::workload::PROCESS_EXECUTOR;
 use skep_base::types::workload::details::TaskError;
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::network::{Overlay, overlays_of};
 use skep_base::types::workload::status::DetailedStatus;
+use skep_base::types::workload::wording::sentences;
 use skep_base::types::{ObjectId, Timestamp};
 
 impl Machine {

@@ -9,9 +9,9 @@ use skep_base::codec::envelope;
 use skep_base::sys::time::Instant;
 use skep_base::types::object::{TaskState, TaskStatus};
 use skep_base::types::workload::details::{TaskCause, TaskDetails};
-use skep_base::types::workload::legacy::sentences;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
+use skep_base::types::workload::wording::sentences;
 use skep_base::types::{ObjectId, Timestamp};
 
 impl Machine {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use self::loss::{LossKind, UnconfirmedLoss};
 use self::transfer::Hold;
-use super::legacy::sentences::vanished;
+use super::wording::sentences::vanished;
 use crate::types::NodeId;
 use crate::types::labels::{CONCURRENT_VOLUMES, DISPOSABLE_VOLUMES, SHARED_PATHS};
 use crate::types::object::{Mount, ServiceMode, ServiceSpec, Task};
