@@ -1,7 +1,7 @@
-//! How released formats state the facts and causes for which they have no field.
+//! The words that stand for refusals, facts and causes in formats that have no field for them.
 //!
-//! They are read for older nodes and shims, for embedders' executors, and for stored state. They are written for older
-//! managers and command lines. What is read here never changes, and a new fact or cause needs nothing here.
+//! This is the only encoding of refusals, and of several facts and causes. 0.8.0 and old shims read it, embedders' executors
+//! write it, and stored data holds it. So these words never change, and a new fact or cause needs nothing here.
 
 pub(super) mod plugins;
 pub mod refusals;
