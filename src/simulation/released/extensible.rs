@@ -23,7 +23,7 @@ use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
 use skep_base::types::workload::{
     backup, checkup, defaults, disk, failover, https, left_stopped, network, node_list, outdated, path_test, protected,
-    pushed, readiness, revision, stream, survey, trend, variables, volumes,
+    pushed, readiness, restart, revision, stream, survey, trend, variables, volumes,
 };
 use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, founding, lag, preview, receiver, user};
 use skep_deploy::command::remote::Context;
@@ -82,6 +82,7 @@ fn formats() -> Vec<Format> {
         record::<failover::FailoverSettings>(),
         record::<flaps::Flaps>(),
         record::<founding::Founding>(),
+        record::<founding::Vacancy>(),
         record::<https::HttpsSettings>(),
         record::<https::maintenance::Pause>(),
         record::<lag::LagReport>(),
@@ -125,6 +126,7 @@ fn formats() -> Vec<Format> {
         body::<protocol::Request>("shim-https-request"),
         body::<protocol::Response>("shim-https-response"),
         body::<readiness::Readiness>("readiness"),
+        body::<restart::Directions>("directions"),
         body::<revision::DeniedDeploy>("denied-deploy"),
         body::<revision::DeployStep>("deploy-step"),
         body::<stream::MachineUsage>("machine-usage"),

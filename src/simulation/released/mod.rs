@@ -19,7 +19,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
-const RELEASES: [&str; 5] = ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
+const RELEASES: [&str; 6] = ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"];
 /// These releases have records, contexts, a history of events and backup repositories.
 const RELEASES_FROM_LEVEL_5: &[&str] = RELEASES.split_at(1).1;
 /// These releases have maps.

@@ -9,6 +9,7 @@ use super::{RELEASES, Sample, check_written, directory, hex, recorded};
 use crate::spec::Spec;
 use crate::world::World;
 use skep_base::codec::envelope;
+use skep_base::types::api::OLDEST_LEVEL;
 use skep_base::types::object::{Cluster, Meta};
 use skep_base::types::workload::pushed::{Blob, Version};
 use skep_base::types::workload::wire::{WorkloadRead, WorkloadWrite};
@@ -104,10 +105,10 @@ pub fn write_blobs(data_dir: &Path) {
     }
 }
 
-/// It has the feature level of 0.3.0, whose managers must be able to read what it stores.
+/// It has the oldest feature level, whose managers must be able to read what it stores.
 fn swarm() -> World {
     let mut world = World::new(1, 3);
-    let cluster = Cluster { feature_level: 4, ..world.state().cluster().unwrap().clone() };
+    let cluster = Cluster { feature_level: OLDEST_LEVEL, ..world.state().cluster().unwrap().clone() };
     world.commit(vec![Operation::Update(cluster.into())]);
     world
 }
