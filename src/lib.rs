@@ -30,6 +30,7 @@
 //! | ship one file, without a skep binary | [`run_helper_if_asked`] |
 //! | run processes or an engine's containers without that API | [`shim::ProcessExecutor`], [`docker::DockerExecutor`] |
 //! | run tasks in another way | [`executor::Executor`] |
+//! | read a node's metrics, or add your own | [`Node::metrics`], [`sys::metrics::Metrics`] |
 //! | see skep's messages | any logger for the `log` crate; targets begin with `skep::`, or are `raft` |
 //!
 //! The page `docs/guides/embedding.md` has more examples. An embedder does not need the rest of this page.
@@ -78,7 +79,8 @@
 //!
 //! Each folder of `src` is a crate, whose `lib.rs` has the table of its own folders. A crate depends only on crates above it
 //! in this table. Only what `skep` exports is promised, and a member that is `#[doc(hidden)]` is there for skep's own crates.
-//! Public paths and log targets leave the crate out: `skep_consensus::raft` is exported as `skep::raft`.
+//! Public paths and log targets leave the crate out: `skep_transport::client` is exported as `skep::client`, and
+//! `skep_consensus::raft` logs as `skep::raft`.
 //!
 //! | crate | charter |
 //! |---|---|

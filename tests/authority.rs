@@ -9,13 +9,13 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use skep::client::{Client, ClientError, TlsTarget};
-use skep::pki::{self, NodeIdentity, PrivateKey, Trust};
-use skep::sys::entropy::{Entropy, OsEntropy};
-use skep::sys::time::{wall_ms, wind};
 use skep::types::api::{Answer, Call, Filter, IssueRequest, QueryKind, ReportRequest, Write};
 use skep::types::object::{Availability, NodeDescription, Sensitive};
 use skep::types::{ChangeId, Code, Kind, NodeId, Object, Role, Status};
 use skep::{Config, Node};
+use skep_base::pki::{self, NodeIdentity, PrivateKey, Trust};
+use skep_base::sys::entropy::{Entropy, OsEntropy};
+use skep_base::sys::time::{wall_ms, wind};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);

@@ -168,8 +168,6 @@ use std::time::{Duration, Instant};
 
 use skep::client::Client;
 use skep::node::{NodeFile, Phase};
-use skep::sys::entropy::OsEntropy;
-use skep::sys::time::{unset, wall_ms, wind};
 use skep::types::api::{
     Admin, Answer, Autolock, Call, MemberReport, QueryKind, RaftState, RootCaReport, StatusReport, WatchItem,
     WatchRequest, Write,
@@ -177,6 +175,8 @@ use skep::types::api::{
 use skep::types::object::{Node as NodeObject, NodeState, Profile, Sensitive};
 use skep::types::{Code, Kind, MemberRole, NodeId, Object, Role};
 use skep::{Config, Node};
+use skep_base::sys::entropy::OsEntropy;
+use skep_base::sys::time::{unset, wall_ms, wind};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -350,7 +350,7 @@ fn certificates_are_renewed_while_writes_go_on_over_connections_that_stay() {
 
 /// Ids of the data keys that a manager's log and snapshots name.
 fn data_keys(node: &Node) -> std::collections::BTreeSet<u64> {
-    skep::wal::named_keys(&skep::sys::files::RealDisk, &node.data_dir().join("raft")).unwrap().ids
+    skep_consensus::wal::named_keys(&skep_base::sys::files::RealDisk, &node.data_dir().join("raft")).unwrap().ids
 }
 
 #[test]
@@ -386,7 +386,7 @@ fn a_certificate_is_renewed_while_the_key_of_the_log_is_replaced() {
         let directory = node.data_dir().to_owned();
         node.stop(Duration::from_secs(5));
         drop((client, node));
-        let unlock_key = skep::pki::UnlockKey::from_bytes(&unlock).filter(|_| round > 0);
+        let unlock_key = skep_base::pki::UnlockKey::from_bytes(&unlock).filter(|_| round > 0);
         node = Node::start(Config { unlock_key, ..Config::local(&directory) }).unwrap();
         manages(&node, 1);
         let held = node.client().unwrap().list(Kind::Config, &Default::default(), false, PATIENCE).unwrap();
@@ -847,7 +847,7 @@ fn a_follower_and_a_leader_that_were_demoted_are_promoted_again() {
 /// What the swarm was told of nodes since a watch began.
 fn states(watch: &mut skep::client::Watch) -> Vec<(NodeId, NodeState)> {
     let mut states = Vec::new();
-    let soon = skep::sys::time::monotonic() + Duration::from_secs(2);
+    let soon = skep_base::sys::time::monotonic() + Duration::from_secs(2);
     while let Some(item) = watch.next_until(Some(soon)).unwrap() {
         let objects: Vec<Object> = match item {
             WatchItem::Snapshot { objects } => objects,
@@ -962,7 +962,7 @@ fn members_come_back_though_the_tokens_they_joined_with_are_no_good_any_more() {
     let listen = second.listen_addr().to_string();
     let mut rotated = first.client().unwrap();
     for role in [Role::Manager, Role::Worker] {
-        let token = skep::pki::JoinToken::generate(&root(&first).roots[0].certificate, &mut OsEntropy);
+        let token = skep_base::pki::JoinToken::generate(&root(&first).roots[0].certificate, &mut OsEntropy);
         let token = Sensitive(token.to_string().into_bytes());
         rotated.write(Write::RotateToken { role, token }, PATIENCE).unwrap();
     }

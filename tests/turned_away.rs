@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use skep::node::recover::{Basis, Recovery};
-use skep::sys::time::wind;
 use skep::types::Role;
 use skep::types::api::Write;
 use skep::types::object::{ServiceMode, ServiceSpec};
+use skep_base::sys::time::wind;
 use skep_embed::testing::Swarm;
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -44,7 +44,6 @@ mod common;
 mod context;
 mod datadir;
 mod founders;
-#[doc(hidden)]
 pub mod fuzz;
 mod join;
 mod library;

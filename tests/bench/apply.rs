@@ -16,9 +16,9 @@ mod entries;
 use std::hint::black_box;
 
 use rustix::time::{ClockId, clock_gettime};
-use skep::sys::entropy::Entropy;
 use skep::types::object::{Extension, Resource};
 use skep::types::{Kind, ObjectId, Operation};
+use skep_base::sys::entropy::Entropy;
 
 use self::entries::Log;
 

@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 use raft::eraftpb::Entry;
 use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::ReadWriteFlags;
-use skep::pki::seal::DataKey;
-use skep::sys::files::RealDisk;
 use skep::types::{Index, Lineage};
-use skep::wal::{Options, Persist, SEGMENT_BYTES, Wal};
+use skep_base::pki::seal::DataKey;
+use skep_base::sys::files::RealDisk;
+use skep_consensus::wal::{Options, Persist, SEGMENT_BYTES, Wal};
 
 const RECORD: usize = 256;
 const FILE_BYTES: u64 = 64 << 20;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use raft::eraftpb::Entry;
-use skep::apply::{Applier, encode};
-use skep::store::{State, Store};
-use skep::sys::entropy::{Entropy, SeededEntropy};
 use skep::types::log::Command;
 use skep::types::{Change, ChangeId, Lineage, NodeId, Operation, Timestamp};
+use skep_base::sys::entropy::{Entropy, SeededEntropy};
+use skep_consensus::apply::{Applier, encode};
+use skep_consensus::store::{State, Store};
 
 /// A store, and what makes the next entry for it.
 pub struct Log {

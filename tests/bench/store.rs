@@ -15,9 +15,9 @@ use std::fmt::Write as _;
 
 use divan::{Bencher, black_box};
 use raft::eraftpb::Entry;
-use skep::sys::entropy::{Entropy, SeededEntropy};
 use skep::types::object::Node;
 use skep::types::{Kind, NodeId, Object, ObjectId, Operation, Role, Selector};
+use skep_base::sys::entropy::{Entropy, SeededEntropy};
 
 use self::entries::Log;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use skep::sys::files::{Disk, File};
+use skep_base::sys::files::{Disk, File};
 
 /// Clones are the same disk.
 #[derive(Clone, Debug, Default)]

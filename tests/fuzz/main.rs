@@ -40,7 +40,7 @@ use std::sync::{Mutex, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 use peak_alloc::PeakAlloc;
-use skep::sys::entropy::SeededEntropy;
+use skep_base::sys::entropy::SeededEntropy;
 use targets::Target;
 
 #[global_allocator]
@@ -133,7 +133,7 @@ fn report(target: &Target, input: &[u8], why: &str, how: &str) -> ! {
 /// `10m`, `30s`, `500ms`.
 fn run_time() -> Option<Duration> {
     let text = std::env::var("SKEP_FUZZ_FOR").ok()?;
-    Some(skep::cli::fuzz::duration(&text).expect("SKEP_FUZZ_FOR is a duration such as 10m"))
+    Some(skep_cli::fuzz::duration(&text).expect("SKEP_FUZZ_FOR is a duration such as 10m"))
 }
 
 fn seed() -> u64 {

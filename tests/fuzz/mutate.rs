@@ -1,6 +1,6 @@
 //! What turns a good input into a bad one: the changes that break decoders, a few at a time.
 
-use skep::sys::entropy::{Entropy as _, SeededEntropy};
+use skep_base::sys::entropy::{Entropy as _, SeededEntropy};
 
 /// No mutated input is longer.
 const MAX_BYTES: usize = 64 << 10;

@@ -5,8 +5,8 @@ use std::os::unix::net::UnixDatagram;
 
 use serde_json::Value;
 use skep::node::is_locked;
-use skep::pki::keyfile::{self, Read};
-use skep::pki::{KeyFile, NodeIdentity};
+use skep_base::pki::keyfile::{self, Read};
+use skep_base::pki::{KeyFile, NodeIdentity};
 
 use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually, skep_with_input};
 
@@ -34,7 +34,7 @@ fn keys_of(manager: &Manager, key: &str) -> Option<KeyFile> {
 
 /// Ids of the data keys that segments and snapshots of a log name.
 fn key_ids(manager: &Manager) -> std::collections::BTreeSet<u64> {
-    skep::wal::named_keys(&skep::sys::files::RealDisk, &manager.dir.join("raft")).unwrap().ids
+    skep_consensus::wal::named_keys(&skep_base::sys::files::RealDisk, &manager.dir.join("raft")).unwrap().ids
 }
 
 /// Starts a manager that is locked, and waits until it says so.
@@ -328,8 +328,8 @@ fn no_secret_is_in_anything_that_a_run_prints_logs_serves_or_writes_down() {
         std::fs::write(&path, text).unwrap();
         path
     };
-    let now_ms = skep::sys::time::wall_ms();
-    let root = skep::client::own_root(now_ms, &mut skep::sys::entropy::OsEntropy).unwrap();
+    let now_ms = skep_base::sys::time::wall_ms();
+    let root = skep::client::own_root(now_ms, &mut skep_base::sys::entropy::OsEntropy).unwrap();
     let root_key = String::from_utf8(root.key.0.clone()).unwrap();
     secrets.extend(root_key.lines().filter(|line| !line.starts_with('-')).map(str::to_owned));
     let [cert, key_file, passphrase_file] = [

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use skep::client::{Client, ClientError, WriteId};
-use skep::sys::entropy::SeededEntropy;
 use skep::types::api::{Answer as Reply, QueryKind, Write};
 use skep::types::object::Sensitive;
 use skep::types::{Code, Kind, Object, Revision};
+use skep_base::sys::entropy::SeededEntropy;
 
 use super::linear::{Answer, Cells, Operation, Timed, Verdict, Want, check};
 use super::proxy::Network;

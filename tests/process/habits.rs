@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use skep::backup::{Reader, Writer};
-use skep::sys::entropy::OsEntropy;
+use skep_base::sys::entropy::OsEntropy;
+use skep_consensus::backup::{Reader, Writer};
 
 use super::swarm::{Swarm, skep_with_input};
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::eraftpb::{Message, MessageType};
-use skep::codec::frame::{self, FrameKind, HEADER, Header};
-use skep::codec::{envelope, raft_message};
-use skep::pki::keyfile;
-use skep::pki::{self, NodeIdentity, Trust};
 use skep::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
 use skep::types::{Index, Lineage, Position, RaftId, Revision, Status, Term};
+use skep_base::codec::frame::{self, FrameKind, HEADER, Header};
+use skep_base::codec::{envelope, raft_message};
+use skep_base::pki::keyfile;
+use skep_base::pki::{self, NodeIdentity, Trust};
 
 use super::swarm::{Manager, Swarm, eventually};
 

@@ -154,7 +154,7 @@ fn node_add_checks_the_processor_first_and_passes_a_token_on_standard_input() {
         assert!(ended.stderr.contains(said), "{}", ended.stderr);
     }
     let [arguments, token] = ["ssh.arguments", "ssh.input"].map(|name| fs::read_to_string(dir.join(name)).unwrap());
-    assert!(token.parse::<skep::pki::JoinToken>().is_ok() && !arguments.contains(&token), "{arguments}");
+    assert!(token.parse::<skep_base::pki::JoinToken>().is_ok() && !arguments.contains(&token), "{arguments}");
     assert_eq!(arguments.lines().filter(|line| line.starts_with("x86_64")).count(), 1);
     assert_eq!(manager.skep(&["token", "ls", "-q"]).ok(), "");
 }

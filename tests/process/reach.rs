@@ -168,7 +168,7 @@ fn top_and_the_metrics_show_what_tasks_use_and_name_a_silent_node() {
 pub fn ask_as(node: &Manager, manager: &Manager, request: &[&[u8]]) -> String {
     let mut config = (*credentials(&node.dir).1).clone();
     config.alpn_protocols = vec![b"skep-stream/1".to_vec()];
-    let session = rustls::ClientConnection::new(config.into(), skep::pki::manager_name()).unwrap();
+    let session = rustls::ClientConnection::new(config.into(), skep_base::pki::manager_name()).unwrap();
     let mut stream = rustls::StreamOwned::new(session, TcpStream::connect(&manager.addr).unwrap());
     stream.sock.set_read_timeout(Some(PATIENCE)).unwrap();
     let open = [&[0; 4], &request.concat()[..]].concat();

@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use skep::sys::entropy::SeededEntropy;
-use skep::sys::files::{Disk, File};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_base::sys::files::{Disk, File};
 use skep_base::sys::testing::{NameChange, Names};
 
 const SECTOR: usize = 512;

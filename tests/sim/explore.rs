@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use skep::raft::Order;
-use skep::sys::entropy::SeededEntropy;
 use skep::types::NodeId;
 use skep::types::api::DiskLevel;
+use skep_base::sys::entropy::SeededEntropy;
+use skep_consensus::raft::Order;
 
 use crate::disk::Rot;
 use crate::failure::{Failure, catch, fail};

@@ -1,8 +1,8 @@
 //! Replicas that are not what they should be: who notices, who stops, and that the others lose nothing.
 
-use skep::raft::Stop;
-use skep::raft::journal::JournalEvent;
 use skep::types::NodeId;
+use skep_consensus::raft::Stop;
+use skep_consensus::raft::journal::JournalEvent;
 
 use crate::node::Cause;
 use crate::world::World;

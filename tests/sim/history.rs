@@ -1,7 +1,7 @@
 //! What clients asked and what they were told, and whether any swarm of one machine could have told them that.
 
-use skep::sys::time::Instant;
 use skep::types::{Outcome, Revision};
+use skep_base::sys::time::Instant;
 
 use crate::failure::fail;
 use crate::linear::{self, Answer, Cells, Timed, Verdict, Want};

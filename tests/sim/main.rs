@@ -89,7 +89,7 @@ mod world;
 
 use std::time::Duration;
 
-use skep::sys::time::Instant;
+use skep_base::sys::time::Instant;
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)

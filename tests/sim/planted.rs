@@ -1,8 +1,8 @@
 //! Faults planted on purpose: what looks for faults must find them.
 //!
 //! A checker that has never found anything proves nothing. Each fault below stands as one line in the product where it
-//! would have been made ([`skep::sys::faults`]), and is planted for the length of a run. Then the seeds from 1 on are run
-//! until a checker reports; it must be one of those named here, and it must come within the seeds named here. Without the
+//! would have been made ([`skep_base::sys::faults`]), and is planted for the length of a run. Then the seeds from 1 on are
+//! run until a checker reports; it must be one of those named here, and it must come within the seeds named here. Without the
 //! fault the same seeds are clean.
 //!
 //! *Explored* is the general explorer as it runs for everything else: it knows nothing of the fault. *Focused* is the
@@ -79,8 +79,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use skep::raft::Stop;
-use skep::sys::faults::{Fault, plant};
+use skep_base::sys::faults::{Fault, plant};
+use skep_consensus::raft::Stop;
 
 use crate::explore::{Nemesis, Settings, explore};
 use crate::failure::{Failure, catch, ensure};

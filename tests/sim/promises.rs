@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use raft::eraftpb::{Message, MessageType};
 use skep::types::{Index, NodeId, Position};
-use skep::wal::HardState;
+use skep_consensus::wal::HardState;
 
 use crate::failure::ensure;
 

@@ -1,8 +1,8 @@
 //! A report of the apply thread that shares its batch with another event, in the two orders that raft-rs does not expect.
 
-use skep::raft::{Order, Stop};
 use skep::types::NodeId;
 use skep_base::sys::flaws::{self, Flaw};
+use skep_consensus::raft::{Order, Stop};
 
 use crate::failure::{self, PANIC};
 use crate::node::{ApplyHold, Cause};

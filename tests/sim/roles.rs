@@ -1,7 +1,7 @@
 //! Nodes are promoted and demoted through the store, while managers die and the network is cut.
 
-use skep::raft::Stop;
 use skep::types::{NodeId, Role};
+use skep_consensus::raft::Stop;
 
 use crate::explore::{Nemesis, relief, strike};
 use crate::failure::ensure;

@@ -1,8 +1,8 @@
 //! What a swarm must do, one story each.
 
-use skep::raft::{Order, OrderResult, Stop};
 use skep::types::api::Answer;
 use skep::types::{Code, NodeId, RaftId};
+use skep_consensus::raft::{Order, OrderResult, Stop};
 
 use crate::node::Cause;
 use crate::world::World;

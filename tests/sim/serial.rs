@@ -12,9 +12,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::eraftpb::{Entry, EntryType};
-use skep::apply;
-use skep::store::watch::check::History;
-use skep::store::{ERA, State};
 use skep::types::api::Action;
 use skep::types::log::Command;
 use skep::types::object::Meta;
@@ -22,6 +19,9 @@ use skep::types::{
     Change, ChangeId, Expect, Index, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Selector,
     Term,
 };
+use skep_consensus::apply;
+use skep_consensus::store::watch::check::History;
+use skep_consensus::store::{ERA, State};
 
 use crate::failure::{ensure, fail};
 use crate::node::LINEAGE;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep::store::State;
-use skep::sys::entropy::SeededEntropy;
 use skep::types::object::{Annotations, Config, ConfigSpec, Meta, Resource, Secret, SecretSpec, Sensitive};
 use skep::types::{Expect, Kind, Object, ObjectId, Operation, Revision, Selector};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_consensus::store::State;
 
 use crate::history::Call;
 use crate::linear::Want;

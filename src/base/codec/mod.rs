@@ -12,7 +12,6 @@ pub mod envelope;
 pub mod frame;
 pub mod raft_message;
 pub mod request;
-#[doc(hidden)]
 pub mod sparse;
 
 /// Why bytes could not be decoded.

@@ -68,7 +68,6 @@ pub fn identity_of_pem(chain_pem: &str) -> Result<Identity, PkiError> {
 }
 
 /// Whether `der` is the first certificate of a chain (PEM).
-#[doc(hidden)]
 pub fn begins_with(chain_pem: &str, der: &[u8]) -> bool {
     pem::certificates(chain_pem, "node certificate").is_ok_and(|chain| chain.first().is_some_and(|leaf| **leaf == *der))
 }
@@ -187,7 +186,6 @@ impl NodeIdentity {
     }
 
     /// The node's own certificate (DER).
-    #[doc(hidden)]
     pub fn leaf(&self) -> &[u8] {
         &self.chain[0]
     }

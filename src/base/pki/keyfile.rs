@@ -69,9 +69,6 @@ pub enum LockVerdict {
     Contradiction,
 }
 
-#[doc(hidden)]
-pub use LockVerdict as Word;
-
 impl Lock {
     /// Compares the received lock `word` with this one.
     pub fn judge(&self, word: &Self) -> LockVerdict {

@@ -72,8 +72,8 @@ mod unlock;
 pub mod user;
 
 pub use ca::{BACKDATED_MS, RootCa, RootFacts, check_request, root_facts};
-pub use explain::{CLOCKS, UNKNOWN_ROOT, clock_words, concerns_time, explain};
 pub use explain::{blames_clocks, is_unknown_root};
+pub use explain::{clock_words, concerns_time, explain};
 pub use identity::{Class, Identity, NodeIdentity, classify, identity_of, identity_of_pem, issuer_of};
 pub use keyfile::KeyFile;
 pub use keyring::Keyring;

@@ -1,6 +1,6 @@
 //! Deliberate bugs in the code, which show that their tests can fail.
 //!
-//! This works as [`faults`](super::faults) does. That list is released and exhaustive, so it cannot grow.
+//! This works as [`faults`](super::faults) does.
 
 /// A deliberate bug at one place in the code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

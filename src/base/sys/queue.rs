@@ -15,10 +15,6 @@ use crossbeam_queue::SegQueue;
 use super::metrics::Gauge;
 use super::time::{Instant, monotonic};
 
-// An alias that keeps the name of earlier releases working.
-#[doc(hidden)]
-pub use self::Notifier as Bell;
-
 /// The queue was full. Holds the rejected item.
 #[derive(Debug)]
 pub struct Full<T>(pub T);
@@ -363,7 +359,6 @@ impl Drop for Notifier {
 
 impl Waiter {
     /// Rings as a [`Notifier`] does, but does not keep the waiter waiting once the notifiers are gone.
-    #[doc(hidden)]
     pub fn weak_notifier(&self) -> impl Fn() + Send + Sync + use<> {
         let state = self.0.clone();
         move || state.ring()

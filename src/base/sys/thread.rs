@@ -42,7 +42,6 @@ impl Thread {
 }
 
 /// Takes the fatal errors of one node's threads, so that they end the node and not its process.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Containment(Arc<Contained>);
 
@@ -55,7 +54,6 @@ thread_local! {
     static CONTAINMENT: RefCell<Option<Containment>> = const { RefCell::new(None) };
 }
 
-#[doc(hidden)]
 impl Containment {
     /// `on_failure` gets the first fatal error, on the thread that has it. It must not block.
     pub fn new(on_failure: impl Fn(&str) + Send + Sync + 'static) -> Self {
@@ -73,7 +71,6 @@ impl Containment {
 }
 
 /// Hands a fatal error to this thread's [`Containment`]. Returns false if there is none, and the caller must end the process.
-#[doc(hidden)]
 #[must_use]
 pub fn contain(why: &str) -> bool {
     let Some(Containment(contained)) = Containment::current() else { return false };
@@ -85,7 +82,6 @@ pub fn contain(why: &str) -> bool {
 }
 
 /// As [`abort`], but returns inside a [`Containment`]. The node then sends nothing more, because [`has_failed`] holds.
-#[doc(hidden)]
 pub fn fail(why: &str) {
     if !contain(why) {
         abort(why);
@@ -93,13 +89,11 @@ pub fn fail(why: &str) {
 }
 
 /// Whether a thread of this one's [`Containment`] has had a fatal error.
-#[doc(hidden)]
 pub fn has_failed() -> bool {
     CONTAINMENT.with_borrow(|containment| containment.as_ref().is_some_and(|it| it.0.has_failed.load(SeqCst)))
 }
 
 /// The message of a panic that was caught.
-#[doc(hidden)]
 pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let formatted = || panic.downcast_ref::<String>().map(String::as_str);
     panic.downcast_ref::<&str>().copied().or_else(formatted).unwrap_or("no message")

@@ -104,14 +104,12 @@ fn system_ms() -> u64 {
 /// Advances this process's wall clock, for example to age certificates in a test. Available only with debug assertions,
 /// and through no flag or environment variable.
 #[cfg(debug_assertions)]
-#[doc(hidden)]
 pub fn wind(by: Duration) {
     WOUND_MS.fetch_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX), Relaxed);
 }
 
 /// Resets this process's wall clock to 1970, as on a machine without a clock battery. For tests only, like [`wind`].
 #[cfg(debug_assertions)]
-#[doc(hidden)]
 pub fn unset() {
     WOUND_MS.store(i64::try_from(system_ms()).map_or(i64::MIN, i64::wrapping_neg), Relaxed);
 }

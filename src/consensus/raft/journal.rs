@@ -120,9 +120,6 @@ pub enum JournalEvent {
     Fenced,
 }
 
-#[doc(hidden)]
-pub use self::JournalEvent as Happened;
-
 impl JournalEvent {
     /// A machine-readable name for the kind of event.
     pub const fn kind(&self) -> &'static str {

@@ -23,9 +23,6 @@ pub struct QueuedChange {
     pub force: bool,
 }
 
-#[doc(hidden)]
-pub use self::QueuedChange as Wanted;
-
 /// What a membership change does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueuedChangeKind {
@@ -38,9 +35,6 @@ pub enum QueuedChangeKind {
     /// Removes a member, and marks its node as leaving the swarm.
     Leave,
 }
-
-#[doc(hidden)]
-pub use self::QueuedChangeKind as WantedKind;
 
 /// A membership change that is in the log but not yet applied.
 #[derive(Clone, Debug)]

@@ -57,7 +57,6 @@ pub trait Outlet: Send + Sync + 'static {
     /// The leadership changed.
     fn leadership(&self, leadership: Leadership);
     /// [`Handle::lags`] has changed.
-    #[doc(hidden)]
     fn lags_changed(&self) {}
     /// Keep connections to these members.
     fn peers(&self, members: Vec<Member>);
@@ -238,7 +237,6 @@ impl Handle {
     }
 
     /// Who is behind, as of the last tick.
-    #[doc(hidden)]
     pub fn lags(&self) -> Arc<Lags> {
         lock(&self.shared.lags).clone()
     }
@@ -284,7 +282,6 @@ pub struct Inbox {
 #[cfg(any(test, feature = "testing"))]
 impl Inbox {
     /// The next report from a local thread.
-    #[doc(hidden)]
     pub fn next_reported(&self) -> Option<Event> {
         match *self.internal.try_recv()? {
             Input::Event(event) => Some(event),

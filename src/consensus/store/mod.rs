@@ -78,6 +78,3 @@ pub use state::{MAX_CANDIDATES, ResolveError, State, Stored};
 use table::Objects;
 pub use table::Search;
 pub use watch::{Cursor, Event, EventBatch, RecentChanges, WatchError};
-
-#[doc(hidden)]
-pub use watch::RecentChanges as News;

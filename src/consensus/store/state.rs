@@ -464,7 +464,6 @@ impl State {
 
     /// Simulates a bit flip: changes an object without updating its digest, the indexes or the hash. Returns false if
     /// the object does not exist. Only for tests of corruption detection.
-    #[doc(hidden)]
     pub fn rot(&mut self, kind: Kind, id: ObjectId, flip: impl FnOnce(&mut Object)) -> bool {
         let Some(stored) = self.get(kind, id) else { return false };
         let mut object = stored.object.clone();

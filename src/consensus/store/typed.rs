@@ -5,55 +5,45 @@ use skep_base::types::object::{Network, Node, Service, Task};
 use skep_base::types::{Kind, NodeId, Object, ObjectId, Selector};
 
 impl State {
-    #[doc(hidden)]
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.get(Kind::Node, id.into()).and_then(|stored| node(&stored.object))
     }
 
-    #[doc(hidden)]
     pub fn service(&self, id: ObjectId) -> Option<&Service> {
         self.get(Kind::Service, id).and_then(|stored| service(&stored.object))
     }
 
-    #[doc(hidden)]
     pub fn task(&self, id: ObjectId) -> Option<&Task> {
         self.get(Kind::Task, id).and_then(|stored| task(&stored.object))
     }
 
     /// A stored network, also one that was removed and still has tasks.
-    #[doc(hidden)]
     pub fn network(&self, id: ObjectId) -> Option<&Network> {
         self.get(Kind::Network, id).and_then(|stored| network(&stored.object))
     }
 
-    #[doc(hidden)]
     pub fn networks(&self) -> impl Iterator<Item = &Network> {
         self.iter(Kind::Network).filter_map(|stored| network(&stored.object))
     }
 
-    #[doc(hidden)]
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.iter(Kind::Node).filter_map(|stored| node(&stored.object))
     }
 
-    #[doc(hidden)]
     pub fn services(&self) -> impl Iterator<Item = &Service> {
         self.iter(Kind::Service).filter_map(|stored| service(&stored.object))
     }
 
-    #[doc(hidden)]
     pub fn all_tasks(&self) -> impl Iterator<Item = &Task> {
         self.iter(Kind::Task).filter_map(|stored| task(&stored.object))
     }
 
     /// The tasks that match, from the indexes, in order of id.
-    #[doc(hidden)]
     pub fn tasks(&self, selector: Selector) -> impl Iterator<Item = &Task> {
         self.find(Kind::Task, &[selector]).into_iter().filter_map(|stored| task(&stored.object))
     }
 
     /// The swarm's feature level, which determines the formats that it may write; 0 until the cluster object exists.
-    #[doc(hidden)]
     pub fn feature_level(&self) -> u32 {
         self.cluster().map_or(0, |cluster| cluster.feature_level)
     }

@@ -63,7 +63,6 @@ mod append;
 mod catalog;
 mod error;
 mod format;
-#[doc(hidden)]
 pub mod fuzz;
 mod inspect;
 mod keys;

@@ -44,9 +44,6 @@ pub struct Durable {
 #[derive(Clone, Debug, Default)]
 pub struct Progress(Arc<ProgressState>);
 
-#[doc(hidden)]
-pub use Progress as Pulse;
-
 #[derive(Debug, Default)]
 struct ProgressState {
     /// When the current write began, in nanoseconds of the monotonic clock plus one; zero while nothing is being

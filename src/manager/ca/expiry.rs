@@ -10,11 +10,10 @@ use super::node_of;
 use skep_base::pki;
 use skep_base::types::duration::short_duration;
 use skep_base::types::object::{Cluster, Node};
-use skep_base::types::{Code, NodeId, Standing, Status};
+use skep_base::types::{Code, NodeId, Status};
 use skep_consensus::store::State;
 
 /// Whether the store lists the node, and its grace period has not ended or a person has approved it.
-#[doc(hidden)]
 pub fn is_within_grace(state: &State, node_id: NodeId, now_ms: u64) -> bool {
     let (Some(cluster), Some(node)) = (state.cluster(), node_of(state, node_id)) else { return false };
     !state.is_revoked(node_id) && (now_ms <= cluster.grace_end_ms(node) || is_approved(node, now_ms))
@@ -24,7 +23,6 @@ pub fn is_within_grace(state: &State, node_id: NodeId, now_ms: u64) -> bool {
 ///
 /// A newer certificate that is not in use supersedes nothing, because the node may never have received it. Nor does an
 /// older one, which a manager has in its store until it has caught up.
-#[doc(hidden)]
 pub fn is_superseded(state: &State, certificate: &[u8]) -> bool {
     let Ok(shown) = pki::identity_of(certificate) else { return true };
     let Some(stored) = node_of(state, shown.node_id).map(|node| &node.certificate) else { return true };
@@ -36,14 +34,12 @@ pub fn is_superseded(state: &State, certificate: &[u8]) -> bool {
 }
 
 /// Whether the holder of this certificate (DER) is a member, whatever its dates say.
-#[doc(hidden)]
 pub fn is_still_member(state: &State, certificate: &[u8], now_ms: u64) -> bool {
     pki::identity_of(certificate).is_ok_and(|shown| is_within_grace(state, shown.node_id, now_ms))
         && !is_superseded(state, certificate)
 }
 
 /// Checks whether a caller that counts as `expired` may renew the certificate of `node`.
-#[doc(hidden)]
 pub fn check_renewal(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status> {
     let id = node.id;
     let expires_at = node.certificate.expires_at;
@@ -69,12 +65,6 @@ pub fn check_renewal(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), 
         return Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
     }
     Ok(())
-}
-
-/// Whether `node_id` is a manager that may renew an expired certificate.
-#[doc(hidden)]
-pub fn may_come_back(state: &State, node_id: NodeId, now_ms: u64) -> bool {
-    state.standing(node_id) == Standing::Manager && is_within_grace(state, node_id, now_ms)
 }
 
 fn is_approved(node: &Node, now_ms: u64) -> bool {

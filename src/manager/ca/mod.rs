@@ -62,19 +62,16 @@ use skep_base::types::object::{
     self, Availability, CaSettings, Certificate, Cluster, IssuanceState, JoinTokens, MembershipState, Node,
     NodeDescription, Sensitive,
 };
-pub use skep_base::types::session::{FORGOTTEN, is_forgotten};
 use skep_base::types::workload::wording::refusals::{APPROVAL, NOT_ISSUED, RefusalCause};
 use skep_base::types::{ChangeId, ClusterId, Code, Kind, NodeId, Object, Role, Status, Timestamp};
 use skep_consensus::store::State;
 
-#[doc(hidden)]
 pub mod expiry;
 mod gc;
 mod issue;
 mod rate_limiter;
 pub mod rotation;
 
-pub use expiry::may_come_back;
 pub use gc::{GarbageCollector, Skew};
 pub use issue::{Clock, Decision, IssueKind, Permit, in_words, issue, subject};
 pub use rate_limiter::RateLimiter;

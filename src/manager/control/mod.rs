@@ -173,8 +173,7 @@ pub struct Control {
     store: Arc<Store>,
     /// This manager's local status.
     pub context: Context,
-    /// Whether this manager is behind. [`Context`] is released, and cannot gain a field.
-    #[doc(hidden)]
+    /// Whether this manager is behind.
     pub is_behind: bool,
     /// Each running backup holds a clone, so the reference count gives their number.
     backups: Arc<()>,
@@ -201,7 +200,6 @@ impl Control {
     }
 
     /// As [`Self::decide`], with the request's principal.
-    #[doc(hidden)]
     pub fn decide_for(
         &self,
         request: &Incoming,
@@ -357,7 +355,6 @@ impl Control {
     /// The store records removed managers, so they are refused at once. Any other missing node may be too new for a
     /// lagging manager to know, so its refusal needs a read barrier first. Some calls between managers are exempt,
     /// because managers communicate before they have each other in their stores.
-    #[doc(hidden)]
     pub fn stranger<W>(&self, request: &Incoming, confirmed: bool) -> Option<Step<W>> {
         let node_id = request.caller.node_id()?;
         let removed = || {

@@ -288,7 +288,6 @@ fn waiting_warnings(state: &State) -> Vec<String> {
 /// Warns if skep counts the time by itself, because the machine's clock is `correction_ms` behind its saved data.
 ///
 /// Other machines report the time that they count too, so a comparison would say nothing about their clocks.
-#[doc(hidden)]
 pub fn unset_clock_warning(correction_ms: u64, now_ms: u64) -> Option<String> {
     (correction_ms > CLOCK_WARNING_MS).then(|| {
         let [shown, counted] = [now_ms.saturating_sub(correction_ms), now_ms].map(|ms| Timestamp(ms).to_string());

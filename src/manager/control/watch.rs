@@ -181,17 +181,12 @@ impl Watch {
         self.snapshot.is_some()
     }
 
-    /// Calls [`Self::take_in`] under its released name.
-    pub fn has_news(&mut self, news: &RecentChanges) -> bool {
-        self.take_in(news)
-    }
-
     /// Queues those of the store's changes `news` that the watcher wants, and moves its cursor past all of them. Returns
     /// whether a pull may now find something.
     ///
     /// The next progress mark covers the skipped changes. The caller must pass every change, including those that arrive
     /// while the stream is paused. Whatever would take long here is left to the pull, which then reads the ring itself.
-    pub(crate) fn take_in(&mut self, news: &RecentChanges) -> bool {
+    pub fn take_in(&mut self, news: &RecentChanges) -> bool {
         let has_room = std::mem::take(&mut self.awaits_batch) || self.queued.is_empty();
         let filter = &self.request.filter;
         let is_cheap_filter = filter::values(filter) <= MAX_INLINE_VALUES && filter.id_prefixes.is_empty();

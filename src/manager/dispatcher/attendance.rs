@@ -64,7 +64,6 @@ impl SessionTable {
     }
 
     /// Returns the inbox in which the leader finds the nodes that have been away.
-    #[doc(hidden)]
     pub fn absences(&self) -> AbsenceInbox {
         self.lists().absences.clone()
     }
@@ -85,7 +84,6 @@ impl SessionTable {
     }
 
     /// A node's task manager has spoken.
-    #[doc(hidden)]
     pub fn heard(&self, node_id: NodeId, now: Instant) {
         let mut lists = self.lists();
         if lists.here.contains_key(&node_id) {
@@ -94,7 +92,6 @@ impl SessionTable {
     }
 
     /// [`Self::here`] without the nodes whose task manager has been silent for a heartbeat period.
-    #[doc(hidden)]
     pub fn responsive(&self, now: Instant, period: Duration) -> Vec<NodeId> {
         let mut nodes = self.here();
         let lists = self.lists();
@@ -103,7 +100,6 @@ impl SessionTable {
     }
 
     /// A worker has completed a handshake. After a recovery it does so for a while without opening a session.
-    #[doc(hidden)]
     pub fn connected(&self, store: &Store, node_id: NodeId) {
         if store.view(|state| state.node(node_id).is_some_and(Node::is_awaited)) {
             self.lists().returning.insert(node_id);
@@ -111,19 +107,16 @@ impl SessionTable {
     }
 
     /// On the leader: a refused copy of the node has called from `source`.
-    #[doc(hidden)]
     pub fn note_copy(&self, node_id: NodeId, source: &str) {
         self.lists().copied.insert(node_id, super::takeover::notice(source));
     }
 
     /// On the leader: the node's shim has said that it runs without a daemon.
-    #[doc(hidden)]
     pub fn note_shim(&self, node_id: NodeId, failed_tasks: BTreeSet<ObjectId>) {
         self.lists().shims.insert(node_id, failed_tasks);
     }
 
     /// On the leader, after a linearizable read: promises not to declare the node down for the length of a lease.
-    #[doc(hidden)]
     pub fn grant_lease(&self, store: &Store, node_id: NodeId) -> Result<(), Status> {
         let is_open = {
             let mut lists = self.lists();
@@ -161,13 +154,11 @@ impl SessionTable {
     }
 
     /// On the leader: whether any manager has named the node in its last word.
-    #[doc(hidden)]
     pub fn is_vouched_for(&self, node_id: NodeId) -> bool {
         self.lists().last_vouched.values().any(|nodes| nodes.contains(&node_id))
     }
 
     /// Stores what this manager's probes have found, or `None` when they end.
-    #[doc(hidden)]
     pub fn set_silences(&self, silences: Option<BTreeMap<IpAddr, Silence>>) {
         self.lists().silences = silences;
     }

@@ -100,7 +100,6 @@ impl Machine {
     }
 
     /// See [`LeaderLoop::clock_stepped`]. A look at everything must follow.
-    #[doc(hidden)]
     pub fn clock_stepped(&mut self, by_ms: i64) {
         for service in &mut self.services {
             service.clock_stepped(by_ms);

@@ -30,12 +30,6 @@ pub use machine::{Changes, MAX_UNDER_WAY, Machine, Request, View, Work};
 use skep_base::types::{Change, Kind, NodeId, Refusal, Revision, Status};
 use skep_consensus::store::State;
 
-// Released names.
-#[doc(hidden)]
-pub use self::Changes as News;
-#[doc(hidden)]
-pub use self::LeaderLoop as Service;
-
 /// One thing that a leader sees to. A function of its events: no clock, no I/O, no randomness.
 pub trait LeaderLoop: Send {
     /// For logs.

@@ -63,9 +63,6 @@ pub struct Successor {
     pub known: Revision,
 }
 
-#[doc(hidden)]
-pub use Successor as Heir;
-
 /// Builds the first state of `lineage` from `state`, with `successor` as the only member. Returns the state and that
 /// member's Raft id. The other former managers are marked as down. Workers are marked as awaited, so that leaders give
 /// them time to reconnect.

@@ -84,9 +84,6 @@ fn taken(path: &Path, why: &str) -> StartError {
 /// starts.
 pub const PLACEHOLDER_ADDR: &str = "127.0.0.1:4242";
 
-#[doc(hidden)]
-pub use PLACEHOLDER_ADDR as NOT_TOLD;
-
 /// Restores `state` to `path`. `name` is the new manager's name, by default the host name.
 pub fn restore(path: &Path, state: State, name: Option<String>, addr: &str) -> Result<Restored, StartError> {
     restore_with(path, state, name, addr, || Ok(()))

@@ -23,9 +23,6 @@ pub struct ManagerClaim {
     pub raft_id: Option<RaftId>,
 }
 
-#[doc(hidden)]
-pub use ManagerClaim as Shown;
-
 /// Whether a manager was demoted. A lagging store may not know yet that the node was promoted, and that node may be the
 /// very leader from which the store must catch up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,56 +139,47 @@ pub trait Handler: Send {
         Ok(())
     }
     /// Finds the user whose key a client has proved to hold, if the key works.
-    #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
     fn identify_user(&self, _claim: &Claim) -> Result<UserRef, Status> {
         Err(serves_no_user())
     }
     /// Whether a user's key still works. Called for every request, and twice a second for every connection.
-    #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
     fn check_user(&self, _user: &UserRef) -> Result<(), Status> {
         Err(serves_no_user())
     }
     /// What a user may do now. Its connections are closed when that changes.
-    #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
     fn rights_of(&self, _user: &UserRef) -> Option<Rights> {
         None
     }
     /// The certificates with which a user's client follows the rotations of the root.
-    #[doc(hidden)]
     fn successions(&self) -> Option<Successions> {
         None
     }
     /// A worker has completed its handshake.
     fn worker_connected(&mut self, _worker: NodeId) {}
     /// The swarm's heartbeat period. A worker with a session may be silent for three of these, or for `Limits::session_silence`.
-    #[doc(hidden)]
     fn heartbeat_period(&self) -> Duration {
         Duration::ZERO
     }
     /// What to add to this machine's clock to get the time of most managers, in milliseconds.
-    #[doc(hidden)]
     fn clock_skew_ms(&self) -> i64 {
         0
     }
     /// A manager of this swarm has proved that it answers at `addr`, where another one was expected.
-    #[doc(hidden)]
     fn found_elsewhere(&mut self, _manager: NodeId, _addr: &str, _out: &mut Outbox) {}
     /// A peer refused this node's hello, or ended the connection with a reason.
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, out: &mut Outbox);
     /// Handles an incoming request.
     fn request(&mut self, now: Instant, request: Incoming, out: &mut Outbox);
     /// As [`Handler::request`], with the principal. The loop calls only this. A user's [`Incoming::caller`] is anonymous.
-    #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
     fn request_by(&mut self, now: Instant, request: Incoming, _by: Principal, out: &mut Outbox) {
         self.request(now, request, out);
     }
     /// As [`Handler::request_by`], for a local caller that is root or the daemon's user. The principal does not show that,
     /// because it names the person behind `sudo`.
-    #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
     fn request_by_owner(&mut self, now: Instant, request: Incoming, by: Principal, out: &mut Outbox) {
         self.request_by(now, request, by, out);
@@ -254,7 +242,6 @@ pub trait Handler: Send {
     /// accept each other to elect one.
     fn admits_expired(&self, node: NodeId) -> bool;
     /// Whether the node of this expired certificate (DER) is known to use a newer one.
-    #[doc(hidden)]
     fn is_superseded(&self, _certificate: &[u8]) -> bool {
         false
     }

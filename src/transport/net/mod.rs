@@ -110,11 +110,9 @@ mod accept;
 mod calls;
 mod connection;
 mod dial;
-#[doc(hidden)]
 pub mod fuzz;
 pub mod handler;
 mod http;
-#[doc(hidden)]
 pub mod isolation;
 mod link;
 mod meters;

@@ -87,7 +87,6 @@ impl Credentials {
 
     /// Whether a handshake with these certificates would still succeed. They are verified only if the settings were
     /// replaced since the call that set `checked`.
-    #[doc(hidden)]
     pub fn still_trusts(&self, checked: &mut Option<u64>, peer: &[CertificateDer<'_>]) -> bool {
         let changes = self.changes();
         checked.replace(changes) == Some(changes) || self.settings().check(peer).is_ok()
@@ -235,21 +234,6 @@ impl<C> NetHandle<C> {
         Ok(())
     }
 
-    /// Sends several completions with one wake-up. Returns those that did not fit in the queue.
-    pub fn send_all(&self, completions: impl IntoIterator<Item = C>) -> Result<(), Full<Vec<C>>> {
-        let mut completions = completions.into_iter();
-        let mut left = Vec::new();
-        for completion in completions.by_ref() {
-            if let Err(Full(completion)) = self.0.completions.try_send(completion) {
-                left.push(completion);
-                break;
-            }
-        }
-        self.0.wakeup.wake();
-        left.extend(completions);
-        if left.is_empty() { Ok(()) } else { Err(Full(left)) }
-    }
-
     /// Sends Raft messages (`codec::raft_message`) to a manager over any live connection. Returns false if they were
     /// dropped because the queue is full. Later drops of appends are reported through `Handler::raft_dropped`. `urgent`
     /// messages (votes, heartbeats and their responses) have their own lane and overtake appends.
@@ -278,21 +262,15 @@ impl<C> NetHandle<C> {
 #[derive(Debug)]
 pub struct NetInbox<C> {
     pub(super) poll: Poll,
-    #[doc(hidden)]
     pub site: super::Site,
     /// Decodes a call, and says what it needs. The default knows no service, and looks only at the call's number.
-    #[doc(hidden)]
     pub operations: fn(Call, &[u8]) -> Result<Operation, Status>,
-    #[doc(hidden)]
     pub witness: crate::access::witness::WitnessSlot,
     /// The queue of the thread that completes `/metrics` with what takes too long for this one.
-    #[doc(hidden)]
     pub scrapes: Option<super::Pages>,
     /// The queue of the thread that serves streams, if the node has one.
-    #[doc(hidden)]
     pub streams: Option<super::Handovers>,
     /// The queue of the thread that answers founders, if the node is one.
-    #[doc(hidden)]
     pub founders: Option<super::Handovers>,
     completions: Receiver<C>,
     urgent: Receiver<(NodeId, Bytes)>,

@@ -38,8 +38,3 @@ pub mod run;
 
 pub use outside::{Link, RemoteSwarm};
 pub use own::SharedIdentity;
-
-#[doc(hidden)]
-pub use outside::Outside;
-#[doc(hidden)]
-pub use own::Own;

@@ -80,13 +80,11 @@ impl Link {
     }
 
     /// Why the worker no longer acts as its node, if another machine does. [`LinkState::trouble`] explains it.
-    #[doc(hidden)]
     pub fn duplicate(&self) -> Option<Duplicate> {
         self.2.get().copied()
     }
 
     /// Whether a manager has said since the last session that the node was removed, or has shown that its history is over.
-    #[doc(hidden)]
     pub fn is_turned_away(&self) -> bool {
         self.3.load(SeqCst)
     }
@@ -96,13 +94,11 @@ impl Link {
     }
 
     /// Pings and the pauses between attempts follow the swarm's heartbeat period from now on.
-    #[doc(hidden)]
     pub fn set_heartbeat(&self, period: Duration) {
         lock(&self.1).period = Some(period);
     }
 
     /// Notes that the task manager has just heard this manager.
-    #[doc(hidden)]
     pub fn note_heard(&self, manager: NodeId) {
         lock(&self.1).heard = Some((manager, monotonic()));
     }
@@ -173,9 +169,6 @@ pub struct RemoteSwarm {
     /// The last report that the agent has made, whether or not it arrived.
     last_report: Option<ReportRequest>,
 }
-
-#[doc(hidden)]
-pub use RemoteSwarm as Outside;
 
 struct ActiveSession {
     session: Session,
@@ -600,7 +593,6 @@ pub const fn is_final(status: &Status) -> bool {
 
 /// Whether the refusal of a renewal says that the swarm no longer lists the node. A node whose certificate has expired gets
 /// no session and no link, so it hears of its removal only in this way.
-#[doc(hidden)]
 pub fn is_removal_in_renewal(status: &Status) -> bool {
     status.code == Code::NotFound || status.is_removal()
 }

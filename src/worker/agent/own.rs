@@ -13,9 +13,6 @@ use skep_transport::net::Credentials;
 #[derive(Clone, Debug)]
 pub struct SharedIdentity(Arc<Mutex<Inner>>);
 
-#[doc(hidden)]
-pub use SharedIdentity as Own;
-
 #[derive(Debug)]
 struct Inner {
     identity: NodeIdentity,
@@ -71,13 +68,11 @@ impl SharedIdentity {
 
     /// The time by which the node judges its certificate, in milliseconds since 1970: that of the managers, if this
     /// machine's clock is behind theirs. By its own clock such a node would renew too late, and then without end.
-    #[doc(hidden)]
     pub fn now_ms(&self) -> u64 {
         self.lock().now_ms(wall_ms())
     }
 
     /// Notes what the managers' clocks say now.
-    #[doc(hidden)]
     pub fn set_managers_time(&self, time_ms: u64) {
         self.lock().set_managers_time(time_ms);
     }

@@ -108,14 +108,6 @@ impl Remotes {
         self.failures.iter().all(|(other, failures)| other == addr || *failures > 0)
     }
 
-    /// Whether every manager except `addr` has failed. The first call after a success resets the failure counts, so
-    /// only later failures count.
-    pub fn is_last_resort(&mut self, addr: &str) -> bool {
-        // The reset is part of this method's released behaviour.
-        self.recount_failures_once();
-        self.have_others_failed(addr)
-    }
-
     /// The number of known addresses.
     pub fn len(&self) -> usize {
         self.failures.len()
@@ -157,12 +149,15 @@ mod tests {
         // A manager that failed long ago may be back.
         remotes.failed("b:1");
         remotes.failed("given:1");
-        assert!(!remotes.is_last_resort("a:1"));
+        remotes.recount_failures_once();
+        assert!(!remotes.have_others_failed("a:1"));
         remotes.failed("b:1");
         remotes.failed("given:1");
-        assert!(remotes.is_last_resort("a:1") && !remotes.is_last_resort("b:1"));
+        remotes.recount_failures_once();
+        assert!(remotes.have_others_failed("a:1") && !remotes.have_others_failed("b:1"));
         remotes.served("b:1");
-        assert!(!remotes.is_last_resort("a:1"));
+        remotes.recount_failures_once();
+        assert!(!remotes.have_others_failed("a:1"));
     }
 
     #[test]

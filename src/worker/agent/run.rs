@@ -48,9 +48,6 @@ pub enum SwarmEvent {
     Stop,
 }
 
-#[doc(hidden)]
-pub use SwarmEvent as News;
-
 /// Durable storage for the node's certificate, key and roots.
 pub trait IdentityStore: Send {
     /// Replaces certificate and key, so that a crash leaves either both old ones or both new ones.
@@ -58,9 +55,6 @@ pub trait IdentityStore: Send {
     /// Replaces the roots.
     fn trust(&self, roots: &str) -> Result<(), String>;
 }
-
-#[doc(hidden)]
-pub use IdentityStore as Keep;
 
 /// Callbacks that inform the rest of the node. They run on the agent's thread and must not block.
 pub trait Observer: Send {
@@ -83,9 +77,6 @@ pub trait Observer: Send {
         None
     }
 }
-
-#[doc(hidden)]
-pub use Observer as Follow;
 
 /// The components of an agent, passed to [`spawn`].
 pub struct Agent<S> {

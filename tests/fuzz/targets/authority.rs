@@ -4,11 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use skep::ca::{self, Decision};
-use skep::codec::envelope;
-use skep::pki::{JoinToken, generate_key, identity_of_pem, signing_request};
-use skep::store::State;
-use skep::sys::entropy::SeededEntropy;
 use skep::types::api::{Answer, IssueRequest};
 use skep::types::limits::MAX_FRAME_BYTES;
 use skep::types::object::{
@@ -18,6 +13,11 @@ use skep::types::{
     Caller, Change, ChangeId, ClusterId, Kind, Lineage, NodeId, Object, ObjectId, Operation, Outcome, Revision, Role,
     Term, Timestamp,
 };
+use skep_base::codec::envelope;
+use skep_base::pki::{JoinToken, generate_key, identity_of_pem, signing_request};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_consensus::store::State;
+use skep_manager::ca::{self, Decision};
 
 use super::{ENVELOPE, Target};
 

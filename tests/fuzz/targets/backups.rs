@@ -1,8 +1,8 @@
 //! The backup file, which people keep anywhere and hand around.
 
 use ring::digest::{SHA256, digest};
-use skep::backup::{BackupError, Reader, load};
-use skep::store::State;
+use skep_consensus::backup::{BackupError, Reader, load};
+use skep_consensus::store::State;
 
 use super::{ENVELOPE, Target};
 

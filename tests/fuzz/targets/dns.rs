@@ -1,6 +1,6 @@
 //! The DNS server of containers, which runs in the shim as root.
 
-use skep::cli::fuzz::dns;
+use skep_cli::fuzz::dns;
 
 use super::{PLAIN, Target, numbered};
 

@@ -1,6 +1,6 @@
 //! The Docker Engine API: HTTP in both directions, and specs in JSON.
 
-use skep::cli::fuzz::docker_api::{log_frames, requests, spec};
+use skep_cli::fuzz::docker_api::{log_frames, requests, spec};
 
 use super::{PLAIN, Target, numbered};
 

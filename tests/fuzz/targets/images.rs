@@ -1,6 +1,6 @@
 //! Images: their names, the answers of registries, and the archives of layers.
 
-use skep::cli::fuzz::image;
+use skep_cli::fuzz::image;
 
 use super::{PLAIN, Target, numbered};
 

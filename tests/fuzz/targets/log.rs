@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
-use skep::pki::seal::DataKey;
-use skep::sys::entropy::SeededEntropy;
 use skep::types::log::Configuration;
 use skep::types::{Index, Lineage, Position, RaftId, Term};
-use skep::wal::{
+use skep_base::pki::seal::DataKey;
+use skep_base::sys::entropy::SeededEntropy;
+use skep_consensus::wal::{
     self, BatchHeader, HardState, Options, Persist, Record, Recovered, SegmentHeader, SnapshotReader, SnapshotWriter,
     Wal, WalError, fuzz,
 };

@@ -20,8 +20,8 @@ pub mod disk;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use skep::codec::envelope;
 use skep::types::limits::MAX_FRAME_BYTES;
+use skep_base::codec::envelope;
 
 /// One decoder, or several of a kind.
 pub struct Target {

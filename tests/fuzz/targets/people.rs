@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use skep::cli::fuzz as cli;
-use skep::node::fuzz::{DataDir, Greetings, NodeFile, Phase};
-use skep::pki::seal::DataKey;
-use skep::pki::{
-    JoinToken, KeyFile, NodeIdentity, PrivateKey, RootCa, Trust, UnlockKey, classify, client_config, generate_key,
-    identity_of, signing_request,
-};
-use skep::sys::entropy::SeededEntropy;
 use skep::types::ids::{base36, parse_base36, prefix_range};
 use skep::types::object::{Kind, Profile};
 use skep::types::{ChangeId, ClusterId, Lineage, NodeId, RaftId, Revision, Role};
+use skep_base::pki::seal::DataKey;
+use skep_base::pki::{
+    JoinToken, KeyFile, NodeIdentity, PrivateKey, RootCa, Trust, UnlockKey, classify, client_config, generate_key,
+    identity_of, signing_request,
+};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_cli::fuzz as cli;
+use skep_node::fuzz::{DataDir, Greetings, NodeFile, Phase};
 
 use super::{ENVELOPE, PLAIN, Target, numbered, tagged};
 
@@ -90,7 +90,7 @@ fn certificate(input: &[u8]) {
         Err(error) => assert!(!error.to_string().is_empty()),
     }
     let class = classify(Some(&[CertificateDer::from(input.to_vec())]), NOW_MS);
-    assert_eq!(read.is_ok(), class != skep::pki::Class::None);
+    assert_eq!(read.is_ok(), class != skep_base::pki::Class::None);
     // As somebody's own chain, and as a root: whatever is taken can be worked with.
     let pem = encode_pem("CERTIFICATE", input);
     if let Ok(identity) = NodeIdentity::new(&pem, key()) {

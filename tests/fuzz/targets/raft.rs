@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType};
-use skep::apply::{self, Applier, Effect};
-use skep::codec::raft_message;
-use skep::raft::machine::{Machine, Options};
-use skep::raft::storage::LogView;
-use skep::raft::{Applied, Effects, Event, Replicated, SnapshotMark};
-use skep::store::{State, Store};
-use skep::sys::time::Instant;
 use skep::types::api::RaftState;
 use skep::types::log::{Command, Configuration};
 use skep::types::object::{Profile, RaftSettings};
 use skep::types::{Index, Lineage, Member, MemberChange, MemberRole, NodeId, Position, RaftId, Term};
-use skep::wal::{self, Persist};
+use skep_base::codec::raft_message;
+use skep_base::sys::time::Instant;
+use skep_consensus::apply::{self, Applier, Effect};
+use skep_consensus::raft::machine::{Machine, Options};
+use skep_consensus::raft::storage::LogView;
+use skep_consensus::raft::{Applied, Effects, Event, Replicated, SnapshotMark};
+use skep_consensus::store::{State, Store};
+use skep_consensus::wal::{self, Persist};
 
 use super::state::conf_change;
 use super::wire::sample_messages;

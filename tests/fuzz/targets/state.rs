@@ -4,11 +4,11 @@ use std::sync::{Arc, LazyLock};
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
-use skep::apply::{self, Applier, ApplyError, Effect};
-use skep::codec::envelope;
-use skep::store::{SnapshotDecoder, SnapshotEncoder, SnapshotError, State, Store};
 use skep::types::log::Command;
 use skep::types::*;
+use skep_base::codec::envelope;
+use skep_consensus::apply::{self, Applier, ApplyError, Effect};
+use skep_consensus::store::{SnapshotDecoder, SnapshotEncoder, SnapshotError, State, Store};
 
 use super::{ENVELOPE, Target, canonical, numbered, tagged};
 

@@ -4,22 +4,22 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use skep::cli::fuzz::stream_message;
-use skep::codec::frame::{self, END, FrameKind, HEADER};
-use skep::codec::request::{self, Ping};
-use skep::codec::{envelope, raft_message};
-use skep::control::{Context, Control, Feed};
-use skep::net::fuzz::{Frames, http_head};
-use skep::net::handler::{ConnectionId, Incoming, StreamId};
-use skep::net::requests::{Pull, Step};
-use skep::node::fuzz::{Greeting, Greetings, Verdict};
-use skep::store::Store;
-use skep::sys::time::Instant;
 use skep::types::api::*;
 use skep::types::error::Code;
 use skep::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
 use skep::types::object::{JoinTokens, Kind, NodeDescription, Profile, Sensitive};
 use skep::types::*;
+use skep_base::codec::frame::{self, END, FrameKind, HEADER};
+use skep_base::codec::request::{self, Ping};
+use skep_base::codec::{envelope, raft_message};
+use skep_base::sys::time::Instant;
+use skep_cli::fuzz::stream_message;
+use skep_consensus::store::Store;
+use skep_manager::control::{Context, Control, Feed};
+use skep_node::fuzz::{Greeting, Greetings, Verdict};
+use skep_transport::net::fuzz::{Frames, http_head};
+use skep_transport::net::handler::{ConnectionId, Incoming, StreamId};
+use skep_transport::net::requests::{Pull, Step};
 
 use super::state::{LINEAGE, sample_state};
 use super::{ENVELOPE, PLAIN, Target, canonical, numbered, tagged};
@@ -454,7 +454,7 @@ fn answer(input: &[u8]) {
                 serde_json::to_string(&object).expect("an object can be shown");
                 let _ = (object.name(), object.id().to_string(), object.meta().created_at.to_string());
                 assert!(!format!("{object:?}").is_empty());
-                skep::control::redact::redact(&object);
+                skep_manager::control::redact::redact(&object);
             }
         }
         5 => drop(canonical::<Forwarded>(bytes)),
@@ -526,7 +526,7 @@ fn sample_hello() -> Hello {
 /// Several hellos, each behind a length of two bytes: what one leaves behind the next is judged by.
 fn hello(input: &[u8]) {
     static STATE: LazyLock<State> = LazyLock::new(sample_state);
-    use skep::store::State;
+    use skep_consensus::store::State;
 
     let mut greetings = Greetings::default();
     let mut rest = input;

@@ -1,11 +1,11 @@
 //! Clients: they call, wait, ask again with the same change id, lose answers, give up, and write all of it down.
 
-use skep::apply;
-use skep::raft::{Event, Reply, Token};
-use skep::store::State;
-use skep::sys::entropy::Entropy;
 use skep::types::log::Command;
 use skep::types::{Change, ChangeId, NodeId, ObjectId, Operation, Outcome, Refusal, Revision, Timestamp};
+use skep_base::sys::entropy::Entropy;
+use skep_consensus::apply;
+use skep_consensus::raft::{Event, Reply, Token};
+use skep_consensus::store::State;
 
 use super::{Happening, Target, World};
 use crate::failure::{ensure, fail};

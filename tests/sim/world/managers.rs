@@ -2,13 +2,13 @@
 
 use std::io;
 
-use skep::codec::raft_message;
-use skep::raft::recover::RecoverError;
-use skep::raft::{Effects, Event, Stop};
-use skep::store::State;
 use skep::types::api::DiskSpace;
 use skep::types::{Index, NodeId};
-use skep::wal::WalError;
+use skep_base::codec::raft_message;
+use skep_consensus::raft::recover::RecoverError;
+use skep_consensus::raft::{Effects, Event, Stop};
+use skep_consensus::store::State;
+use skep_consensus::wal::WalError;
 
 use super::{Happening, World};
 use crate::failure::{ensure, fail};

@@ -1,8 +1,8 @@
 //! Memory that rots, and who looks for it.
 
-use skep::raft::Event;
-use skep::store::scrub::{Progress, Scrubber};
 use skep::types::{Kind, NodeId, Object};
+use skep_consensus::raft::Event;
+use skep_consensus::store::scrub::{Progress, Scrubber};
 
 use super::World;
 

@@ -18,12 +18,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use bytes::Bytes;
-use skep::raft::journal::JournalEvent;
-use skep::raft::{Event, Fetch, FetchSnapshot, OrderResult, Token};
-use skep::store::State;
-use skep::sys::entropy::SeededEntropy;
 use skep::types::object::{Profile, RaftSettings};
 use skep::types::{ChangeId, Index, Lineage, MemberRole, NodeId, Outcome, RaftId, Revision};
+use skep_base::sys::entropy::SeededEntropy;
+use skep_consensus::raft::journal::JournalEvent;
+use skep_consensus::raft::{Event, Fetch, FetchSnapshot, OrderResult, Token};
+use skep_consensus::store::State;
 
 pub use self::clients::Client;
 pub use self::network::Network;
@@ -284,7 +284,7 @@ impl World {
         self.view(id, |state| state.members().values().filter(|member| member.role == MemberRole::Voter).count())
     }
 
-    fn report(&self, id: NodeId) -> skep::raft::Report {
+    fn report(&self, id: NodeId) -> skep_consensus::raft::Report {
         self.nodes[&id].run.as_ref().expect("the node runs").machine.report(self.now)
     }
 

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft::eraftpb::MessageType;
-use skep::codec::raft_message;
 use skep::node::Stopped;
 use skep::node::greeting::{Greeting, Greetings, Verdict};
-use skep::raft::{Event, FetchSnapshot, Outgoing, Stop};
-use skep::sys::time::Instant;
 use skep::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
 use skep::types::{Caller, ClusterId, Index, NodeId, Role};
+use skep_base::codec::raft_message;
+use skep_base::sys::time::Instant;
+use skep_consensus::raft::{Event, FetchSnapshot, Outgoing, Stop};
 
 use super::{Happening, Target, World};
 use crate::failure::ensure;

@@ -1,8 +1,8 @@
 //! Orders to the swarm: begin, join, leave, transfer.
 
-use skep::raft::{Event, Order, OrderResult, Token};
 use skep::types::api::Answer;
 use skep::types::{NodeId, RaftId};
+use skep_consensus::raft::{Event, Order, OrderResult, Token};
 
 use super::World;
 use crate::failure::fail;

@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 use skep::node::rebuild::{self, Successor};
 use skep::node::{NodeFile, Phase};
-use skep::raft::recover::Snapshots;
-use skep::store::State;
-use skep::sys::entropy::{Entropy, SeededEntropy};
-use skep::sys::files::{self, Disk};
 use skep::types::object::Profile;
 use skep::types::{Lineage, NodeId, Revision, Term};
-use skep::wal;
+use skep_base::sys::entropy::{Entropy, SeededEntropy};
+use skep_base::sys::files::{self, Disk};
+use skep_consensus::raft::recover::Snapshots;
+use skep_consensus::store::State;
+use skep_consensus::wal;
 
 use super::World;
 use crate::failure::{ensure, fail};
@@ -172,9 +172,9 @@ impl World {
 /// The state that all of a manager's log leads to, the newest revision that is known to be committed, and the newest term
 /// that it may have voted in.
 fn everything(node: &Node, layout: &Layout, lineage: Lineage) -> (State, Revision, Term) {
-    let key = skep::pki::Keyring::from(data_key());
+    let key = skep_base::pki::Keyring::from(data_key());
     let options = wal::Options { segment_bytes: layout.segment_bytes, lineage };
-    let read = || -> Result<_, skep::raft::recover::RecoverError> {
+    let read = || -> Result<_, skep_consensus::raft::recover::RecoverError> {
         let (reader, recovered) = wal::look(&node.disk, Path::new(DIR), &key, &options)?;
         let snapshots = Snapshots { disk: Arc::new(node.disk.clone()), dir: DIR.into(), keys: key.clone(), lineage };
         let (state, known) = rebuild::read_all(&reader, &recovered, &snapshots)?;

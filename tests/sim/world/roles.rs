@@ -7,15 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use skep::apply;
-use skep::control::{Context, Control};
-use skep::net::handler::{ConnectionId, Incoming, StreamId};
-use skep::net::requests::Step;
-use skep::raft::{Event, Order, OrderResult, Reply, Token};
-use skep::roles::Roles;
-use skep::store::State;
-use skep::sys::entropy::Entropy;
-use skep::term::{Changes, Ended, Machine, Request, View, Work};
 use skep::types::api::{Answer, Call, Write, WriteRequest};
 use skep::types::log::Command;
 use skep::types::object::{Cluster, Node, RootCa};
@@ -23,6 +14,15 @@ use skep::types::{
     Caller, Change, ChangeId, ClusterId, Code, Index, Kind, MemberRole, NodeId, Object, Operation, Outcome, Role,
     Status, Term, Timestamp,
 };
+use skep_base::sys::entropy::Entropy;
+use skep_consensus::apply;
+use skep_consensus::raft::{Event, Order, OrderResult, Reply, Token};
+use skep_consensus::store::State;
+use skep_manager::control::{Context, Control};
+use skep_manager::roles::Roles;
+use skep_manager::term::{Changes, Ended, Machine, Request, View, Work};
+use skep_transport::net::handler::{ConnectionId, Incoming, StreamId};
+use skep_transport::net::requests::Step;
 
 use super::orders::address;
 use super::{Target, World};
@@ -172,7 +172,7 @@ impl World {
             forwarded: false,
             call: Call::Write,
             deadline: Instant::from_nanos(u64::MAX),
-            body: skep::codec::envelope::encode(&request).into(),
+            body: skep_base::codec::envelope::encode(&request).into(),
         };
         let now_ms = self.wall_ms(leader);
         match Control::new(store, context).decide(&incoming, 0, true, now_ms) {

@@ -1,8 +1,8 @@
 //! The end of a run: everything works again, and everything that was promised holds.
 
-use skep::raft::{Order, OrderResult};
-use skep::store::ERA;
 use skep::types::Outcome;
+use skep_consensus::raft::{Order, OrderResult};
+use skep_consensus::store::ERA;
 
 use super::World;
 use crate::failure::{ensure, fail};

@@ -1,13 +1,13 @@
 //! Watchers: they follow what happens through the real watch service, and go on elsewhere when their manager dies.
 
-use skep::codec::envelope;
-use skep::control::{Watch, redact};
-use skep::net::requests::Pull;
-use skep::store::watch::check::{self, Watched};
-use skep::sys::time::Instant;
 use skep::types::api::{Filter, WatchItem, WatchRequest};
 use skep::types::limits::MAX_FRAME_BYTES;
 use skep::types::{Code, Kind, Lineage, NodeId, Object, Revision};
+use skep_base::codec::envelope;
+use skep_base::sys::time::Instant;
+use skep_consensus::store::watch::check::{self, Watched};
+use skep_manager::control::{Watch, redact};
+use skep_transport::net::requests::Pull;
 
 use super::{Target, World};
 use crate::failure::{ensure, fail};
@@ -172,7 +172,7 @@ impl World {
         let now = node.clock.at(self.now);
         let store = run.applier.store();
         // As the machine that carries streams does. Some watchers are further behind than these news reach.
-        if !watching.has_news(&store.news(Revision(0), NEWS_BYTES)) && wake.is_some_and(|at| at > now) {
+        if !watching.take_in(&store.news(Revision(0), NEWS_BYTES)) && wake.is_some_and(|at| at > now) {
             return;
         }
         let chain = chains.last_mut().expect("there is always one");

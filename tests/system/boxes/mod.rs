@@ -14,9 +14,9 @@ use self::history::{Call, Outcome};
 use crate::embedding::example;
 use crate::frame::{Host, Lan, quote};
 use skep::client::{Client, ClientError};
-use skep::sys::entropy::{Entropy as _, OsEntropy};
 use skep::types::Revision;
 use skep::types::object::Sensitive;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::types::map::{self, MapWrite};
 
 #[test]

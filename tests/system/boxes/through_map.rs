@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::history::{self, Outcome};
 use super::{CALL_TIMEOUT, Clients, StopOnDrop};
 use crate::command::eventually;
-use skep::sys::entropy::{Entropy as _, OsEntropy};
 use skep::testing::Swarm;
 use skep::{Entry, Error, Map};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 
 #[test]
 fn writes_through_a_map_are_linearizable_also_when_their_outcome_is_unknown() {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::Boxes;
 use crate::embedding::example;
 use crate::frame::{Host, Lan, quote, run_alone};
-use skep::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 
 #[test]
 fn tills_lose_no_order_through_each_kind_of_fault_and_repeat_none_in_an_upgrade() {

@@ -124,7 +124,6 @@ impl Machine {
     }
 
     /// Returns the members that raft-rs counts, for the simulator. Returns `None` while a snapshot is being installed.
-    #[doc(hidden)]
     pub fn counted_configuration(&self) -> Option<Configuration> {
         if self.is_installing() {
             return None;

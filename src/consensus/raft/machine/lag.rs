@@ -31,7 +31,6 @@ impl LagTests {
 
 impl Machine {
     /// Who is behind, as of the last tick.
-    #[doc(hidden)]
     pub fn lags(&self) -> Lags {
         let own = self.lag.own.verdict();
         let mut members: BTreeMap<_, _> =

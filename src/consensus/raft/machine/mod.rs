@@ -555,7 +555,6 @@ impl Machine {
     /// How many of the next ticks may wait for another event, provided that they are delivered before that event.
     ///
     /// A follower that has just heard its leader is far from an election, so it need not wake for each tick.
-    #[doc(hidden)]
     pub fn deferrable_ticks(&self) -> u32 {
         let raft = &self.node.raft;
         let follows = raft.state == StateRole::Follower && raft.leader_id != 0;
@@ -579,11 +578,6 @@ impl Machine {
     /// This replica's state hash at the latest `Mark` entry.
     pub fn last_mark(&self) -> Option<StateHash> {
         self.marks.back().copied()
-    }
-
-    /// Members as of the last entry applied.
-    pub fn members(&self) -> &[Member] {
-        &self.replicated.members
     }
 
     fn send(&mut self, message: Message) {

@@ -135,7 +135,6 @@ impl Machine {
 
     /// Makes the machine sync the commit index once writes have paused. That index otherwise reaches the disk only with the next
     /// entry, so a member that boots without a majority could not apply the last write, however old it is.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_synced_commits(self, syncs_commits: bool) -> Self {
         Self { syncs_commits, ..self }

@@ -67,9 +67,6 @@ pub enum Corruption {
     },
 }
 
-#[doc(hidden)]
-pub use self::Corruption as Rot;
-
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {

@@ -130,9 +130,6 @@ pub struct RecentChanges {
     names: OnceCell<Vec<(Vec<u8>, usize)>>,
 }
 
-#[doc(hidden)]
-pub use self::RecentChanges as News;
-
 impl RecentChanges {
     pub(super) const fn new(lineage: Lineage, base: Revision, batches: Vec<Arc<EventBatch>>) -> Self {
         Self { lineage, base, batches, names: OnceCell::new() }

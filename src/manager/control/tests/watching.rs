@@ -19,7 +19,7 @@ impl Watcher {
     }
 
     fn has_news(&mut self, swarm: &Harness) -> bool {
-        self.watch.has_news(&swarm.control.store().news(Revision(0), u64::MAX))
+        self.watch.take_in(&swarm.control.store().news(Revision(0), u64::MAX))
     }
 
     /// Pulls all available items, and compares their descriptions with `expected`.
@@ -263,8 +263,8 @@ fn unmatched_changes_are_skipped_without_a_pull() {
     }
     let some = swarm.control.store().news(Revision(3), u64::MAX);
     let one = swarm.control.store().news(Revision(0), 1000);
-    assert!(watcher.watch.has_news(&some), "what is between is not among the news: only a pull can say");
-    assert!(watcher.watch.has_news(&one), "too much is new for one look");
+    assert!(watcher.watch.take_in(&some), "what is between is not among the news: only a pull can say");
+    assert!(watcher.watch.take_in(&one), "too much is new for one look");
     assert!(!watcher.has_news(&swarm));
     watcher.check(&swarm, "mark 17");
     swarm.create_config("b");
@@ -272,12 +272,12 @@ fn unmatched_changes_are_skipped_without_a_pull() {
     swarm.create_config("d");
     assert!(watcher.has_news(&swarm));
     assert!(watcher.has_news(&swarm), "only a pull passes what is wanted");
-    assert!(watcher.watch.has_news(&some), "whatever is new");
+    assert!(watcher.watch.take_in(&some), "whatever is new");
     watcher.now_ms = 500;
     watcher.check(&swarm, "19: +c; mark 20");
     assert!(!watcher.has_news(&swarm));
-    assert!(!watcher.watch.has_news(&some), "it is ahead of these");
-    // An id prefix is slow to compare, so `has_news` leaves the filter to a pull, and pulls are limited per turn.
+    assert!(!watcher.watch.take_in(&some), "it is ahead of these");
+    // An id prefix is slow to compare, so `take_in` leaves the filter to a pull, and pulls are limited per turn.
     watcher.watch = {
         let filter = Filter { id_prefixes: vec!["a".to_owned()], ..Filter::default() };
         let request = WatchRequest { filter, skip_snapshot: true, ..WatchRequest::default() };
@@ -433,7 +433,7 @@ fn changes_are_deferred_only_while_small_and_safe_from_eviction() {
         (1, 1_000_000, true, "5: +c4; 6: +c5"),
     ] {
         assert!(create(&mut swarm, first, true).is_none());
-        assert!(watcher.watch.has_news(&create(&mut swarm, second, may_wait).unwrap()));
+        assert!(watcher.watch.take_in(&create(&mut swarm, second, may_wait).unwrap()));
         watcher.check(&swarm, told);
     }
     assert!(create(&mut Harness::with_ring(2 << 20), 1, true).is_some());

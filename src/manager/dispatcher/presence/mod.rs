@@ -29,7 +29,7 @@ use crate::term::{Effect, Event, LeaderLoop, MAX_UNDER_WAY};
 use skep_base::codec::digest128;
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::session::{LEASE, lease_length};
-pub use skep_base::types::session::{MISSED, VOUCH};
+use skep_base::types::session::{MISSED, VOUCH};
 use skep_base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
 use skep_consensus::store::State;
 
@@ -44,10 +44,6 @@ mod transitions;
 pub use monotonic::MonotonicPresence;
 use shims::Shims;
 use transitions::Transitions;
-
-// Released names.
-#[doc(hidden)]
-pub use self::SessionTable as Attendance;
 
 /// A node with two sessions for so many rounds of the default period is two machines. One that was moved to another address leaves a
 /// session behind that lasts a minute at most.

@@ -203,7 +203,7 @@ pub struct NodeHandler {
     backlog: VecDeque<Event>,
     /// Tracks rejections by managers of a newer lineage.
     stale_lineage: StaleLineage,
-    /// The managers that this one rejects for their lineage. [`Handler::same_history`] is released with `&self`.
+    /// The managers that this one rejects for their lineage. [`Handler::same_history`] takes `&self`.
     former_managers: RefCell<FormerManagers>,
     /// The reply channels of pending in-process requests.
     asking: BTreeMap<StreamId, Sender<Result<Bytes, Status>>>,

@@ -156,7 +156,6 @@ pub(super) fn overloaded(what: &str) -> Status {
 }
 
 /// Whether `body` is a write to a map, of which an earlier attempt may still take effect after this refusal.
-#[doc(hidden)]
 pub fn may_overtake_refusal(body: &[u8], status: &Status) -> bool {
     match envelope::decode_v2(body) {
         Ok(WorkloadWriteRequest { write: WorkloadWrite::Map(write), .. }) => write.may_overtake_refusal(status.code),

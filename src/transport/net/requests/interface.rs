@@ -27,7 +27,6 @@ pub trait Responder: Send {
     fn decide(&mut self, request: &Incoming, attempt: u32, confirmed: bool) -> Step<Self::Stream>;
 
     /// As [`Self::decide`], with the request's principal. The state machine calls only this.
-    #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate calls or overrides it")]
     fn decide_for(&mut self, request: &Incoming, _by: Principal, attempt: u32, confirmed: bool) -> Step<Self::Stream> {
         self.decide(request, attempt, confirmed)

@@ -73,9 +73,6 @@ use streams::Streams;
 
 pub use skep_consensus::raft::Order;
 
-#[doc(hidden)]
-pub use interface::Responder as Service;
-
 /// How many times a write is rebuilt after conflicts before it fails with `Aborted`.
 pub const MAX_REBUILDS: u32 = 8;
 /// The delay before a request is retried, so that the cause of the failure can clear.
@@ -221,13 +218,11 @@ impl<S: Responder> Requests<S> {
     }
 
     /// The request that waits for this token.
-    #[doc(hidden)]
     pub fn origin(&self, token: Token) -> Option<StreamId> {
         Some(self.requests.get(self.tokens.get(&token)?)?.incoming.stream)
     }
 
     /// Marks a session as having output, so that the output is sent at the end of this iteration of the socket loop.
-    #[doc(hidden)]
     pub fn wake(&mut self, stream: StreamId) {
         self.streams.wake(stream);
     }
@@ -269,7 +264,6 @@ impl<S: Responder> Requests<S> {
     }
 
     /// Handles [`Event::Request`] for a principal that [`Incoming::caller`] cannot express.
-    #[doc(hidden)]
     pub fn request_by(&mut self, now: Instant, incoming: Incoming, by: Principal, effects: &mut Vec<Effect>) {
         self.on_request(now, by, incoming, effects);
         #[cfg(debug_assertions)]
