@@ -1,4 +1,4 @@
-//! Three processes of `docs/examples/boxes.rs`, each on a host of its own. Its version of 0.7.0 runs a function as a service.
+//! Three processes of `docs/examples/boxes.rs`, each on a host of its own.
 
 mod history;
 mod through_map;
@@ -33,16 +33,9 @@ fn a_map_stays_linearizable_through_ten_minutes_of_faults() {
 #[test]
 fn a_box_that_boots_alone_drives_its_fan_by_the_last_settings_and_exits_when_it_is_told_to() {
     let Some(lan) = Lan::start() else { return };
-    let Some(mut boxes) = Boxes::start(&lan, "boxes") else { return };
+    let Some(mut boxes) = Boxes::start(&lan) else { return };
     boot_one_alone(&lan, &mut boxes);
     boxes.hosts[1].kill("box", "TERM");
-}
-
-#[test]
-fn the_example_of_0_7_0_runs_its_function_on_each_box_and_on_one_that_boots_alone() {
-    let Some(lan) = Lan::start() else { return };
-    let Some(mut boxes) = Boxes::start(&lan, "boxes_0_7_0") else { return };
-    boot_one_alone(&lan, &mut boxes);
 }
 
 /// Sets the mode `eco`, cuts the power of all boxes, and waits until the second one runs in that mode by itself.
@@ -69,7 +62,7 @@ fn boot_one_alone(lan: &Lan, boxes: &mut Boxes) {
 #[ignore = "slow: a wiped box waits two minutes"]
 fn boxes_outlast_a_boot_alone_a_wiped_disk_and_the_loss_of_all_disks() {
     let Some(lan) = Lan::start() else { return };
-    let Some(mut boxes) = Boxes::start(&lan, "boxes_0_7_0") else { return };
+    let Some(mut boxes) = Boxes::start(&lan) else { return };
     boot_one_alone(&lan, &mut boxes);
 
     // The first box is the one that could found a second swarm.
@@ -106,8 +99,8 @@ struct Boxes {
 }
 
 impl Boxes {
-    fn start(lan: &Lan, name: &str) -> Option<Self> {
-        let program = example(name)?;
+    fn start(lan: &Lan) -> Option<Self> {
+        let program = example("boxes")?;
         Some(Self::start_with(["a", "b", "c"].map(|name| lan.host(name)), program, "$SKEP_DATA_DIR secret".to_owned()))
     }
 
@@ -254,7 +247,7 @@ impl Drop for StopOnDrop<'_> {
 /// Brings each kind of fault upon the leader, and then random faults upon random boxes until `duration` is over.
 fn endure(duration: Duration) {
     let Some(lan) = Lan::start() else { return };
-    let Some(mut boxes) = Boxes::start(&lan, "boxes") else { return };
+    let Some(mut boxes) = Boxes::start(&lan) else { return };
     let sockets = boxes.hosts.each_ref().map(|host| PathBuf::from(host.sh("echo $SKEP_DATA_DIR/skep.sock").ok()));
     let clients = Clients::default();
     let began = Instant::now();
