@@ -52,8 +52,7 @@ fn three_boxes_with_one_command_line_form_a_swarm_and_one_boots_alone() {
 #[test]
 #[ignore = "slow"]
 fn the_example_runs_with_256_mb() {
-    // This version also runs a function as a service, so it needs more memory than the present one.
-    let Some(boxes) = example("boxes_0_7_0") else { return };
+    let Some(boxes) = example("boxes") else { return };
     let Some(mirror) = Mirror::start() else { return };
     let guest = Guest::start(2, &mirror);
     guest.put(&boxes, "/usr/local/bin/boxes");

@@ -290,11 +290,12 @@ the_old_release_runs() {
     create process host sleep 100000
 }
 
+# install_upgrades_it_with_the_same_pids FEATURE-LEVEL
 install_upgrades_it_with_the_same_pids() {
     before=$(pids)
     ./skep install
     eventually test "/proc/$(main_pid skep-shim)/exe" -ef /usr/local/bin/skep
-    eventually says 'feature_level: 9' skep cluster inspect
+    eventually says "feature_level: $1" skep cluster inspect
     says 'on vm2' curl -sm 30 vm2
     says 'on vm2' docker exec "$(container app_client)" wget -qO- web
     [ "$(pids)" = "$before" ]

@@ -47,7 +47,7 @@ fn a_site_outlasts_the_upkeep_of_its_machines() {
 
 #[test]
 #[ignore = "slow"]
-fn containers_of_the_last_release_keep_running_through_the_upgrade() {
+fn containers_of_0_3_0_keep_running_through_the_upgrade_of_their_machine() {
     let old = released_binary("117a0db");
     let Some(mirror) = Mirror::start() else { return };
     let guest = Guest::start(2, &mirror);
@@ -79,7 +79,7 @@ fn containers_of_the_last_release_keep_running_through_the_upgrade() {
 #[test]
 #[ignore = "slow"]
 fn one_command_upgrades_two_machines_under_load_with_the_same_pids() {
-    let old = released_binary("117a0db");
+    let old = released_binary("e4b32f23");
     let Some(mirror) = Mirror::start() else { return };
     let [one, two] = start_guests(&mirror);
     let guests = [&one, &two];
@@ -87,8 +87,8 @@ fn one_command_upgrades_two_machines_under_load_with_the_same_pids() {
         prepare(guest);
     }
     one.put(&old, "/home/op/old");
-    // Version 0.3.0 opens no port, and runs ssh as root.
-    one.root("systemctl stop firewalld; cp -r /home/op/.ssh/. .ssh").ok();
+    // Without firewalls, the published port needs no rule.
+    one.root("systemctl stop firewalld").ok();
     two.root("ufw disable").ok();
     one.op(&format!("sudo ./old install --listen {}; sudo skep node add op@{}", one.address, two.address)).ok();
     create(&one, "web --mode global -p 80:80 nginx");

@@ -12,6 +12,7 @@ use tempfile::{NamedTempFile, TempPath};
 use super::released_binary;
 use crate::embedding::appliance;
 use crate::frame::{Guest, binary};
+use crate::upgrade::NEW_LEVEL;
 
 #[test]
 #[ignore = "slow"]
@@ -140,7 +141,7 @@ fn install_upgrades_a_release_that_was_installed_by_hand() {
     }
     check(&two, "the_old_release_runs");
     check(&two, "a_failed_start_is_undone");
-    check(&two, "install_upgrades_it_with_the_same_pids");
+    check(&two, &format!("install_upgrades_it_with_the_same_pids {NEW_LEVEL}"));
     check(&two, "purge_leaves_nothing");
 }
 
