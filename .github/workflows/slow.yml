@@ -43,7 +43,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The upgrades build each release from its commit.
+          # The upgrades build the releases from their commits.
           fetch-depth: 0
           persist-credentials: false
       # The checkout belongs to the runner's user, and the container runs as root.

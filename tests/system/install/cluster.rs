@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{machine, program, says, serve_ssh, sh, simulate_reboots};
+use super::{connect_with_ssh, machine, program, says, sh, simulate_reboots};
 use crate::frame::{Host, Lan, binary, quote};
 use crate::upgrade::NEW_LEVEL;
 
@@ -149,12 +149,7 @@ fn swarm<const N: usize>(lan: &Lan, names: [&str; N]) -> [Host; N] {
     let others = &hosts[1..];
     let old = std::env::var_os("SKEP_OLD_BIN").map_or_else(binary, Into::into);
     first.sh(&format!("install --strip {} old; echo >>old", quote(old.to_str().unwrap()))).ok();
-    first.sh("ssh-keygen -q -t ed25519 -N '' -f /run/key; install -D -m 600 /run/key /run/root/.ssh/id_ed25519").ok();
-    for host in others {
-        serve_ssh(host, first);
-    }
-    let addresses = others.iter().map(|host| host.address.to_string()).collect::<Vec<_>>().join(" ");
-    first.sh(&format!("ssh-keyscan -t ed25519 {addresses} >/etc/ssh/ssh_known_hosts")).ok();
+    connect_with_ssh(first, others);
     sh(first, "./old install --containers none").ok();
     for host in others {
         let (role, flags) = match host.name.starts_with('m') {

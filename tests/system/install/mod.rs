@@ -69,6 +69,16 @@ pub fn serve_ssh(host: &Host, client: &Host) {
     client.sh(&format!("until ssh-keyscan -t ed25519 {} >/etc/ssh/ssh_known_hosts; [ -s /etc/ssh/ssh_known_hosts ]; do sleep 0.1; done", host.address)).ok();
 }
 
+/// Lets root on `client` log in as root on each of `hosts`.
+pub fn connect_with_ssh(client: &Host, hosts: &[Host]) {
+    client.sh("ssh-keygen -q -t ed25519 -N '' -f /run/key; install -D -m 600 /run/key /run/root/.ssh/id_ed25519").ok();
+    for host in hosts {
+        serve_ssh(host, client);
+    }
+    let addresses = hosts.iter().map(|host| host.address.to_string()).collect::<Vec<_>>().join(" ");
+    client.sh(&format!("ssh-keyscan -t ed25519 {addresses} >/etc/ssh/ssh_known_hosts")).ok();
+}
+
 #[test]
 fn uninstall_and_a_failed_install_remove_all_that_install_adds() {
     let Some(lan) = Lan::start() else { return };

@@ -1,4 +1,4 @@
-//! A swarm with a login, a preview and an open finding is upgraded. It runs with the releases from 0.5.0 on.
+//! A swarm with a login, a preview and an open finding is upgraded.
 //!
 //! The judges are outside the swarm: a visitor, a CI job with a deployer's key, and the receiver of alerts.
 

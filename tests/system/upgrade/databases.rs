@@ -1,5 +1,6 @@
-//! Databases keep their methods and their backups, and those from before the recipes get none. It runs with the releases from
-//! 0.6.0 on.
+//! Databases keep their methods and their backups, and those from before the recipes get none. Each test upgrades a single machine.
+//!
+//! The first test runs with 0.6.0 and with 0.8.0. The others restore dumps that 0.7.0 has made.
 
 use std::time::Duration;
 

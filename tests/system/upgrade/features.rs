@@ -1,47 +1,31 @@
-//! Pinned volumes, pushed images and encrypted traffic in a swarm of old and new nodes. It runs with every release.
+//! Pinned volumes, pushed images and encrypted traffic in a swarm of old and new nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use super::{FLAGS, NEW_LEVEL, old_binary, running_tasks, upgrade};
+use super::{FLAGS, NEW_LEVEL, level, old_binary, running_tasks, upgrade};
 use crate::command::Ended;
 use crate::frame::{Host, Image, Lan, Runtime, binary, eventually, quote};
-
-/// The feature level that brought all three.
-const LEVEL: u64 = 4;
-/// A node below this level has no tasks, and so no traffic to encrypt.
-const WORKLOAD_LEVEL: u64 = 3;
 
 #[test]
 #[ignore = "needs the binary of a release: run scripts/compat"]
 fn volumes_images_and_encryption_work_at_each_stage() {
     let lan = Lan::start_with(&["tcpdump", "wg", "wireguard-go"]);
     let lan = lan.expect("the machine can run system tests with WireGuard and tcpdump");
-    // On a busy machine 0.3.0 kills some containers as crun starts them.
     let hosts = ["m1", "m2", "m3", "w1", "w2"].map(|name| lan.host_with(name, Runtime::Runc));
     let mut swarm = Swarm::start(&lan.outside, &hosts);
-    if swarm.level() >= LEVEL {
-        from_a_release_with_the_features(&mut swarm);
-    } else {
-        from_a_release_without_them(&mut swarm);
-    }
-}
-
-fn from_a_release_with_the_features(swarm: &mut Swarm) {
-    let [m1, m2, m3, w1, w2] = swarm.hosts;
+    let [m1, m2, m3, w1, w2] = &hosts;
     let old = old_binary();
     let new = binary();
-    let level = swarm.level();
-    swarm.clients.push(old.clone());
-    swarm.deploy(5);
-    swarm.encrypt_all();
+    let old_level = level(m1);
+    swarm.deploy();
     swarm.add(&old, m1, w1);
     swarm.add(&old, m1, w2);
     for host in [w1, m1, m2, m3, w2] {
         upgrade(host);
         match &*host.name {
-            "m3" | "w2" => eventually("the level is the new one", || (swarm.level() == NEW_LEVEL).then_some(())),
-            _ => assert_eq!(swarm.level(), level),
+            "m3" | "w2" => m1.until_eq(NEW_LEVEL, || level(m1)),
+            _ => assert_eq!(level(m1), old_level),
         }
         // While managers differ, m1 is new and m3 old. Each write passes through the one that does not lead.
         let clients = if host.name == "m2" { [&new, &old] } else { [&old, &new] };
@@ -54,52 +38,17 @@ fn from_a_release_with_the_features(swarm: &mut Swarm) {
     }
 }
 
-fn from_a_release_without_them(swarm: &mut Swarm) {
-    let [m1, m2, m3, w1, w2] = swarm.hosts;
-    let new = binary();
-    let runs_tasks = swarm.level() >= WORKLOAD_LEVEL;
-    for host in [w1, m1, m2] {
-        upgrade(host);
-    }
-    lead(m1);
-    let push = format!("image push -q {}", swarm.archive("early"));
-    let pin = "service create -d --name early -l skep.volumes=pin --mount src=early,dst=/data app";
-    for early in [&push, pin, "network create --opt encrypted net", "cluster update --encrypt-traffic"] {
-        m1.skep(early).refused(3, &["upgrade", "manager"]);
-    }
-
-    upgrade(m3);
-    eventually("the level rises", || (swarm.level() >= LEVEL).then_some(()));
-    swarm.deploy(4);
-    swarm.add(&new, m3, w1);
-    if runs_tasks {
-        m1.skep("cluster update --encrypt-traffic").refused(3, &["w2", "too old"]);
-    } else {
-        swarm.encrypt_all();
-    }
-    swarm.check();
-
-    upgrade(w2);
-    swarm.await_web(5);
-    swarm.encrypt_all();
-    swarm.add(&new, m3, w2);
-    swarm.check();
-}
-
 /// Three managers and two workers, and what they must keep.
 struct Swarm<'a> {
     outside: &'a Host,
     hosts: &'a [Host; 5],
     image: Image,
-    /// The command lines that know the features.
-    clients: Vec<PathBuf>,
     /// The tasks of `web`, with their pids.
     web: Vec<(String, u64)>,
     /// The node of each volume. Its file `name` has its name, and it has a service of that name.
     volumes: BTreeMap<String, String>,
     /// As `NAME@DIGEST`.
     images: BTreeSet<String>,
-    is_all_encrypted: bool,
 }
 
 impl<'a> Swarm<'a> {
@@ -108,46 +57,28 @@ impl<'a> Swarm<'a> {
         for host in hosts {
             host.install(&old_binary());
         }
-        let flags = if m1.skep("run --help").ok().contains("--containers") { FLAGS } else { "" };
-        m1.start_node(flags);
+        m1.start_node(FLAGS);
         for (host, role) in [(m2, "manager"), (m3, "manager"), (w1, "worker"), (w2, "worker")] {
-            // 1acec49 has no default port.
-            let token = m1.skep(&format!("token show --role {role}")).ok();
-            host.start_node(&format!("--join {}:4242 --token {token} {flags}", m1.address));
+            host.join(m1, role, FLAGS);
         }
         let (web, volumes, images) = Default::default();
         let image = Image::busybox().unwrap();
-        Self { outside, hosts, image, clients: vec![binary()], web, volumes, images, is_all_encrypted: false }
+        Self { outside, hosts, image, web, volumes, images }
     }
 
-    fn level(&self) -> u64 {
-        let line = self.hosts[0].until("skep cluster inspect --json | grep -o '\"feature_level\": *[0-9]*'");
-        line.trim_start_matches(|c: char| !c.is_ascii_digit()).parse().unwrap()
-    }
-
-    /// Runs a pushed image on an encrypted network, on each node that can. A task logs and serves the name of its node.
-    fn deploy(&mut self, nodes: usize) {
+    /// Runs a pushed image on each node, and encrypts all traffic. A task logs and serves the name of its node.
+    fn deploy(&mut self) {
         let m1 = &self.hosts[0];
         self.push(Path::new("skep"), m1, "web");
         m1.skep("network create --opt encrypted net").ok();
         let flags = "--name web --mode global --network net -p 8080:80 -e 'NODE={{.Node.Hostname}}'";
         m1.skep(&format!("service create -d {flags} app:web sh -c 'echo $NODE | tee /node; exec httpd -f -h /'")).ok();
-        self.await_web(nodes);
+        let all_tasks = || Some(running_tasks(m1, "web")).filter(|tasks| tasks.len() == self.hosts.len());
+        self.web = eventually("web runs", all_tasks);
         let between_nodes = format!("not port 4242 and not host {}", self.outside.address);
         self.outside.spawn("capture", &format!("tcpdump -Z root -U -i lan -w capture {between_nodes}"));
         self.outside.until("grep listening capture.log");
-    }
-
-    fn await_web(&mut self, nodes: usize) {
-        let tasks =
-            eventually("web runs", || Some(running_tasks(&self.hosts[0], "web")).filter(|it| it.len() == nodes));
-        assert!(self.web.iter().all(|task| tasks.contains(task)), "{:?} became {tasks:?}", self.web);
-        self.web = tasks;
-    }
-
-    fn encrypt_all(&mut self) {
-        self.hosts[0].skep("cluster update --encrypt-traffic").ok();
-        self.is_all_encrypted = true;
+        m1.skep("cluster update --encrypt-traffic").ok();
     }
 
     /// Pushes a new image, and runs it on `worker` with a new pinned volume.
@@ -175,9 +106,9 @@ impl<'a> Swarm<'a> {
 
     fn check(&self) {
         let [m1, _, m3, ..] = self.hosts;
-        for client in &self.clients {
+        for client in [binary(), old_binary()] {
             for manager in [m1, m3] {
-                self.check_view(client, manager);
+                self.check_view(&client, manager);
             }
         }
         self.check_data();
@@ -227,7 +158,7 @@ impl<'a> Swarm<'a> {
         for (task, _) in &self.web {
             reach_all(m1, &format!("skep exec {task} timeout 5 wget -qO-"), "web");
         }
-        for host in self.hosts[..count].iter().filter(|_| self.is_all_encrypted) {
+        for host in self.hosts {
             reach_all(self.outside, "curl -fsS -m 2", &format!("{}:8080", host.address));
         }
         // The control: the way from a client to a published port is plain.
@@ -238,7 +169,7 @@ impl<'a> Swarm<'a> {
     }
 
     fn web_nodes(&self) -> BTreeSet<String> {
-        self.hosts[..self.web.len()].iter().map(|host| host.name.clone()).collect()
+        self.hosts.iter().map(|host| host.name.clone()).collect()
     }
 }
 

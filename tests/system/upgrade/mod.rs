@@ -1,8 +1,11 @@
 //! Upgrades hosts with built-in containers from the binary `SKEP_OLD_BIN`, under load. `scripts/compat` runs it.
+//!
+//! That binary is 0.8.0, unless a test names another release. An older one upgrades on a single machine, or by a [`full_stop`].
 
 mod access;
 mod databases;
 mod features;
+mod floor;
 mod sessions;
 mod site;
 
@@ -11,7 +14,7 @@ use std::path::PathBuf;
 use crate::frame::{Host, IMAGE, Lan, Runtime, binary, eventually, quote};
 
 const FLAGS: &str = "--containers builtin";
-/// The feature level of a swarm whose managers are all upgraded. The last release may have the same.
+/// The feature level of a swarm whose managers are all upgraded.
 pub const NEW_LEVEL: u64 = skep::types::api::FEATURE_LEVEL as u64;
 
 #[test]
@@ -59,7 +62,7 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
     }
 }
 
-fn old_binary() -> PathBuf {
+pub fn old_binary() -> PathBuf {
     std::env::var_os("SKEP_OLD_BIN").expect("SKEP_OLD_BIN names the release's binary").into()
 }
 
@@ -71,6 +74,27 @@ fn upgrade(host: &Host) {
     host.install(&binary());
     host.kill("node", "TERM");
     host.start_node(FLAGS);
+    await_new_shim(host);
+}
+
+/// Stops every daemon, replaces the binaries, and starts all daemons together.
+pub fn full_stop(hosts: &[Host], flags: impl Fn(&Host) -> String) {
+    for host in hosts {
+        host.kill("node", "TERM");
+    }
+    for host in hosts {
+        host.install(&binary());
+    }
+    for host in hosts {
+        host.spawn("node", &format!("skep run {}", flags(host)));
+    }
+    for host in hosts {
+        host.until("skep status --timeout 1s");
+        await_new_shim(host);
+    }
+}
+
+fn await_new_shim(host: &Host) {
     // A node that has had no task may have no shim.
     host.until("! shim=$(pgrep -of '[s]kep shim') || [ /proc/$shim/exe -ef bin/skep ]");
 }
@@ -83,9 +107,7 @@ fn deploy(manager: &Host) {
     let serve = "sh -c 'echo serving | tee /www/index.html; exec httpd -f -h /www'";
     manager.skep(&format!("{common} {web} {IMAGE} {serve}")).ok();
     let call = format!("until [ -e /tmp/go ]; do sleep 0.1; done; {}", requests("wget -qO-", "web"));
-    // Without a check, 0.3.0 lists a container that it has killed at its start as running for 10 s.
-    let client = "--name client --health-cmd true --health-interval 1s";
-    manager.skep(&format!("{common} {client} {IMAGE} sh -c {}", quote(&call))).ok();
+    manager.skep(&format!("{common} --name client {IMAGE} sh -c {}", quote(&call))).ok();
 }
 
 /// A script that requests each of `urls` without end, and prints a line for each.
@@ -115,7 +137,6 @@ impl<'a> Load<'a> {
         // Each port leads to each task in turn.
         outside.until(&format!("for url in {urls}; do curl -fsS -m 2 $url $url $url; done"));
         outside.spawn("load", &format!("sh -c {}", quote(&requests("curl -fsS", &urls))));
-        // On a busy machine 0.3.0 kills some containers as crun starts them.
         let clients: Vec<_> = running_tasks(manager, "client").into_iter().map(|(id, _)| id).collect();
         for client in &clients {
             manager.until(&format!("skep exec {client} timeout 5 sh -c 'wget -qO- web web web && touch /tmp/go'"));

@@ -1,4 +1,4 @@
-//! A site with HTTPS, backups, revisions and users is upgraded under load. It runs with the releases from 0.4.0 on.
+//! A site with HTTPS, backups, revisions and users is upgraded under load.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{FLAGS, NEW_LEVEL, level, old_binary, upgrade};
+use super::{FLAGS, NEW_LEVEL, full_stop, level, old_binary, upgrade};
 use crate::command::Ended;
 use crate::frame::{Host, Https, Image, Lan, Load, binary, quote};
 use crate::needs;
@@ -21,22 +21,10 @@ fn a_site_keeps_its_tasks_paths_host_names_backups_revisions_and_users() {
     let site = Site::start(&lan);
     let [m1, m2, m3, w] = &site.hosts;
     let old_level = level(m1);
-    let data = site.data();
-    let uploads = if old_level < MANAGED_PATHS_LEVEL { "/srv/ann/uploads" } else { "/srv/skep/shop/uploads" };
-    for path in [uploads, "/srv/wiki/pages"] {
-        assert!(data.iter().any(|line| line.contains(path)), "{path} has no claim: {data:?}");
-    }
-    m1.skep("backup now shop_db").ok();
-    let first_copy = site.newest_copy();
+    let saved = site.save("/srv/skep/shop/uploads");
     let clients = site.clients();
-    let loads = [(0, "shop.internal"), (1, "files.internal"), (2, "shop.internal")];
-    let loads = loads.map(|(index, url)| Load::posts(&clients[index], url));
+    let loads = start_loads(&clients);
     let mut socket = clients[1].websocket("files.internal");
-    let check_requests = |during: &str| {
-        for load in &loads {
-            load.check(during);
-        }
-    };
 
     // Old and new leaders each meet old and new entry nodes. The worker has the database, and stays old the longest.
     let stages = [(m1, m3, &new), (m2, m1, &old), (m3, m1, &new), (w, m1, &new)];
@@ -62,12 +50,52 @@ fn a_site_keeps_its_tasks_paths_host_names_backups_revisions_and_users() {
         let copy = site.newest_copy();
         site.run(client, "op", "backup now shop_db").ok();
         assert_ne!(site.newest_copy(), copy, "after {stage}");
-        assert_eq!(site.data(), data, "after {stage}");
-        check_requests(&stage);
+        assert_eq!(site.data(), saved.data, "after {stage}");
+        for load in &loads {
+            load.check(&stage);
+        }
         socket.check(&stage);
     }
     drop(socket);
+    check_later_changes(&site, &saved, &clients, loads);
+}
 
+#[test]
+#[ignore = "needs the binary of a release: run scripts/compat"]
+fn a_site_of_0_4_0_keeps_the_same_through_a_full_stop() {
+    assert!(needs::tool("haproxy") && needs::tool("restic"));
+    let lan = Lan::start().expect("the machine can run system tests");
+    let new = binary();
+    let site = Site::start(&lan);
+    let m1 = &site.hosts[0];
+    // That release resolves a relative path against the laptop's checkout.
+    let saved = site.save("/srv/ann/uploads");
+    let clients = site.clients();
+    let tasks = site.tasks();
+
+    full_stop(&site.hosts, |_| FLAGS.to_owned());
+    m1.until_eq(NEW_LEVEL, || level(m1));
+    let loads = start_loads(&clients);
+    for user in ["ci", "op"] {
+        site.run(&new, user, "up").ok();
+    }
+    m1.sh("cd /srv/wiki; skep up").ok();
+    assert_eq!(site.tasks(), tasks, "after the upgrade and unchanged deploys");
+    site.run(&new, "guest", "stack history").ok();
+
+    site.set_variables(2, "first");
+    site.run(&new, "guest", "up").refused(3, &["guest"]);
+    site.run(&new, "ci", "up").ok();
+    check_version(&clients, 2);
+    site.run(&new, "op", "backup now shop_db").ok();
+    assert_ne!(site.newest_copy(), saved.copy);
+    check_later_changes(&site, &saved, &clients, loads);
+}
+
+/// Deploys, rolls back and restores on the upgraded swarm. The data must stay as the release has left it.
+fn check_later_changes(site: &Site, saved: &Saved, clients: &[Https], loads: [Load; 3]) {
+    let new = binary();
+    let m1 = &site.hosts[0];
     let tasks = site.tasks();
     site.laptop.sh("cp -r /srv/ann /srv/bob; ln -sfn /srv/bob checkout").ok();
     site.run(&new, "ci", "up").ok();
@@ -76,16 +104,24 @@ fn a_site_keeps_its_tasks_paths_host_names_backups_revisions_and_users() {
     site.set_variables(6, "second");
     site.run(&new, "ci", "up").ok();
     m1.sh("cd /srv/wiki; skep stack restart").ok();
-    assert_eq!(site.data(), data, "with new tasks");
+    assert_eq!(site.data(), saved.data, "with new tasks");
     site.run(&new, "ci", "stack rollback --to 1").ok();
-    check_version(&clients, 1);
-    assert_eq!(site.data(), data, "after a rollback to the release's revision");
-    check_requests("an update and a rollback");
-    drop(loads);
+    check_version(clients, 1);
+    assert_eq!(site.data(), saved.data, "after a rollback to the release's revision");
+    for load in loads {
+        load.check("an update and a rollback");
+    }
 
     m1.skep("exec shop_db.1 rm /data/rows").ok();
-    m1.skep(&format!("volume restore --yes --only --at {first_copy} shop_db")).ok();
-    assert_eq!(site.data(), data, "after a restore of the release's backup");
+    m1.skep(&format!("volume restore --yes --only --at {} shop_db", saved.copy)).ok();
+    assert_eq!(site.data(), saved.data, "after a restore of the release's backup");
+}
+
+/// What the site had before the upgrade.
+struct Saved {
+    data: BTreeSet<String>,
+    /// The id of the database's backup.
+    copy: String,
 }
 
 /// The stack `shop` is deployed from the laptop, and `wiki` on `m1`.
@@ -129,6 +165,16 @@ impl Site {
         }
         m1.skep("backup enable $PWD/repository --key-file recovery.key").ok();
         site
+    }
+
+    /// Backs up the database. The release must have claimed the path `uploads` for the service `files`.
+    fn save(&self, uploads: &str) -> Saved {
+        let data = self.data();
+        for path in [uploads, "/srv/wiki/pages"] {
+            assert!(data.iter().any(|line| line.contains(path)), "{path} has no claim: {data:?}");
+        }
+        self.hosts[0].skep("backup now shop_db").ok();
+        Saved { data, copy: self.newest_copy() }
     }
 
     /// `version` changes only `web`, and `setting` only the services with data.
@@ -186,6 +232,11 @@ impl Site {
     }
 }
 
+fn start_loads(clients: &[Https]) -> [Load; 3] {
+    let loads = [(0, "shop.internal"), (1, "files.internal"), (2, "shop.internal")];
+    loads.map(|(index, url)| Load::posts(&clients[index], url))
+}
+
 #[track_caller]
 fn check_version(clients: &[Https], version: u32) {
     for client in clients {
@@ -193,8 +244,6 @@ fn check_version(clients: &[Https], version: u32) {
     }
 }
 
-/// From this feature level on, a new relative path that a laptop deploys is below `/srv/skep`.
-const MANAGED_PATHS_LEVEL: u64 = 6;
 const WITH_DATA: [&str; 4] = ["shop_cache", "shop_db", "shop_files", "wiki_server"];
 const WIKI: &str = "services:
   server: {image: 'registry.test:5000/box', command: sleep 1d, stop_signal: KILL, volumes: ['./pages:/data']}

@@ -1,32 +1,25 @@
-//! A user's key at a manager of 0.3.0, whose binary is `SKEP_OLD_BIN`. `scripts/compat` runs it.
-
-use std::path::PathBuf;
+//! The keys of users outlast an upgrade from the binary `SKEP_OLD_BIN`. `scripts/compat` runs it.
 
 use super::{FLAGS, run};
 use crate::frame::{Lan, binary};
+use crate::upgrade::old_binary;
 
 #[test]
 #[ignore = "needs the binary of a release: run scripts/compat"]
-fn a_manager_before_an_upgrade_takes_no_user_for_a_node() {
+fn a_key_keeps_its_role_and_a_removed_user_stays_refused() {
     let lan = Lan::start().expect("the machine can run system tests");
-    let old: PathBuf = std::env::var_os("SKEP_OLD_BIN").expect("SKEP_OLD_BIN names the release's binary").into();
     let manager = lan.host("m");
     let client = &lan.outside;
-    manager.install(&old);
+    manager.install(&old_binary());
     manager.start_node(FLAGS);
-    manager.install(&binary());
-    manager.skep("user add ci --role admin").refused(3, &["newer version"]);
-    manager.kill("node", "TERM");
+    let guest = manager.skep("user add guest --role viewer").ok();
+    let former = manager.skep("user add former --role admin").ok();
+    manager.skep("user rm former").ok();
 
-    // The old version cannot open an upgraded store, so it gets a copy with the same swarm and root.
-    manager.sh("cp -a data before").ok();
-    manager.start_node(FLAGS);
-    let id = manager.rows("node ls")[0]["id"].as_str().unwrap().to_owned();
-    let context = manager.until(&format!("skep user add {id} --role admin")).trim().to_owned();
-    run(client, &context, "node ls").ok();
+    manager.install(&binary());
     manager.kill("node", "TERM");
-    manager.sh("mv data after; mv before data").ok();
-    manager.install(&old);
     manager.start_node(FLAGS);
-    run(client, &context, "node ls").refused(3, &["certificate"]);
+    run(client, &guest, "node ls").ok();
+    run(client, &guest, "network create net").refused(3, &["viewer"]);
+    run(client, &former, "node ls").refused(3, &["does not know this key"]);
 }
