@@ -13,7 +13,6 @@ use super::invent::{Inventor, Shape};
 use super::{RELEASES_FROM_LEVEL_5, Sample, recorded};
 use skep_base::codec::envelope;
 use skep_base::image::lookup::FoundImage;
-use skep_base::types::api::FEATURE_LEVEL;
 use skep_base::types::object::{NodeDescription, Task, TaskState, TaskStatus};
 use skep_base::types::record::{self, Record};
 use skep_base::types::workload::facts::NodeFacts;
@@ -219,7 +218,7 @@ fn read_report(bytes: &[u8]) -> Option<Value> {
 
 fn invent_tasks() -> Vec<Vec<u8>> {
     let task = Task::default();
-    let edits = invent_statuses().map(|status| status.into_edit(&task, FEATURE_LEVEL));
+    let edits = invent_statuses().map(|status| status.into_edit(&task));
     edits.map(|edit| envelope::encode(&edit.applied_to(&task, Timestamp(1)).unwrap())).collect()
 }
 
