@@ -217,7 +217,7 @@ fn client() {
     { fn f<'s>(a: &'s client::Connection) -> &'s str { <client::Connection>::peer(a) } }
     { fn f() { |a: &mut client::Connection, b: &[u8], c: _| { let _: Result<u32, client::ClientError> = <client::Connection>::open(a, b, c); }; } }
     { fn f() { |a: &mut client::Connection, b: _, c: u32, d: &[u8], e: _| { let _: Result<(), client::ClientError> = <client::Connection>::send(a, b, c, d, e); }; } }
-    { fn f() { |a: &mut client::Connection, b: Option<_>| { let _: Result<(_, Vec<u8>), client::ClientError> = <client::Connection>::receive(a, b); }; } }
+    { fn f() { |a: &mut client::Connection, b: _| { let _: Result<(_, Vec<u8>), client::ClientError> = <client::Connection>::receive(a, b); }; } }
     { fn f(it: client::Connection) -> impl Debug + Send + Unpin { it } }
     { const _: std::time::Duration = client::GRACE; }
     { fn f(it: client::LogEvent) { if let client::LogEvent::Line { task, name, node_name, line } = it { let _: types::ObjectId = task; let _: String = name; let _: String = node_name; let _: types::workload::LogLine = line; } } }
@@ -238,15 +238,15 @@ fn client() {
     { fn f(it: client::TlsTarget) -> impl Clone + Debug + Send + Sync + Unpin { it } }
     { fn f(it: client::Watch) { match it { client::Watch { .. } => {} } } }
     { const fn f(a: &client::Watch) -> Option<(types::Lineage, types::Revision)> { <client::Watch>::position(a) } }
-    { fn f() { |a: &mut client::Watch, b: Option<_>| { let _: Result<Option<types::api::WatchItem>, client::ClientError> = <client::Watch>::next_until(a, b); }; } }
+    { fn f() { |a: &mut client::Watch, b: _| { let _: Result<Option<types::api::WatchItem>, client::ClientError> = <client::Watch>::next_until(a, b); }; } }
     { fn f(it: client::Watch) -> impl Debug + Iterator<Item = Result<types::api::WatchItem, client::ClientError>> + Send + Unpin { it } }
     { fn f(it: client::WriteId) { if let client::WriteId { change, after } = it { let _: types::ChangeId = change; let _: types::Revision = after; } } }
     { fn f(it: client::WriteId) -> impl Clone + Copy + Debug + Eq + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe { it } }
     { fn f(it: client::Written) { if let client::Written { id, revision } = it { let _: types::ObjectId = id; let _: types::Revision = revision; } } }
     { fn f(it: client::Written) -> impl Clone + Copy + Debug + Eq + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe { it } }
     { fn f(a: &std::path::Path, b: std::time::Duration) -> std::io::Result<std::os::unix::net::UnixStream> { client::connect_unix(a, b) } }
-    { fn f() { |a: &str, b: Vec<u8>, c: &mut _| { let _: types::api::NewRoot = client::given_root(a, b, c); }; } }
-    { fn f() { |a: u64, b: &mut _| { let _: Result<types::api::NewRoot, _> = client::own_root(a, b); }; } }
+    { fn f() { |a: &str, b: Vec<u8>, c: _| { let _: types::api::NewRoot = client::given_root(a, b, c); }; } }
+    { fn f() { |a: u64, b: _| { let _: Result<types::api::NewRoot, _> = client::own_root(a, b); }; } }
 }
 
 fn docker() {
@@ -318,17 +318,17 @@ fn node_greeting() {
     { fn f<'a>(it: node::greeting::Greeting<'a>) -> impl Clone + Copy + Debug + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe { it } }
     { fn f(it: node::greeting::Greetings) { match it { node::greeting::Greetings { .. } => {} } } }
     { fn f(a: &std::path::Path) -> Result<node::greeting::Greetings, StartError> { <node::greeting::Greetings>::load(a) } }
-    { fn f() { |a: &mut node::greeting::Greetings, b: _, c: &types::Caller, d: node::greeting::Greeting<'_>, e: &_, f: types::Lineage| { let _: node::greeting::Verdict = <node::greeting::Greetings>::judge(a, b, c, d, e, f); }; } }
+    { fn f() { |a: &mut node::greeting::Greetings, b: _, c: &types::Caller, d: node::greeting::Greeting<'_>, e: _, f: types::Lineage| { let _: node::greeting::Verdict = <node::greeting::Greetings>::judge(a, b, c, d, e, f); }; } }
     { fn f(a: &types::Status) -> Option<node::Stopped> { <node::greeting::Greetings>::meaning(a) } }
     { fn f(it: node::greeting::Greetings) -> impl Debug + Default + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe { it } }
     { fn f(it: node::greeting::Verdict) { if let node::greeting::Verdict::WelcomeNew(f0) = it { let _: Vec<u8> = f0; } } }
     { fn f(it: node::greeting::Verdict) { if let node::greeting::Verdict::Refused(f0) = it { let _: types::Status = f0; } } }
     { fn f(it: node::greeting::Verdict) { match it { node::greeting::Verdict::Welcome | node::greeting::Verdict::WelcomeNew { .. } | node::greeting::Verdict::Refused { .. } => {} } } }
     { fn f(it: node::greeting::Verdict) -> impl Clone + Debug + Eq + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe { it } }
-    { fn f() { |a: &_, b: types::NodeId, c: _| { let _: _ = node::greeting::demotion(a, b, c); }; } }
-    { fn f() { |a: &_, b: types::NodeId| { let _: bool = node::greeting::is_demoted(a, b); }; } }
+    { fn f() { |a: _, b: types::NodeId, c: _| { let _: _ = node::greeting::demotion(a, b, c); }; } }
+    { fn f() { |a: _, b: types::NodeId| { let _: bool = node::greeting::is_demoted(a, b); }; } }
     { fn f(a: &types::api::Hello, b: types::Lineage, c: types::Revision) -> Result<(), types::Status> { node::greeting::same_history(a, b, c) } }
-    { fn f() { |a: &_, b: types::NodeId| { let _: types::Status = node::greeting::taken_out(a, b); }; } }
+    { fn f() { |a: _, b: types::NodeId| { let _: types::Status = node::greeting::taken_out(a, b); }; } }
 }
 
 fn node_rebuild() {
@@ -343,12 +343,12 @@ fn node_rebuild() {
     { fn f(it: node::rebuild::WriteError) { if let node::rebuild::WriteError::Log(f0) = it { let _: _ = f0; } } }
     { fn f(it: node::rebuild::WriteError) { match it { node::rebuild::WriteError::Io { .. } | node::rebuild::WriteError::Log { .. } => {} } } }
     { fn f(it: node::rebuild::WriteError) -> impl Debug + From<std::io::Error> + Send + Sync + Unpin + std::error::Error + std::fmt::Display { it } }
-    { fn f() { |a: &_, b: &std::path::Path, c: &node::NodeFile| { let _: std::io::Result<Option<node::NodeFile>> = node::rebuild::finish(a, b, c); }; } }
-    { fn f() { |a: &_, b: &_, c: &_| { let _: Result<(_, types::Revision), _> = node::rebuild::read_all(a, b, c); }; } }
-    { fn f() { |a: &_, b: &std::path::Path, c: &node::NodeFile, d: &str| { let _: Result<(), node::rebuild::ReplaceError> = node::rebuild::replace_log(a, b, c, d); }; } }
-    { fn f() { |a: _, b: types::Lineage, c: node::rebuild::Successor, d: u64, e: &mut _| { let _: (_, types::RaftId) = node::rebuild::succeed(a, b, c, d, e); }; } }
-    { fn f() { |a: std::sync::Arc<_>, b: &std::path::Path, c: &_, d: _, e: u64, f: &dyn Fn() -> Box<_>| { let _: Result<(), node::rebuild::WriteError> = node::rebuild::write_log(a, b, c, d, e, f); }; } }
-    { fn f() { |a: &std::sync::Arc<_>, b: &std::path::Path, c: &_, d: &_, e: u64, f: &dyn Fn() -> Box<_>| { let _: Result<(), node::rebuild::WriteError> = node::rebuild::write_next(a, b, c, d, e, f); }; } }
+    { fn f() { |a: _, b: &std::path::Path, c: &node::NodeFile| { let _: std::io::Result<Option<node::NodeFile>> = node::rebuild::finish(a, b, c); }; } }
+    { fn f() { |a: _, b: _, c: _| { let _: Result<(_, types::Revision), _> = node::rebuild::read_all(a, b, c); }; } }
+    { fn f() { |a: _, b: &std::path::Path, c: &node::NodeFile, d: &str| { let _: Result<(), node::rebuild::ReplaceError> = node::rebuild::replace_log(a, b, c, d); }; } }
+    { fn f() { |a: _, b: types::Lineage, c: node::rebuild::Successor, d: u64, e: _| { let _: (_, types::RaftId) = node::rebuild::succeed(a, b, c, d, e); }; } }
+    { fn f() { |a: _, b: &std::path::Path, c: _, d: _, e: u64, f: _| { let _: Result<(), node::rebuild::WriteError> = node::rebuild::write_log(a, b, c, d, e, f); }; } }
+    { fn f() { |a: _, b: &std::path::Path, c: _, d: _, e: u64, f: _| { let _: Result<(), node::rebuild::WriteError> = node::rebuild::write_next(a, b, c, d, e, f); }; } }
 }
 
 fn node_recover() {
@@ -379,13 +379,13 @@ fn node_restore() {
     { const _: &str = node::restore::PLACEHOLDER_ADDR; }
     { fn f(it: node::restore::Restored) { if let node::restore::Restored { node_id, raft_id, cluster_id, lineage, revision, addr } = it { let _: types::NodeId = node_id; let _: types::RaftId = raft_id; let _: types::ClusterId = cluster_id; let _: types::Lineage = lineage; let _: types::Revision = revision; let _: String = addr; } } }
     { fn f(it: node::restore::Restored) -> impl Clone + Debug + Eq + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe { it } }
-    { fn f() { |a: &std::path::Path, b: &_| { let _: Result<(), StartError> = node::restore::check(a, b); }; } }
+    { fn f() { |a: &std::path::Path, b: _| { let _: Result<(), StartError> = node::restore::check(a, b); }; } }
     { fn f() { |a: &std::path::Path, b: _, c: Option<String>, d: &str| { let _: Result<node::restore::Restored, StartError> = node::restore::restore(a, b, c, d); }; } }
 }
 
 fn pki() {
     { fn f(it: pki::UnlockKey) { match it { pki::UnlockKey { .. } => {} } } }
-    { fn f() { |a: &mut _| { let _: pki::UnlockKey = <pki::UnlockKey>::generate(a); }; } }
+    { fn f() { |a: _| { let _: pki::UnlockKey = <pki::UnlockKey>::generate(a); }; } }
     { fn f(a: &[u8]) -> Option<pki::UnlockKey> { <pki::UnlockKey>::from_bytes(a) } }
     { const fn f<'s>(a: &'s pki::UnlockKey) -> &'s [u8; 32] { <pki::UnlockKey>::expose(a) } }
     { fn f(a: &pki::UnlockKey) -> zeroize::Zeroizing<String> { <pki::UnlockKey>::to_text(a) } }

@@ -160,6 +160,9 @@ fn swarm<const N: usize>(lan: &Lan, names: [&str; N]) -> [Host; N] {
     installed(first, &format!("{create} --name idle host sleep 1000")).ok();
     let serve = "sh -c 'echo $VERSION >/www/index.html; exec httpd -f -h /www'";
     installed(first, &format!("{create} --name web -p 8080:80 -e VERSION=1 {IMAGE} {serve}")).ok();
+    for host in &hosts {
+        host.until("pgrep -f '^httpd -f'");
+    }
     first.until_eq(2 * N, || running_tasks(first).len());
     hosts
 }
