@@ -93,7 +93,7 @@ impl Adapter<'_> {
         warnings: &mut Warnings,
     ) -> Result<(), Status> {
         self.swarm.defaults.apply(old, &mut service.spec);
-        settings::recipes::add_default(old, &mut service.spec, false);
+        settings::recipes::add_default(old, &mut service.spec);
         // The other defaults are only for a service in Compose's dialect.
         let Some(compose_options) = service.compose_options.take() else { return Ok(()) };
 

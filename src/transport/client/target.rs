@@ -88,8 +88,7 @@ impl Target {
     /// Exchanges the hellos, and refuses a peer below the floor.
     pub(super) fn read_hello(&self, connection: &mut Connection, deadline: Instant) -> Result<Hello, ClientError> {
         let hello = self.read_hello_of_any_level(connection, deadline)?;
-        let peer = format_args!("the node at {}", connection.peer());
-        floor::check(peer, hello.feature_level).map_err(ClientError::Refused)?;
+        floor::check(connection.peer(), hello.feature_level).map_err(ClientError::Refused)?;
         Ok(hello)
     }
 
