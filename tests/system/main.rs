@@ -74,6 +74,7 @@ mod project;
 mod reach;
 mod refusals;
 mod registries;
+mod releases;
 mod replication;
 mod retiring;
 mod revisions;
