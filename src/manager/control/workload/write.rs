@@ -19,7 +19,6 @@ use skep_base::types::object::{
     Annotations, Cluster, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
 };
 use skep_base::types::record::Record as _;
-use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use skep_base::types::workload::{MAX_DESIRED_TASKS, pushed};
@@ -291,8 +290,7 @@ fn checked_spec(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) ->
     if spec.task.networks.is_empty() {
         spec.task.networks = deprecated;
     }
-    records::get::<ServiceDefaults>(state, ServiceDefaults::KEY).unwrap_or_default().apply(old, &mut spec);
-    settings::recipes::add_default(old, &mut spec);
+    settings::defaults::apply(state, old, &mut spec);
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
     encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;
