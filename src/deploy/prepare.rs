@@ -8,7 +8,7 @@ use super::images::build::{self, BuildOptions, Provided};
 use super::observer::with_warnings;
 use super::options::RolloutOptions;
 use super::project::files::FileOptions;
-use super::project::{LoadedProject, LocatedProject};
+use super::project::{LoadedProject, LocatedProject, checks};
 use super::queries::{deployed_inputs, is_preview, services_of};
 use super::rollout;
 use crate::command::args::Common;
@@ -67,6 +67,7 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     let mut context = located.connect(common, out)?;
 
     let name = located.name.clone();
+    checks::directory(&mut context, &located, None).map_err(cannot("deploy stack", &name))?;
     let is_project_name = located.destination.name.as_ref() == Some(&name);
     let is_key_in_files = located.destination.service_keys.contains(&name);
     let read_result = with_warnings(json, |warnings| {
@@ -88,6 +89,7 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     }
     let (loaded, mut stack, remarks) = read_result.map_err(cannot("deploy stack", &name))?;
     check_deploy(&mut context, &stack.name, options).map_err(cannot("deploy stack", &stack.name))?;
+    checks::values(&mut context, &mut stack).map_err(cannot("deploy stack", &stack.name))?;
     if !options.rollout.is_dry_run {
         remote::announce();
     }

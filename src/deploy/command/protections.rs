@@ -118,7 +118,9 @@ enum Confirmer {
 
 const fn who_confirms(kind: LossKind) -> Confirmer {
     match kind {
-        LossKind::Data | LossKind::Login | LossKind::MissingEnvFile | LossKind::OtherEnvFile => Confirmer::Everybody,
+        LossKind::Data | LossKind::Login | LossKind::MissingEnvFile | LossKind::OtherEnvFile | LossKind::Variable => {
+            Confirmer::Everybody
+        }
         LossKind::DataAtRisk | LossKind::Protection => Confirmer::Person,
         LossKind::Setting => Confirmer::EverybodyIfProtected,
         LossKind::Route => Confirmer::Nobody,
@@ -163,6 +165,9 @@ const fn hint_for(kind: LossKind) -> &'static str {
         LossKind::MissingEnvFile => {
             "bring that file, name it with --env-file, or keep the values with `skep env`; to go without them, add --yes"
         }
+        LossKind::Variable => {
+            "set it again, or keep it with `skep env set`; if it is optional, write `${NAME:-}`; to go without it, add --yes"
+        }
         LossKind::OtherEnvFile => {
             "if you mean another stack, name it, as in `skep up STACK`; to change this one, add --yes"
         }
@@ -182,6 +187,7 @@ mod tests {
             (LossKind::Login, [true, true, true]),
             (LossKind::MissingEnvFile, [true, true, true]),
             (LossKind::OtherEnvFile, [true, true, true]),
+            (LossKind::Variable, [true, true, true]),
             (LossKind::Protection, [false, true, true]),
             (LossKind::DataAtRisk, [false, true, true]),
             (LossKind::Setting, [false, false, true]),

@@ -4,7 +4,9 @@
 //! [`LocatedProject`] knows only its stack and its swarm. With a connection to that swarm it becomes a [`LoadedProject`].
 //!
 //! `files` finds and reads the files. `former_names` keeps the names that version 0.3.0 gave to a deployed project.
+//! `checks` refuses what only the client can know to be a mistake.
 
+pub mod checks;
 pub mod files;
 mod former_names;
 

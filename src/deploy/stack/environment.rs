@@ -146,6 +146,7 @@ impl<'a> EnvFiles<'a> {
         let inline_values = Rc::new(text_values(inline_variables));
         let mut values = Values::new();
         for item in without_repeated_paths(items) {
+            variables.usage.borrow_mut().listed_files.insert(item.path.to_owned());
             if !self.must_read(&item) {
                 variables.usage.borrow_mut().absent_files.insert(item.path.to_owned());
             } else if item.is_raw {
@@ -213,7 +214,9 @@ impl<'a> EnvFiles<'a> {
         if !lacks_value {
             return Ok(());
         }
-        if let Some(value) = variables.use_at(name, &node.location) {
+        let at = &node.location;
+        let value = if node.is_null() { variables.use_at(name, at) } else { variables.use_optional_at(name, at) };
+        if let Some(value) = value {
             self.budget.spend(&node.location, 0, value.len())?;
             *node = node.with_text(value);
         } else if node.is_null() {

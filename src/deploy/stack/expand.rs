@@ -10,7 +10,7 @@ use super::budget::Budget;
 use super::build::is_url;
 use super::environment::EnvFiles;
 use super::merge::text;
-use super::node::{Map, Node, Value, Warnings};
+use super::node::{Map, Misreading, Node, Value, Warnings};
 use super::short_forms::{port_list, refuse_split_short_form, short_volume, split_words};
 use super::variables::Variables;
 use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
@@ -230,7 +230,7 @@ impl Expander<'_, '_> {
 
     /// Turns a scalar into a string. Docker parses a number and prints it again, so `1.10` becomes `1.1` (docker/cli's
     /// `cli/compose/loader/loader.go`, `toString`). skep must do the same. With a different spelling, each tool would
-    /// see the other tool's spec as changed, and replace its tasks.
+    /// see the other tool's spec as changed, and replace its tasks. `misread` refuses to deploy such a value.
     fn as_string(&mut self, node: &Node) -> Result<Node, Status> {
         if node.is_null() {
             return Ok(node.clone());
@@ -250,10 +250,11 @@ impl Expander<'_, '_> {
             Some(number) => number.to_string(),
             None => written.to_owned(),
         };
-        if text != written {
-            self.warnings.remark(&node.location, "YAML reads a number here and changes its spelling; put it in quotes");
+        if text == written {
+            return Ok(node.with_text(text));
         }
-        Ok(node.with_text(text))
+        self.warnings.remark(&node.location, "YAML reads a number here and changes its spelling; put it in quotes");
+        Ok(node.with_text(text).misread_as(Misreading::Number { written: written.to_owned() }))
     }
 
     /// Turns each `NAME` in an `environment` list into `NAME=VALUE`, if the variable is set. For an included file, the
@@ -284,11 +285,14 @@ impl Expander<'_, '_> {
             return Ok(node.clone());
         }
         let (words, operator) = node.parse(|text| split_words(text, self.dialect))?;
-        if let Some(operator) = operator {
-            let what = format!("no shell runs this, and as in Compose it ends at the {operator}; write sh -c '...'");
-            self.warnings.add(&node.location, what);
-        }
-        Ok(node.with(Value::List(words.into_iter().map(|word| node.with_text(word)).collect())))
+        let list = node.with(Value::List(words.into_iter().map(|word| node.with_text(word)).collect()));
+        let Some(operator) = operator else { return Ok(list) };
+
+        let what = format!("no shell runs this, and as in Compose it ends at the {operator}; write sh -c '...'");
+        self.warnings.add(&node.location, what);
+        let has_variables = self.variables.usage.borrow().has_notes(&node.location);
+        let written = if has_variables { None } else { Some(node.text()?.to_owned()) };
+        Ok(list.misread_as(Misreading::Cut { operator, written }))
     }
 
     /// Turns a mapping of `extra_hosts` into a sorted list of `NAME:IP`. In Compose's dialect, a name may have several

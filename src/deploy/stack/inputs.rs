@@ -27,12 +27,15 @@ pub struct ProjectInputs {
     pub overridden: BTreeSet<String>,
     /// The optional env files that services name, and that do not exist.
     pub(super) absent_files: BTreeSet<String>,
-    pub(super) unset: Vec<UnsetVariables>,
+    /// The files that services name under `env_file`.
+    pub(super) listed_files: BTreeSet<String>,
 }
 
 /// Variables without a value, and the settings that refer to them.
 pub(super) struct UnsetVariables {
-    pub names: Vec<String>,
+    pub names: BTreeSet<String>,
+    /// The names whose reference has no default. `${NAME:-}` marks a variable as optional.
+    pub required: BTreeSet<String>,
     pub settings: BTreeSet<Setting>,
 }
 
@@ -61,16 +64,32 @@ pub struct Usage {
     pub compose_files: Vec<String>,
     pub env_files: BTreeSet<String>,
     pub absent_files: BTreeSet<String>,
+    pub listed_files: BTreeSet<String>,
     pub shadowed: BTreeSet<String>,
     pub overridden: BTreeSet<String>,
     /// The variables that each place refers to. A variable that is unset or empty has no provider.
     uses: BTreeMap<Location, BTreeMap<String, Option<Provider>>>,
+    /// The variables without a value that each place refers to without a default.
+    missing: BTreeMap<Location, BTreeSet<String>>,
 }
 
 impl Usage {
     /// Notes that the value at `at` refers to the variable `name`.
     pub fn note(&mut self, at: &Location, name: &str, provider: Option<Provider>) {
+        if provider.is_none() {
+            self.missing.entry(unmerged(at)).or_default().insert(name.to_owned());
+        }
+        self.note_optional(at, name, provider);
+    }
+
+    /// Works like [`Self::note`], for a reference that says what applies if the variable has no value.
+    pub fn note_optional(&mut self, at: &Location, name: &str, provider: Option<Provider>) {
         self.uses.entry(unmerged(at)).or_default().insert(name.to_owned(), provider);
+    }
+
+    /// Returns whether the value at `at` refers to any variable.
+    pub fn has_notes(&self, at: &Location) -> bool {
+        self.uses.contains_key(&unmerged(at))
     }
 
     pub fn has_note(&self, at: &Location, name: &str) -> bool {
@@ -90,10 +109,10 @@ impl Usage {
     }
 
     /// Returns the settings of the stack that each noted place has become.
-    fn settings(&self, root: &Node, stack: &str) -> SettingsByPlace {
+    fn settings(&self, root: &Node, service_name: impl Fn(&str) -> String) -> SettingsByPlace {
         let mut found = SettingsByPlace::new();
         for (key, node) in root.entries_of("services") {
-            let service = format!("{stack}_{key}");
+            let service = service_name(key);
             for (name, value) in node.entries_of("environment") {
                 self.find(value, &Setting::Environment { service: service.clone(), name: name.clone() }, &mut found);
             }
@@ -128,8 +147,23 @@ impl Project {
         self.variables.usage.borrow().uses.values().any(|names| names.contains_key(name))
     }
 
-    /// Returns the inputs of this project as the stack `stack`, or `None` outside Compose's dialect.
-    pub(super) fn inputs(&self, stack: &str) -> Option<ProjectInputs> {
+    /// Returns the variables without a value that the project refers to. `service_name` turns a key into a name.
+    pub(super) fn unset_variables(&self, service_name: impl Fn(&str) -> String) -> Vec<UnsetVariables> {
+        let usage = self.variables.usage.borrow();
+        let mut unset = Vec::new();
+        for (place, settings) in usage.settings(&self.root, service_name) {
+            let without_value = usage.uses[&place].iter().filter(|(_, provider)| provider.is_none());
+            let names: BTreeSet<String> = without_value.map(|(name, _)| name.clone()).collect();
+            if !names.is_empty() {
+                let required = usage.missing.get(&place).cloned().unwrap_or_default();
+                unset.push(UnsetVariables { names, required, settings });
+            }
+        }
+        unset
+    }
+
+    /// Returns the inputs of this project, or `None` outside Compose's dialect.
+    pub(super) fn inputs(&self) -> Option<ProjectInputs> {
         if !self.is_compose() {
             return None;
         }
@@ -139,23 +173,15 @@ impl Project {
             usage.env_files.iter().map(|path| (path.as_str(), name_of(path))).collect();
         let compose_files = usage.compose_files.iter().map(name_of).collect();
         let mut recorded = DeployInputs { compose_files, ..DeployInputs::default() };
-        let mut unset = Vec::new();
-        for (place, settings) in usage.settings(&self.root, stack) {
-            let mut names = Vec::new();
-            for (name, provider) in &usage.uses[&place] {
+        for place in usage.settings(&self.root, str::to_owned).keys() {
+            for (name, provider) in &usage.uses[place] {
                 let list = match provider {
                     Some(Provider::Environment) => &mut recorded.from_environment,
                     Some(Provider::Swarm) => &mut recorded.from_swarm,
                     Some(Provider::File(path)) => recorded.from_files.entry(env_files[&**path].clone()).or_default(),
-                    None => {
-                        names.push(name.clone());
-                        continue;
-                    }
+                    None => continue,
                 };
                 list.insert(name.clone());
-            }
-            if !names.is_empty() {
-                unset.push(UnsetVariables { names, settings });
             }
         }
         Some(ProjectInputs {
@@ -166,7 +192,7 @@ impl Project {
             shadowed: usage.shadowed.clone(),
             overridden: usage.overridden.clone(),
             absent_files: usage.absent_files.iter().map(name_of).collect(),
-            unset,
+            listed_files: usage.listed_files.iter().map(name_of).collect(),
         })
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::inputs::{ProjectInputs, Setting};
+use super::inputs::{ProjectInputs, Setting, UnsetVariables};
 use super::step::{Action, Operation};
 use super::{DeployPlan, Stack};
 use skep_base::types::Kind;
@@ -35,9 +35,11 @@ pub enum LossKind {
     Protection,
     /// A variable loses its value, because the env file that gave it is missing.
     MissingEnvFile,
+    /// A variable loses its value, although the Compose files still ask for it and do not mark it as optional.
+    Variable,
     /// A host is lost while another env file is read, as when staging's settings reach production.
     OtherEnvFile,
-    /// A host or a variable is lost, other files are read, the shell replaces the swarm's value, or the commit is older.
+    /// A host or an optional variable is lost, other files are read, the shell replaces the swarm's value, or the commit is older.
     Setting,
     /// A route is lost, and nothing suggests a mistake.
     Route,
@@ -63,14 +65,15 @@ impl DeployPlan {
             return losses;
         }
         if let Some((inputs, former)) = stack.inputs.as_ref().zip(former) {
-            let comparison = Comparison { inputs, former, updates: self.updates() };
+            let comparison = Comparison { inputs, former, unset: &stack.unset, updates: self.updates() };
             let host_kind = if comparison.replaces_env_file() { LossKind::OtherEnvFile } else { LossKind::Setting };
             losses.extend(self.lost_routes(host_kind));
             losses.extend(comparison.lost_variables());
             losses.extend(comparison.other_files());
             losses.extend(comparison.replaced_by_shell());
         } else {
-            losses.extend(stack.inputs.as_ref().and_then(|inputs| self.lost_with_dotenv(inputs)));
+            let with_dotenv = stack.inputs.as_ref().and_then(|inputs| self.lost_with_dotenv(inputs));
+            losses.extend(with_dotenv.or_else(|| self.cut_from_environments(&stack.unset)));
             if stack.is_up {
                 losses.extend(self.lost_routes(LossKind::Route));
             }
@@ -90,6 +93,25 @@ impl DeployPlan {
         }
         let text = format!("the stack loses the value of {}, because .env is missing", name_list(&lost));
         (!lost.is_empty()).then_some(Loss { kind: LossKind::MissingEnvFile, text })
+    }
+
+    /// Describes the required variables whose text disappears from the environment of a service. Without recorded inputs,
+    /// only the deployed value shows that a variable was set.
+    fn cut_from_environments(&self, unset: &[UnsetVariables]) -> Option<Loss> {
+        let updates = self.updates();
+        let is_cut = |setting: &Setting| {
+            let Setting::Environment { service, name } = setting else { return false };
+            let Some(Environments { old, new }) = updates.get(service.as_str()) else { return false };
+            let remainder = new.get(name.as_str()).copied().unwrap_or_default();
+            old.get(name.as_str()).is_some_and(|deployed| is_remainder_of(remainder, deployed))
+        };
+        let mut lost = BTreeSet::new();
+        for variables in unset {
+            if variables.settings.iter().any(is_cut) {
+                lost.extend(variables.required.iter().map(String::as_str));
+            }
+        }
+        loss_of_values(LossKind::Variable, lost)
     }
 
     /// Returns the names of the variables that are added, changed or dropped in the environments of deployed services.
@@ -160,13 +182,14 @@ struct Environments<'a> {
 struct Comparison<'a> {
     inputs: &'a ProjectInputs,
     former: &'a DeployInputs,
+    unset: &'a [UnsetVariables],
     updates: BTreeMap<&'a str, Environments<'a>>,
 }
 
 impl Comparison<'_> {
     /// Describes the variables that lose their values. Those of one missing env file make one loss.
     fn lost_variables(&self) -> Vec<Loss> {
-        let unset = self.unset_variables();
+        let unset = self.lost_among(|variables| &variables.names);
         let mut lost = unset.clone();
         for Environments { old, new } in self.updates.values() {
             // `env_file: .env` passes the client's own settings on, and the swarm cannot keep those.
@@ -187,21 +210,32 @@ impl Comparison<'_> {
                 lost.retain(|name| !given.contains(*name));
             }
         }
-        if !lost.is_empty() {
-            let text = format!("the stack loses the value of {}", name_list(lost));
-            losses.push(Loss { kind: LossKind::Setting, text });
-        }
+
+        let required = self.lost_among(|variables| &variables.required);
+        let gone = self.gone_from_listed_files();
+        let is_wanted = |name: &&str| required.contains(name) || (gone.contains(name) && !unset.contains(name));
+        let (wanted, others) = lost.into_iter().partition(is_wanted);
+        losses.extend(loss_of_values(LossKind::Variable, wanted));
+        losses.extend(loss_of_values(LossKind::Setting, others));
         losses
     }
 
-    /// Returns the variables that had a value and have none now, if a setting that refers to them changes.
-    fn unset_variables(&self) -> BTreeSet<&str> {
+    /// Returns the variables that a service's `env_file` no longer gives, as when a checkout has an outdated copy of it.
+    fn gone_from_listed_files(&self) -> BTreeSet<&str> {
+        let has_value = self.inputs.recorded.variables();
+        let given = self.inputs.listed_files.iter().filter_map(|file| self.former.from_files.get(file)).flatten();
+        given.filter(|name| !has_value.contains(name)).map(String::as_str).collect()
+    }
+
+    /// Returns those of the `selected` variables that had a value and have none now, if a setting that refers to them
+    /// changes.
+    fn lost_among(&self, selected: fn(&UnsetVariables) -> &BTreeSet<String>) -> BTreeSet<&str> {
         let had_value = self.former.variables();
         let has_value = self.inputs.recorded.variables();
         let mut names = BTreeSet::new();
-        for unset in &self.inputs.unset {
+        for unset in self.unset {
             if unset.settings.iter().any(|setting| self.changes(setting)) {
-                let lost = unset.names.iter().filter(|name| had_value.contains(name) && !has_value.contains(name));
+                let lost = selected(unset).iter().filter(|name| had_value.contains(name) && !has_value.contains(name));
                 names.extend(lost.map(String::as_str));
             }
         }
@@ -249,6 +283,17 @@ impl Comparison<'_> {
         let text = format!("the settings come from {} instead of {}", files(present), files(self.former));
         Some(Loss { kind: LossKind::Setting, text })
     }
+}
+
+fn loss_of_values(kind: LossKind, names: BTreeSet<&str>) -> Option<Loss> {
+    let text = format!("the stack loses the value of {}", name_list(&names));
+    (!names.is_empty()).then_some(Loss { kind, text })
+}
+
+/// Returns whether deleting some characters from `whole` gives `remainder`.
+fn is_remainder_of(remainder: &str, whole: &str) -> bool {
+    let mut characters = whole.chars();
+    remainder != whole && remainder.chars().all(|kept| characters.any(|character| character == kept))
 }
 
 /// Returns the variables of a spec that are not empty.

@@ -40,6 +40,7 @@ mod load;
 mod losses;
 mod merge;
 mod misplaced_labels;
+mod misread;
 mod new_volumes;
 mod node;
 mod plan;
@@ -179,6 +180,10 @@ pub struct Stack {
     is_up: bool,
     /// The files and variables that the stack was read from. This is `None` outside Compose's dialect.
     pub inputs: Option<ProjectInputs>,
+    /// The variables without a value that the files refer to.
+    unset: Vec<inputs::UnsetVariables>,
+    /// The values that the files give in another form than the specs have them.
+    misread: Vec<misread::MisreadValue>,
 }
 
 /// A network that the files declare.
@@ -242,4 +247,4 @@ impl Stack {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

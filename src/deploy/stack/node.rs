@@ -13,6 +13,17 @@ pub struct Node {
     pub location: Location,
     pub value: Value,
     pub tag: Option<Tag>,
+    /// What the file has, if Docker's rules have made something else of it.
+    pub misreading: Option<Rc<Misreading>>,
+}
+
+/// The way in which a value differs from the text in its file.
+#[derive(Debug)]
+pub enum Misreading {
+    /// A number without quotes is spelled differently, as `1.10` becomes `1.1`.
+    Number { written: String },
+    /// A command ends at a shell operator. `written` is `None` if it refers to a variable, which may be a password.
+    Cut { operator: char, written: Option<String> },
 }
 
 /// A YAML tag that controls how files are merged. [`super::tags`] explains both.
@@ -92,7 +103,12 @@ integers!(u16, u32, u64, i64);
 impl Node {
     /// Returns a node with another value at the same location.
     pub fn with(&self, value: Value) -> Self {
-        Self { location: self.location.clone(), value, tag: None }
+        Self { location: self.location.clone(), value, tag: None, misreading: None }
+    }
+
+    /// Notes that this value differs from the text in its file.
+    pub fn misread_as(self, misreading: Misreading) -> Self {
+        Self { misreading: Some(Rc::new(misreading)), ..self }
     }
 
     /// Returns a string at the same location.

@@ -38,6 +38,8 @@ pub struct Project {
 pub struct Destination {
     /// The name that the stack gets unless the command gives one.
     pub name: Option<String>,
+    /// The project's directory, if only that gives the stack its name.
+    pub named_after: Option<PathBuf>,
     /// The context that `x-skep: {context: NAME}` selects. The last file that has the key decides.
     pub context: Option<String>,
     /// The keys under `services`, in any profile. Those of included files are missing.
@@ -53,6 +55,8 @@ impl Destination {
         let mut variables = Variables::new(input.environment.clone(), dialect, budget);
         let naming = (dialect == Dialect::Compose).then_some(Naming::Compose);
         read_env_files(input, naming, &mut variables, files, warnings)?;
+        let is_unnamed = naming.is_some() && input.name.is_none() && !states_name(&documents, &variables)?;
+        let named_after = is_unnamed.then(|| input.directory.clone());
         let name = match (naming, last_name_node(&documents)) {
             (Some(naming), _) => resolve_name(input, naming, &documents, &mut variables, warnings)?,
             (None, Some(mut node)) => {
@@ -63,7 +67,7 @@ impl Destination {
         };
         let services = documents.iter().flat_map(|document| document.entries_of("services"));
         let service_keys = services.map(|(key, _)| key.clone()).collect();
-        Ok(Self { name, context: selected_context(&documents), service_keys, variables })
+        Ok(Self { name, named_after, context: selected_context(&documents), service_keys, variables })
     }
 
     /// Whether the environment or a `.env` file sets this variable.
@@ -469,6 +473,16 @@ fn last_name_node(documents: &[Node]) -> Option<Node> {
         }
     }
     None
+}
+
+/// Returns whether `COMPOSE_PROJECT_NAME` or a top-level `name` gives the project a name.
+fn states_name(documents: &[Node], variables: &Variables) -> Result<bool, Status> {
+    if variables.get(PROJECT_NAME).is_some_and(|name| !name.is_empty()) {
+        return Ok(true);
+    }
+    let Some(mut name_node) = last_name_node(documents) else { return Ok(false) };
+    variables.interpolate(&mut name_node, &mut Warnings::default())?;
+    Ok(normalized(name_node.text()?).is_some())
 }
 
 /// Returns the default name by Compose's rules: `COMPOSE_PROJECT_NAME`, or else the last top-level `name`, or else the

@@ -37,7 +37,9 @@ pub fn split_words(text: &str, dialect: Dialect) -> Result<(Vec<String>, Option<
         } else if splitter.is_in_quote() {
             splitter.read_quoted(character);
         } else if is_compose && SHELL_OPERATORS.contains(&character) {
-            return Ok((splitter.finish_at_operator(character), Some(character)));
+            // A final semicolon cuts nothing off.
+            let is_final_semicolon = character == ';' && characters.as_str().trim().is_empty();
+            return Ok((splitter.finish_at_operator(character), (!is_final_semicolon).then_some(character)));
         } else if !is_compose && character == '#' && is_between_words {
             // A comment is skipped up to the end of its line.
             characters.find(|skipped| *skipped == '\n');

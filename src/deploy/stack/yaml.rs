@@ -180,7 +180,7 @@ impl<'a> Reader<'a> {
             _ => return Err(location.error("expected a value")),
         };
         self.budget.spend_on_value(&location, &value)?;
-        let node = Node { location, value, tag: own_tag };
+        let node = Node { location, value, tag: own_tag, misreading: None };
 
         // Keep a copy of an anchored node for its aliases.
         if let Some(anchor) = anchor {

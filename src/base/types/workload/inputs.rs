@@ -22,6 +22,10 @@ pub struct DeployInputs {
     pub commit: Option<DatedCommit>,
     /// Whether the command has built and pushed images.
     pub has_built: bool,
+    /// The settings that run with another value than the files give, such as a command that ends at `&&`. Only these may
+    /// stay so. It is `None` after a deploy by 0.8.0 or earlier, which accepted all such settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub misread: Option<BTreeSet<String>>,
 }
 
 /// A Git commit with its time. A checkout that has not fetched the commit can still tell that it is behind.

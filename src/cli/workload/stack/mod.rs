@@ -31,8 +31,8 @@ use skep_deploy::command::output::Output;
 use skep_deploy::command::parse::FilterTerm;
 use skep_deploy::command::{protections, remote};
 use skep_deploy::observer::with_warnings;
-use skep_deploy::project::LocatedProject;
 use skep_deploy::project::files::{self, FileOptions};
+use skep_deploy::project::{LocatedProject, checks};
 use skep_deploy::queries::{require, services_of, tasks_of};
 use skep_deploy::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 use skep_deploy::start_stop::{self, Switch};
@@ -122,10 +122,12 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
 
     let _heartbeat = Heartbeat::start(args.wait.quiet || json, "connecting to the swarm");
     let context = &mut located.connect(common, out)?;
+    checks::directory(context, &located, None).map_err(cannot("deploy stack", &located.name))?;
     let (loaded, mut stack) = with_warnings(json, |warnings| {
         let loaded = located.load(context, warnings)?;
         rollout::read(&options, &loaded, warnings).map(|stack| (loaded, stack))
     })?;
+    checks::values(context, &mut stack).map_err(cannot("deploy stack", &stack.name))?;
     loaded.mark(&mut stack, context)?;
     let commit = git::commit_of(&loaded.project.directory);
     let mut report = StepReport::new(args.dry_run);

@@ -178,6 +178,8 @@ impl<'a> Converter<'a> {
     /// Drops the unused declarations, checks the networks and the uniqueness of names, and assembles the stack.
     fn finish(self, services: Vec<ServiceDefinition>) -> Result<Stack, Status> {
         let inactive = self.project.inactive.iter().map(|key| self.service_name(key)).collect();
+        let unset = self.project.unset_variables(|key| self.service_name(key));
+        let misread = super::misread::find(self.project, &services);
 
         // Keep what the services use. The stack's own secrets and configs are kept even if no service uses them.
         let mut volumes = BTreeMap::new();
@@ -221,7 +223,9 @@ impl<'a> Converter<'a> {
             image_keys: BTreeMap::new(),
             images: Vec::new(),
             is_up: self.project.is_up,
-            inputs: self.project.inputs(self.stack),
+            inputs: self.project.inputs(),
+            unset,
+            misread,
         })
     }
 

@@ -112,7 +112,7 @@ fn an_env_file_is_not_missed_if_no_deployed_value_needs_it() {
 fn an_edit_that_drops_a_variable_or_adds_a_file_is_a_change_of_settings() {
     let keys = "environment: [KEY]";
     let old = LAPTOP.stack(keys);
-    for new in [BARE.stack(""), Checkout(&[(".env", "")]).stack(keys)] {
+    for new in [BARE.stack(""), LAPTOP.stack("")] {
         assert_eq!(check(&old, &new), ["Setting: the stack loses the value of KEY"]);
     }
     assert_eq!(
@@ -189,4 +189,41 @@ fn a_setting_of_the_client_is_not_missed_when_the_swarm_replaces_the_env_file() 
     let keys = "env_file: [{path: .env, required: false}]";
     let old = Checkout(&[(".env", "COMPOSE_PROJECT_NAME=s\nKEY=1")]).stack(keys);
     assert_eq!(check(&old, &Checkout(&[("swarm", "KEY=1")]).stack(keys)), [""; 0]);
+}
+
+const LOST: [&str; 1] = ["Variable: the stack loses the value of KEY"];
+
+#[test]
+fn a_variable_that_the_files_still_require_must_not_lose_its_value() {
+    let exported = Checkout(&[("shell", "KEY=hunter2")]);
+    for keys in ["environment: {KEY: '${KEY}'}", "environment: {URL: 'db://u:${KEY}@db'}", "environment: [KEY]"] {
+        assert_eq!(check(&exported.stack(keys), &BARE.stack(keys)), LOST, "{keys}");
+        assert_eq!(check(&LAPTOP.stack(keys), &Checkout(&[(".env", "KEY=")]).stack(keys)), LOST, "{keys}");
+        assert_eq!(check(&BARE.stack(keys), &BARE.stack(keys)), [""; 0], "{keys}");
+    }
+    for keys in ["environment: {KEY: '${KEY:-}'}", "environment: {KEY: '${KEY:-dev}'}", "command: 'a ${KEY:+-v}'"] {
+        let losses = check(&exported.stack(keys), &BARE.stack(keys));
+        assert_eq!(losses, ["Setting: the stack loses the value of KEY"], "{keys}");
+    }
+}
+
+#[test]
+fn an_outdated_copy_of_an_env_file_loses_its_variable() {
+    let keys = "env_file: .env";
+    assert_eq!(
+        check(&Checkout(&[(".env", "A=1\nKEY=2")]).stack(keys), &Checkout(&[(".env", "A=1")]).stack(keys)),
+        LOST
+    );
+}
+
+#[test]
+fn a_stack_file_loses_a_variable_if_its_text_disappears_from_the_deployed_value() {
+    let stack =
+        |value: &str| load(&[&format!("services: {{web: {{image: i, environment: {{KEY: '{value}'}}}}}}")]).unwrap().0;
+    for (old, new) in [("hunter2", "${KEY}"), ("db://u:hunter2@db", "db://u:${KEY}@db")] {
+        assert_eq!(check(&stack(old), &stack(new)), LOST, "{new}");
+    }
+    for (old, new) in [("hunter2", "${KEY:-}"), ("hunter2", ""), ("db://u:@old", "db://u:${KEY}@new"), ("", "${KEY}")] {
+        assert_eq!(check(&stack(old), &stack(new)), [""; 0], "{new}");
+    }
 }

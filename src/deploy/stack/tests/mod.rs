@@ -73,7 +73,7 @@ pub(super) fn load(files: &[&str]) -> Result<(Stack, Vec<String>), String> {
 }
 
 /// Reads a file in Compose's dialect as the stack `s`.
-pub(super) fn compose_stack(file: &str) -> Stack {
+pub(crate) fn compose_stack(file: &str) -> Stack {
     let warnings = &mut Warnings::default();
     let file = format!("x-skep: {{compose: true}}\n{file}");
     project(&[file.as_str()], &[], warnings).unwrap().stack("s", &Directory, warnings).unwrap()

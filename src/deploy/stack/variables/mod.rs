@@ -189,10 +189,22 @@ impl Variables {
 
     /// Returns the value of a variable, and notes that the value at `at` depends on it.
     pub fn use_at(&self, name: &str, at: &Location) -> Option<&str> {
-        let found = self.find(name);
-        let provider = found.clone().filter(|(value, _)| !value.is_empty()).map(|(_, provider)| provider);
+        let (value, provider) = self.value_and_provider(name);
         self.usage.borrow_mut().note(self.env_file_key.as_ref().unwrap_or(at), name, provider);
-        found.map(|(value, _)| value)
+        value
+    }
+
+    /// Works like [`Self::use_at`], for a value that does not need the variable.
+    pub fn use_optional_at(&self, name: &str, at: &Location) -> Option<&str> {
+        let (value, provider) = self.value_and_provider(name);
+        self.usage.borrow_mut().note_optional(self.env_file_key.as_ref().unwrap_or(at), name, provider);
+        value
+    }
+
+    /// Works like [`Self::find`], except that an empty variable has no provider.
+    fn value_and_provider(&self, name: &str) -> (Option<&str>, Option<Provider>) {
+        let Some((value, provider)) = self.find(name) else { return (None, None) };
+        (Some(value), (!value.is_empty()).then_some(provider))
     }
 
     /// Returns the value of a variable, and where it comes from.

@@ -101,7 +101,13 @@ impl Variables {
 
         // A variable that only repeats its default is no input, because nothing changes without it.
         let is_default = operator.ends_with('-') && self.get(name) == Some(argument) && !argument.is_empty();
-        let mut value = if is_default { Some(argument) } else { self.use_at(name, at) };
+        let mut value = if is_default {
+            Some(argument)
+        } else if operator.ends_with(['-', '+']) {
+            self.use_optional_at(name, at)
+        } else {
+            self.use_at(name, at)
+        };
         // An operator with a colon treats an empty variable as unset.
         if operator.starts_with(':') && value == Some("") {
             value = None;

@@ -35,7 +35,7 @@ use skep_deploy::command::heartbeat::Heartbeat;
 use skep_deploy::command::output::{Output, tell, warn};
 use skep_deploy::command::protections;
 use skep_deploy::observer::with_warnings;
-use skep_deploy::project::{DeployedNames, LocatedProject};
+use skep_deploy::project::{DeployedNames, LocatedProject, checks};
 use skep_deploy::queries::{services_of, tasks_of};
 use skep_deploy::start_stop::{self, Switch};
 use skep_deploy::wait::WaitOptions;
@@ -97,6 +97,9 @@ fn open_project(
     })?;
     let mut context = located.connect(common, out)?;
     let project_name = located.name.clone();
+    if changes_stack {
+        checks::directory(&mut context, &located, Some("--stack"))?;
+    }
     let names = with_warnings(common.json, |warnings| located.deployed_names(&mut context, warnings))?;
     if changes_stack {
         refuse_former_name(&project_name, &names.stack)?;
