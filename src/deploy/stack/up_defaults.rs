@@ -62,7 +62,11 @@ fn can_start_first(spec: &ServiceSpec, old: Option<&ServiceSpec>, needs_one_mach
     if settings::ports(spec).iter().any(|port| port.publish_mode == PublishMode::Host) {
         return false;
     }
-    // A service with data on its node starts first only if two tasks can use that data at once.
+    // Two writers can destroy data wherever it lies, on a file server as on a node.
+    if !exclusive_mounts(spec).is_empty() {
+        return false;
+    }
+    // A service with data on its node starts first only if two tasks can run there at once.
     if spec.asks_to_pin_volume() || needs_one_machine {
         let must_stop_first = !can_overlap(spec) || keeps_stopping_first(old, spec);
         return !must_stop_first;
@@ -78,7 +82,7 @@ fn can_start_first(spec: &ServiceSpec, old: Option<&ServiceSpec>, needs_one_mach
 fn can_overlap(spec: &ServiceSpec) -> bool {
     // Two tasks cannot both bind a port on one of the host's addresses.
     let binds_host_address = !HostAccess::of(&spec.annotations.labels).port_addresses.is_empty();
-    spec.task.container().is_some() && !binds_host_address && exclusive_mounts(spec).is_empty()
+    spec.task.container().is_some() && !binds_host_address
 }
 
 /// Returns whether a service keeps the update order stop-first of its deployed spec `old`. The service keeps that

@@ -107,7 +107,7 @@ impl Gaps {
     fn gap_warning(&self, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
         let condition = if self.of_update(old, new).is_some() {
             ""
-        } else if replaces_tasks(old, new) && self.global_data_remedy(new).is_some() {
+        } else if replaces_tasks(old, new) && new.mode.is_global() && unpinned_data_remedy(new).is_some() {
             // The nodes take turns, and the spec does not say how many there are.
             "if it runs on only one node, "
         } else {
@@ -137,7 +137,7 @@ impl Gaps {
     /// Everything that keeps the service from starting first, each with its remedy.
     fn obstacles(&self, spec: &ServiceSpec) -> Vec<(GapCause, String)> {
         let mut obstacles = Vec::new();
-        if let Some(remedy) = self.data_remedy(spec).or_else(|| self.global_data_remedy(spec)) {
+        if let Some(remedy) = self.data_remedy(spec).or_else(|| unpinned_data_remedy(spec)) {
             obstacles.push((GapCause::Data, remedy));
         }
         let stops_first = update_config(spec.update).order == UpdateOrder::StopFirst;
@@ -157,13 +157,6 @@ impl Gaps {
     /// `None` if two tasks of a slot may have all of its pinned data at once.
     fn data_remedy(&self, spec: &ServiceSpec) -> Option<String> {
         remedy_for(spec, self.pinned(spec))
-    }
-
-    /// Returns the remedy for a global service that stops first and writes to data on its nodes. That data is not pinned,
-    /// so it does not overrule the order start-first.
-    fn global_data_remedy(&self, spec: &ServiceSpec) -> Option<String> {
-        let stops_first = update_config(spec.update).order == UpdateOrder::StopFirst;
-        if spec.mode.is_global() && stops_first { remedy_for(spec, exclusive_mounts(spec)) } else { None }
     }
 
     /// The mounts that have a claim, or get one with their first task.
@@ -187,6 +180,13 @@ impl Gaps {
     }
 }
 
+/// Returns the remedy for a service that stops first and writes to data without a claim, such as that of a global service
+/// or of a file server. Such data does not overrule the order start-first.
+fn unpinned_data_remedy(spec: &ServiceSpec) -> Option<String> {
+    let stops_first = update_config(spec.update).order == UpdateOrder::StopFirst;
+    if stops_first { remedy_for(spec, exclusive_mounts(spec)) } else { None }
+}
+
 /// Returns what would let two tasks have these mounts at once, or `None` if they may already.
 fn remedy_for(spec: &ServiceSpec, mut exclusive: Vec<&Mount>) -> Option<String> {
     exclusive.retain(|mount| !volumes::allows_overlap(spec, mount));
@@ -195,24 +195,17 @@ fn remedy_for(spec: &ServiceSpec, mut exclusive: Vec<&Mount>) -> Option<String> 
         .then(|| format!("add the label {label} if two tasks may write there at once (most databases may not)"))
 }
 
-/// Returns the mounts that hold data on a node, and that two tasks of the service must not have at once.
+/// Returns the mounts that hold data, on a node or a file server, and that two tasks of the service must not have at once.
 pub fn exclusive_mounts(spec: &ServiceSpec) -> Vec<&Mount> {
-    let labels = &spec.annotations.labels;
-    let Some(container) = spec.task.container() else { return Vec::new() };
-    let mut with_data = Vec::new();
-    for volume in container.local_volumes() {
-        if !volumes::is_disposable(labels, volume) {
-            with_data.push(volume);
+    let has_data = |mount: &Mount| match mount.kind {
+        // Each task has its own volume if that has no name.
+        MountKind::Volume(_) | MountKind::Cluster => {
+            !mount.source.is_empty() && !volumes::is_disposable(&spec.annotations.labels, mount)
         }
-    }
-    for mount in &container.mounts {
-        let is_bind_mount = matches!(mount.kind, MountKind::Bind(_));
-        if is_bind_mount && !is_on_every_node(mount) && !volumes::is_shared(labels, mount) {
-            with_data.push(mount);
-        }
-    }
-    with_data.retain(|mount| !volumes::allows_overlap(spec, mount));
-    with_data
+        MountKind::Bind(_) => !is_on_every_node(mount),
+        MountKind::Tmpfs(_) | MountKind::Npipe => false,
+    };
+    mounts(spec).iter().filter(|mount| has_data(mount) && !volumes::allows_overlap(spec, mount)).collect()
 }
 
 /// The service's label `skep.volumes.concurrent` as `KEY=VALUE`, with these mounts added.

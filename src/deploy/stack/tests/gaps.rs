@@ -156,3 +156,25 @@ fn a_deploy_warns_of_the_gap_of_a_service_that_a_site_depends_on() {
         assert_eq!(warnings_of_new_backend(web, app), "", "{web}; {app}");
     }
 }
+
+#[test]
+fn a_service_that_writes_to_a_file_server_stops_first_unless_a_label_allows_two_tasks() {
+    for (source, shared) in [("nas", ""), ("/mnt/nas", "skep.volumes.shared: /v,")] {
+        let keys = |mode: &str, labels: &str| {
+            format!("volumes: ['{source}:/v:{mode}'], deploy: {{labels: {{{shared} {labels}}}}}")
+        };
+        let writer = site(&keys("rw", ""), None);
+        let (gap, said) = forced(&writer);
+        assert_eq!((order(&writer), gap), (StopFirst, Some(GapCause::Data)), "{source}");
+        assert!(said.contains("concurrent=/v "), "{said}");
+        assert_eq!(order(&site(&keys("ro", ""), None)), StartFirst, "{source}");
+        let sharer = site(&keys("rw", "skep.volumes.concurrent: /v"), Some(&writer));
+        assert_eq!(order(&sharer), StartFirst, "{source}");
+
+        // Version 0.8.0 has deployed the writer with the order start-first.
+        let old = ServiceSpec { update: sharer.update, rollback: sharer.rollback, ..writer };
+        let new = site(&keys("rw", ""), Some(&old));
+        assert_eq!(order(&new), StopFirst, "{source}");
+        assert!(settings::TaskTemplate::of(&new).is_met_by(&settings::TaskTemplate::of(&old)), "{source}");
+    }
+}

@@ -18,7 +18,11 @@ fn read(files: &[&str], is_up: bool) -> Result<Stack, String> {
 
 /// The spec of the one service.
 pub(super) fn deployed(keys: &str, is_up: bool, old: Option<&ServiceSpec>) -> ServiceSpec {
-    let mut stack = read(&[&format!("services: {{a: {{image: a, {keys}}}}}\nvolumes: {{v: }}")], is_up).unwrap();
+    let mut stack = read(
+        &[&format!("services: {{a: {{image: a, {keys}}}}}\nvolumes: {{v: , nas: {{driver_opts: {{type: nfs}}}}}}")],
+        is_up,
+    )
+    .unwrap();
     let services: Vec<_> = old.map(|spec| Service { spec: spec.clone(), ..Service::default() }).into_iter().collect();
     adapt(&mut stack, &services, &[], &SwarmProperties::default(), &mut Warnings::default()).unwrap();
     stack.services.remove(0).spec
