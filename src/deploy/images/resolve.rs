@@ -9,6 +9,7 @@ use crate::command::output::warn;
 use crate::queries::{services_of, swarm};
 use crate::stack::images::{PullPolicy, image_of};
 use crate::stack::{IMAGE_LABEL, Stack};
+use skep_base::types::labels::KEPT_IMAGE;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::image::is_pinned;
 
@@ -21,6 +22,7 @@ pub fn images(context: &mut CommandContext, stack: &mut Stack, flag: Option<Pull
         Some(policy) => policy != PullPolicy::Never,
         None => !pin::are_lookups_disabled(),
     };
+    carry_kept_images(stack, &deployed, flag);
     let mut warnings = Vec::new();
     if flag != Some(PullPolicy::Never) {
         warnings = pin_tags(context, stack, &deployed, flag, asks_registries)?;
@@ -35,6 +37,19 @@ pub fn images(context: &mut CommandContext, stack: &mut Stack, flag: Option<Pull
         warn(context.out.json, &warning);
     }
     Ok(())
+}
+
+/// Copies the label [`KEPT_IMAGE`] from the deployed services, until the user changes the tag or asks for a pull.
+fn carry_kept_images(stack: &mut Stack, deployed: &[ServiceSpec], flag: Option<PullPolicy>) {
+    let keys_by_service = stack.image_keys.clone();
+    for spec in stack.specs_mut() {
+        let service_policy = keys_by_service.get(&spec.annotations.name).and_then(|keys| keys.pull_policy);
+        let was_kept =
+            deployed_with_same_tag(spec, deployed).is_some_and(|stored| KEPT_IMAGE.of(&stored.annotations.labels));
+        if was_kept && flag.or(service_policy) != Some(PullPolicy::Always) {
+            spec.annotations.labels.insert(KEPT_IMAGE.key.to_owned(), true.to_string());
+        }
+    }
 }
 
 /// Reads the platforms and volumes that the images of `stack` declare into `stack.known_images`. Returns warnings.
@@ -65,9 +80,8 @@ fn pin_tags(
     asks_registries: bool,
 ) -> Result<Vec<String>, Failure> {
     // By default `skep up` looks up only new tags. It is meant to deploy the user's own changes, and not a newer image
-    // that a registry has under the same tag.
+    // that a registry has under the same tag. Every deploy does so for an image that was kept from Compose.
     let is_up = stack.is_up();
-    let default_policy = if is_up { PullPolicy::Missing } else { PullPolicy::Always };
     let keys_by_service = stack.image_keys.clone();
 
     // Sort the specs by where their tags are looked up. The pushed images are searched for both lists.
@@ -76,6 +90,8 @@ fn pin_tags(
     let mut required = BTreeSet::new();
     for spec in stack.specs_mut() {
         let service_policy = keys_by_service.get(&spec.annotations.name).and_then(|keys| keys.pull_policy);
+        let keeps_image = is_up || KEPT_IMAGE.of(&spec.annotations.labels);
+        let default_policy = if keeps_image { PullPolicy::Missing } else { PullPolicy::Always };
         let policy = flag.or(service_policy).unwrap_or(default_policy);
         let same_tag = deployed_with_same_tag(spec, deployed);
         // Without a digest, such a service would keep its old image. Scripts for Docker Swarm also pass `always` for
@@ -109,4 +125,28 @@ fn deployed_with_same_tag<'a>(spec: &ServiceSpec, deployed: &'a [ServiceSpec]) -
     let name = &spec.annotations.name;
     let tag = spec.annotations.labels.get(IMAGE_LABEL);
     deployed.iter().find(|stored| stored.annotations.name == *name && stored.annotations.labels.get(IMAGE_LABEL) == tag)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stack::tests::compose_stack;
+
+    #[test]
+    fn the_image_of_compose_is_kept_until_a_pull_or_another_tag_is_asked_for() {
+        let stack = |keys: &str| compose_stack(&format!("services: {{db: {{{keys}}}}}"));
+        let mut kept = stack("image: pg, deploy: {labels: {skep.kept-image: 'true'}}");
+        let deployed: Vec<ServiceSpec> = kept.specs_mut().map(|spec| spec.clone()).collect();
+        for (keys, flag, is_kept) in [
+            ("image: pg", None, true),
+            ("image: pg", Some(PullPolicy::Never), true),
+            ("image: pg", Some(PullPolicy::Always), false),
+            ("image: pg, pull_policy: always", None, false),
+            ("image: 'pg:18'", None, false),
+        ] {
+            let mut new = stack(keys);
+            carry_kept_images(&mut new, &deployed, flag);
+            assert_eq!(new.specs_mut().all(|spec| KEPT_IMAGE.of(&spec.annotations.labels)), is_kept, "{keys} {flag:?}");
+        }
+    }
 }

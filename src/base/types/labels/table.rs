@@ -577,6 +577,19 @@ table! {
         page: Some("releases/older.md#names-from-030"),
     };
 
+    KEPT_IMAGE: bool = Label {
+        key: "skep.kept-image",
+        reader: Reader::new(boolean, || false),
+        level: 10,
+        on_change: OnChange::Keeps,
+        syntax: "true|false",
+        example: "true",
+        default: "false",
+        help: "Records that the service has kept the image that Compose ran. The registry has another image under the same tag, which a deploy takes only if you ask for a pull.",
+        set_by: Some("`skep up` and `stack deploy --compose`"),
+        page: Some("reference/deploying.md#newer-images"),
+    };
+
     RUN_ONLY: bool = Label {
         key: "skep.run-only",
         reader: Reader::new(boolean, || false),

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::Facts;
 use crate::stack::node::Warnings;
 use crate::stack::{Dialect, IMAGE_LABEL, Stack};
+use skep_base::types::labels::KEPT_IMAGE;
 use skep_base::types::object::{Runtime, Service};
 use skep_base::types::workload::image;
 use skep_base::types::workload::survey::Survey;
@@ -45,7 +46,7 @@ fn has_project_data(survey: &Survey) -> bool {
 }
 
 /// Pins each image to the digest that Compose has run, instead of the registry's current digest. The images in `pushed`
-/// stay unchanged, because the user has chosen them.
+/// stay unchanged, because the user has chosen them. The label [`KEPT_IMAGE`] tells later deploys to keep the digest.
 ///
 /// `project` is the survey of the node on which Compose has run.
 pub fn keep_images(stack: &mut Stack, project: &Survey, pushed: &BTreeSet<String>, warnings: &mut Warnings) {
@@ -62,12 +63,13 @@ pub fn keep_images(stack: &mut Stack, project: &Survey, pushed: &BTreeSet<String
         if let Some(digest) = compose_digests.first() {
             container.image = image::pinned(name, digest);
             kept.insert(name.clone());
+            spec.annotations.labels.insert(KEPT_IMAGE.key.to_owned(), true.to_string());
         }
     }
     if !kept.is_empty() {
         warnings.push(format!(
-            "the registry has another version of {} than Compose has run, and this deploy keeps Compose's; the next deploy \
-             takes the registry's, unless it has `--resolve-image changed`",
+            "the registry has another version of {} than Compose has run, and the stack keeps Compose's; to take the \
+             registry's, deploy with `skep up --pull always` or `skep stack deploy --resolve-image always`",
             kept.into_iter().collect::<Vec<_>>().join(", ")
         ));
     }

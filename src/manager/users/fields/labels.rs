@@ -98,6 +98,7 @@ const FREE: &[&Label] = &[
     &FILES_OWNER,
     &JOB_TIMEOUT,
     &KEEPS_UNHEALTHY,
+    &KEPT_IMAGE,
     &PINNED_BY_SWARM,
     &PROBE,
     &PROXY_PROTOCOL,
