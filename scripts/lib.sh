@@ -106,7 +106,7 @@ build_skep() {
     if [ -n "${SKEP_BIN:-}" ]; then
         [ -x "$path" ] || die "SKEP_BIN=$path is not an executable"
     else
-        command -v cargo >/dev/null || die "cargo is not installed" "install Rust 1.88 or newer, see https://rustup.rs"
+        command -v cargo >/dev/null || die "cargo is not installed" "install Rust 1.100 or newer, see https://rustup.rs"
         command -v cc >/dev/null || die "no C compiler is installed" "apt-get install gcc libc6-dev"
         # Naming any test makes Cargo turn on the features that the tests use, so scripts/check can reuse all of this build.
         if [ "$profile" = debug ]; then options=(--test layers); else options=(--profile "$profile"); fi

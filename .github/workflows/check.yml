@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 90
     container:
       # Warnings fail the gate, so the lints of a new Rust would block unrelated changes and releases.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests make namespaces, cgroups and mounts, and leave orphans to process 1.
       options: --privileged --cgroupns host --init
       # Containers are mounted below /tmp, which therefore cannot itself be an overlay.
@@ -38,7 +38,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
       CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v7

@@ -51,7 +51,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     # The binary has the C library of this image, as in the tests.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       PLATFORM: ${{ matrix.platform }}
     steps:
@@ -84,7 +84,7 @@ jobs:
     timeout-minutes: 120
     env:
       PLATFORM: ${{ matrix.platform }}
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v7
         with:

@@ -37,7 +37,7 @@ jobs:
     timeout-minutes: 300
     # check.yml gives the reasons for these settings.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns host --init
       volumes: [/tmp]
     steps:
