@@ -112,7 +112,8 @@ fn reply_to<'a>(query: &Packet<'a>) -> Packet<'a> {
         reply.set_flags(PacketFlag::RECURSION_DESIRED);
     }
     reply.questions.extend(query.questions.first().cloned());
-    *reply.opt_mut() = query.opt().map(|_| OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_UDP_BYTES, version: 0 });
+    *reply.opt_mut() =
+        query.opt().map(|_| OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_UDP_BYTES, version: 0, flags: 0 });
     reply
 }
 

@@ -238,7 +238,8 @@ fn a_long_answer_is_truncated_to_what_the_client_takes() {
     state.overlays[1].endpoints.extend(more);
     let check = |edns_bytes: Option<u16>, transport, expected: (usize, bool)| {
         let mut query = query("db", TYPE::A);
-        *query.opt_mut() = edns_bytes.map(|udp_packet_size| OPT { opt_codes: Vec::new(), udp_packet_size, version: 0 });
+        *query.opt_mut() =
+            edns_bytes.map(|udp_packet_size| OPT { opt_codes: Vec::new(), udp_packet_size, version: 0, flags: 0 });
         let Decision::Answer(answer) = ask(&state, ON_BACK, &query.build_bytes_vec().unwrap(), transport) else {
             panic!("no answer")
         };
