@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::validate;
+use super::{standby, validate};
 use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::backup::repository::{Location, RecoveryKey};
 use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
-use skep_base::types::{Code, Status};
+use skep_base::types::{Code, NodeId, Status};
 use skep_consensus::store::State;
 
 impl Rules for BackupSettings {
@@ -93,6 +93,10 @@ impl Rules for Standby {
             return Err(Status::new(Code::FailedPrecondition, "the swarm is not on standby"));
         }
         Ok(())
+    }
+
+    fn check_report(state: &State, node: NodeId, old: Option<&Self>, new: &Self) -> Result<(), Status> {
+        standby::check_report(state, node, old, new)
     }
 }
 

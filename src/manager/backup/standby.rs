@@ -6,12 +6,15 @@
 //! - The restored state has no address of a former node, so the restored swarm cannot connect to those nodes.
 //! - The restored managers refuse every node that has not joined since the restore. A refused worker treats the error
 //!   as an outage, and does not conclude that it was removed.
+//!
+//! A manager that refuses a former worker notes in the record that this worker is alive. Its claims then stay on it until
+//! the user has decided.
 
 use crate::constraint::host;
 use crate::records;
 use skep_base::types::object::{NodeState, Service, Task};
 use skep_base::types::workload::backup::Standby;
-use skep_base::types::{Code, NodeId, Operation, Status};
+use skep_base::types::{Code, NodeId, Operation, Role, Status};
 use skep_consensus::store::State;
 
 pub const NOTICE: &str = "the swarm is on standby after a restore, and starts no task; `skep backup resume` restores the \
@@ -53,6 +56,38 @@ pub fn refusal(state: &State, node: NodeId) -> Option<Status> {
         Status::new(Code::Unavailable, message)
             .with_hint("`skep backup resume --keep NODE` takes a former worker back"),
     )
+}
+
+/// Returns the record that a manager reports after it has refused `node`, or `None` if the record needs no change.
+pub fn with_living(state: &State, node: NodeId) -> Option<Standby> {
+    let mut standby = get(state)?;
+    let is_former_worker = standby.is_lost(node) && state.node(node)?.role == Role::Worker;
+    if is_former_worker && standby.living_nodes.insert(node) { Some(standby) } else { None }
+}
+
+/// Checks a node's report of the record. Only a manager may report, and it may only add living nodes.
+pub(super) fn check_report(state: &State, node: NodeId, old: Option<&Standby>, new: &Standby) -> Result<(), Status> {
+    if state.member_of(node).is_none() {
+        return Err(Status::new(Code::PermissionDenied, "only a manager reports former workers"));
+    }
+    let only_adds = |old: &Standby| {
+        old.living_nodes.is_subset(&new.living_nodes)
+            && *new == Standby { living_nodes: new.living_nodes.clone(), ..old.clone() }
+    };
+    if old.is_some_and(only_adds) { Ok(()) } else { Err(Status::new(Code::Aborted, "the standby has changed")) }
+}
+
+/// Fails if `node` is a former worker that is alive, and whose volumes must therefore not go to another node.
+pub fn check_not_living(standby: &Standby, node: NodeId) -> Result<(), Status> {
+    if !standby.awaits_decision(node) {
+        return Ok(());
+    }
+    let name = &standby.former_nodes[&node];
+    let why = format!("the former worker {name} is alive, and its volumes are newer than their backups");
+    Err(Status::new(Code::FailedPrecondition, why).with_hint(format!(
+        "`skep backup resume --keep {name}` takes it back with its data; if that data is damaged or gone, --map \
+         {name}=NODE restores the backups on NODE"
+    )))
 }
 
 /// Returns the operations that put a restored state on standby. All its nodes become former nodes.

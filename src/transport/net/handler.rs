@@ -135,7 +135,7 @@ pub trait Handler: Send {
         Ok(())
     }
     /// Accepts or refuses a node that has dialled, before its role, its standing and its hello count.
-    fn dialled_by(&mut self, _node: NodeId) -> Result<(), Status> {
+    fn dialled_by(&mut self, _node: NodeId, _out: &mut Outbox) -> Result<(), Status> {
         Ok(())
     }
     /// Finds the user whose key a client has proved to hold, if the key works.

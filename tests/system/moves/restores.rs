@@ -128,6 +128,10 @@ fn a_restored_manager_leaves_a_living_worker_alone_until_it_is_kept() {
     }
     assert_eq!((m.processes("sleep 1000"), survivor()), (0, before.clone()));
 
+    m.skep("backup resume --yes").refused_with_hint(3, &["the former worker w is alive", "--keep w"]);
+    m.skep("volume restore --yes --node m files").refused_with_hint(3, &["the former worker w is alive"]);
+    m.skep("backup resume --dry-run --map w=m").ok();
+
     let away = format!("mv {repository}/volume-data {repository}/away; skep backup resume --yes --keep w");
     m.sh(&away).refused_with_hint(3, &["--without data"]);
     m.sh(&format!("mv {repository}/away {repository}/volume-data")).ok();

@@ -20,7 +20,7 @@ pub struct SaveArgs {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct ResumeArgs {
-    /// Give the volumes and labels of a former node to this node [default: the one with its name]; may be repeated
+    /// Give a former node's volumes and labels to this node, even if it is alive [default: its namesake]; may be repeated
     #[arg(long, value_name = "OLD=NEW", value_parser = pair)]
     pub map: Vec<(String, String)>,
     /// The node for all former nodes that have no other [default: one that the constraints allow]

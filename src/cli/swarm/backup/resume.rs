@@ -198,7 +198,7 @@ fn question(plan: &ResumePlan, volumes: &LostVolumes, args: &ResumeArgs) -> Stri
         text += &format!("\nThese volumes start empty: {}.", empty.join(", "));
     }
     if !args.drill && plan.lost.iter().flat_map(|lost| &lost.node).any(|node| node.role == Role::Worker) {
-        text += "\nA former worker that has survived has newer data: --keep NODE takes it back.";
+        text += "\nA former worker that has survived and cannot reach this swarm has newer data: --keep NODE takes it back.";
     }
     text
 }
@@ -217,6 +217,7 @@ fn rebuild(
     let successors = || plan.lost.iter().filter_map(|lost| Some((lost, lost.successor.as_ref()?.0)));
     change(context, |standby| {
         standby.kept_nodes = plan.kept.iter().map(|node| node.id).collect();
+        standby.abandoned_nodes = plan.abandoned.clone();
         standby.successors.extend(successors().map(|(lost, to)| (lost.id, to)));
     })?;
     await_kept(context, plan)?;

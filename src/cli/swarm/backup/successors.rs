@@ -13,6 +13,7 @@ use skep_base::types::{Code, NodeId, Role};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::stack::NODE_CONSTRAINT;
+use skep_manager::backup::standby::check_not_living;
 use skep_manager::constraint::{Constraint, has_platform};
 
 /// The swarm on standby, as `skep backup resume` has read it.
@@ -29,6 +30,8 @@ pub struct ResumePlan {
     /// The former workers that have survived, and keep their place.
     pub kept: Vec<Node>,
     pub lost: Vec<LostNode>,
+    /// The lost nodes whose data the user gives up even if they are alive.
+    pub abandoned: BTreeSet<NodeId>,
     /// The names of the services that will not run, because no node's labels, name or role suits them.
     pub unplaced: BTreeSet<String>,
 }
@@ -54,6 +57,19 @@ impl StandbySwarm {
         let kept = self.kept(&args.keep)?;
         let is_lost = |id: NodeId| self.standby.former_nodes.contains_key(&id) && kept.iter().all(|node| node.id != id);
         let mut lost = self.lost(is_lost);
+        let is_mapped = |former: &LostNode| args.map.iter().any(|(old, _)| is_named(former.id, &former.name, old));
+        let abandoned: BTreeSet<_> =
+            lost.iter().filter(|former| args.drill || is_mapped(former)).map(|former| former.id).collect();
+        // The leader would refuse the first of these volumes, when those of other nodes are already restored.
+        let standby = Standby {
+            kept_nodes: kept.iter().map(|node| node.id).collect(),
+            abandoned_nodes: abandoned.clone(),
+            ..self.standby.clone()
+        };
+        for former in lost.iter().filter(|former| former.node.is_some() && !former.volumes.is_empty()) {
+            check_not_living(&standby, former.id)?;
+        }
+
         let is_up = |node: &&Node| {
             node.status.state == NodeState::Ready
                 && node.spec.membership == MembershipState::Accepted
@@ -95,7 +111,7 @@ impl StandbySwarm {
                 unplaced.insert(service.spec.annotations.name.clone());
             }
         }
-        Ok(ResumePlan { kept, lost, unplaced })
+        Ok(ResumePlan { kept, lost, abandoned, unplaced })
     }
 
     /// Maps each lost node to its successor, where there is nothing to choose. `--map` comes first, then a node with
@@ -300,6 +316,23 @@ mod tests {
             assert_eq!(planned(&swarm(nodes, constraint), &ResumeArgs::default()), expected);
         }
         assert!(planned(&swarm(&[m, w], "node.hostname==a"), &ResumeArgs::default()).contains("--map a=NODE"));
+    }
+
+    #[test]
+    fn only_a_map_or_a_drill_gives_up_the_volumes_of_a_living_worker() {
+        let mut swarm = swarm(&[("m", Role::Manager)], "node.labels.disk==ssd");
+        swarm.standby.living_nodes.insert(NodeId(1));
+        let plain = || ResumeArgs { yes: true, ..ResumeArgs::default() };
+        for args in [plain(), ResumeArgs { node: Some("m".to_owned()), ..plain() }] {
+            assert!(planned(&swarm, &args).contains("`skep backup resume --keep a`"));
+        }
+        let map = vec![("a".to_owned(), "m".to_owned())];
+        for args in [ResumeArgs { map, ..plain() }, ResumeArgs { drill: true, ..plain() }] {
+            assert_eq!(swarm.plan(&args).unwrap().abandoned, [NodeId(1)].into());
+        }
+        assert!(swarm.plan(&ResumeArgs { keep: vec!["a".to_owned()], ..plain() }).unwrap().lost.is_empty());
+        swarm.volumes.clear();
+        assert_eq!(swarm.plan(&plain()).unwrap().lost.len(), 1);
     }
 
     #[test]

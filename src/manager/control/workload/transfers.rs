@@ -49,6 +49,9 @@ pub(super) fn plan(state: &State, intent: &Intent) -> Result<Plan, Status> {
                 return Err(refused(loss.describe(&claim.name)).with_hint(loss.hint(&claim.name)));
             }
         }
+        if claim.node != target.id {
+            check_not_alive(state, claim)?;
+        }
         check_tasks(state, &tied, claim, target)?;
     }
     let arrives = |claim: &Claim| claim.node != target.id || is_restore && volumes::find(state, &claim.name).is_none();
@@ -152,6 +155,25 @@ fn usable(state: &State, id: NodeId) -> Result<&Node, Status> {
         return Err(refused(format!("node {hostname} is down")).with_hint("run the command again when it is back"));
     }
     Ok(node)
+}
+
+/// Fails if the claim's node counts as down, but is known to have the data still.
+fn check_not_alive(state: &State, claim: &Claim) -> Result<(), Status> {
+    let Some(node) = state.node(claim.node) else { return Ok(()) };
+    if let Some(standby) = backup::standby::get(state) {
+        // What the restored state says about a former node's daemon is from before the restore.
+        if standby.is_lost(node.id) {
+            return backup::standby::check_not_living(&standby, node.id);
+        }
+    }
+    if !node.is_unattended() {
+        return Ok(());
+    }
+    let hostname = &node.description.hostname;
+    Err(refused(format!("{} is not lost: only the daemon of {hostname} is down", claim.name)).with_hint(format!(
+        "run `systemctl start skep` there, which keeps all writes; to give that node's data up, stop its tasks with `skep shim \
+         --stop` there, and run `skep node rm --force {hostname}`"
+    )))
 }
 
 /// Every task that uses the data must be one that the hold stops, and that can be started again.

@@ -1,7 +1,13 @@
 //! Handles events on the links to other managers: hellos, rejections, connection changes and pings.
 
 use super::*;
+use skep_base::codec::envelope;
+use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::types::ChangeId;
 use skep_base::types::api::OLDEST_LEVEL;
+use skep_base::types::record::{Record as _, ReportedRecord};
+use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::wire::NodeReport;
 use skep_manager::backup::standby;
 use skep_manager::roles::level;
 use skep_transport::access::EXPIRED_HINT;
@@ -46,7 +52,7 @@ impl NodeHandler {
     }
 
     /// Turns away the nodes that a swarm on standby does not serve. `skep status` names the former workers among them.
-    pub(super) fn check_standby(&mut self, node: NodeId) -> Result<(), Status> {
+    pub(super) fn check_standby(&mut self, node: NodeId, out: &mut Outbox) -> Result<(), Status> {
         let Some(member) = &self.member else { return Ok(()) };
         let name = |state: &skep_consensus::store::State| {
             Some(state.node(node).filter(|it| it.role == Role::Worker)?.description.hostname.clone())
@@ -64,7 +70,28 @@ impl NodeHandler {
             );
             self.refusals.insert(Some(node), (monotonic(), told));
         }
+        if let Some(standby) = member.store.view(|state| standby::with_living(state, node)) {
+            self.report_standby(&standby, out);
+        }
         Err(status)
+    }
+
+    /// Asks the leader to store the record. Nobody waits for the answer, because the worker's next call repeats the report.
+    fn report_standby(&mut self, standby: &Standby, out: &mut Outbox) {
+        let now = monotonic();
+        let record = ReportedRecord { kind: Standby::KIND.to_owned(), json: standby.to_json() };
+        let report = NodeReport::Record { change: ChangeId(OsEntropy.next_u128()), record };
+        let Identity { node_id, cluster_id, .. } = self.identity;
+        let request = Incoming {
+            stream: StreamId { connection: IN_PROCESS, stream: self.own_token() as u32 },
+            caller: Caller::Node { node_id, role: Role::Manager, cluster_id, expired: false },
+            addr: self.identity.advertise.clone(),
+            forwarded: false,
+            call: Call::Report,
+            deadline: now + Duration::from_millis(OWN_DEADLINE_MS.into()),
+            body: envelope::encode_v2(&report).into(),
+        };
+        self.drive(now, Event::Request(request), out);
     }
 
     /// Lets `skep status` name a node that runs and is refused for its certificate. It would otherwise look dead.

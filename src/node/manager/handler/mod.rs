@@ -456,8 +456,8 @@ impl Handler for NodeHandler {
         verdict
     }
 
-    fn dialled_by(&mut self, node: NodeId) -> Result<(), Status> {
-        self.check_standby(node)
+    fn dialled_by(&mut self, node: NodeId, out: &mut Outbox) -> Result<(), Status> {
+        self.check_standby(node, out)
     }
 
     fn identify_user(&self, claim: &pki::user::Claim) -> Result<UserRef, Status> {

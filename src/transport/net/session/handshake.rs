@@ -47,7 +47,7 @@ impl<H: Handler> Net<H> {
         let dialled = connection.dial.as_ref().map(|dial| dial.peer);
         if let (pki::Class::Valid(identity) | pki::Class::Expired(identity), None) = (&class, dialled)
             && identity.cluster_id == self.settings.cluster_id
-            && let Err(status) = self.handler.dialled_by(identity.node_id)
+            && let Err(status) = self.handler.dialled_by(identity.node_id, &mut self.out)
         {
             return self.refuse(id, &status);
         }

@@ -356,6 +356,12 @@ pub struct Standby {
     pub successors: BTreeMap<NodeId, NodeId>,
     /// Whether `skep backup resume --drill` has let all services run.
     pub is_drill: bool,
+    /// The former workers that have called a manager since the restore. Their data is newer than any backup.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub living_nodes: BTreeSet<NodeId>,
+    /// The former nodes whose volumes may go to other nodes even if they are alive, because of `--map` or `--drill`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub abandoned_nodes: BTreeSet<NodeId>,
 }
 
 impl Standby {
@@ -369,6 +375,11 @@ impl Standby {
     /// Whether the node counts as lost: it belonged to the swarm before the restore, and `--keep` did not name it.
     pub fn is_lost(&self, node: NodeId) -> bool {
         self.former_nodes.contains_key(&node) && !self.kept_nodes.contains(&node)
+    }
+
+    /// Whether the node is alive, and the user has neither taken it back nor given up its data.
+    pub fn awaits_decision(&self, node: NodeId) -> bool {
+        self.is_lost(node) && self.living_nodes.contains(&node) && !self.abandoned_nodes.contains(&node)
     }
 }
 

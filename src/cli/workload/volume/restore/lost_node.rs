@@ -62,6 +62,9 @@ pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<
         session.warn(&warning);
     }
     if groups.is_empty() {
+        if let Some((_, failure)) = failures.pop_first() {
+            return Err(failure);
+        }
         return Err(Failure::refused(Code::NotFound, "none of its volumes can be restored")
             .with_hint("`skep backup ls` shows what is saved"));
     }

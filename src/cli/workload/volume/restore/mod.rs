@@ -481,16 +481,20 @@ fn suitable_nodes(
                 suitable.push((rank, peer));
             }
             Err(error) if error.status().code == Code::FailedPrecondition => {
-                refusals.push(error.status().message.clone());
+                refusals.push(error.into_status());
             }
             Err(error) => return Err(error.into()),
         }
     }
     if suitable.is_empty() {
-        refusals.dedup();
-        refusals.truncate(MAX_REFUSALS);
-        refusals.insert(0, "no node can take it".to_owned());
-        return Err(Failure::refused(Code::FailedPrecondition, refusals.join("; "))
+        // The reason may not depend on the target, as when the volume's own node is alive.
+        refusals.dedup_by(|one, other| one.message == other.message);
+        if refusals.len() == 1 {
+            return Err(refusals.remove(0).into());
+        }
+        let mut reasons = vec!["no node can take it"];
+        reasons.extend(refusals.iter().take(MAX_REFUSALS).map(|refusal| refusal.message.as_str()));
+        return Err(Failure::refused(Code::FailedPrecondition, reasons.join("; "))
             .with_hint("add a node, or change the service's constraints first"));
     }
     suitable.order_by(|(one, _), (other, _)| one.cmp(other));

@@ -10,7 +10,7 @@ use crate::workload::volume::session::listed;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{Node, NodeState};
+use skep_base::types::object::NodeState;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::Method;
 use skep_base::types::workload::backup::repository::GoodCopy;
@@ -67,12 +67,6 @@ impl Group {
             let Member { claim, new_data, has_data, .. } = member;
             let name = &claim.name;
             let node = nodes.iter().find(|node| node.id == claim.node);
-            if node.is_some_and(Node::is_unattended) {
-                warnings.push(format!(
-                    "{name} is not lost: only the daemon of {} is down; start that daemon to keep the writes since the backup",
-                    claim.hostname
-                ));
-            }
             if node.is_some_and(|it| it.status.state == NodeState::Down && it.description.facts().boots_alone) {
                 warnings.push(format!(
                     "{} has --boot-alone: if it boots and reaches no manager, it resumes its tasks on the old {name}",
