@@ -31,7 +31,8 @@ fn check_own_task(node: &Manager, name: &str, warning: &str) {
     check(format!("service logs {name}"), format!("@{} | {name} is open", node.name));
     check(format!("task logs --tail 1 {name}.1"), format!("{name} is open"));
     check(format!("exec {name} {READ_SALES}"), format!("sale-of-{name}"));
-    check(format!("volume export {name}-data"), format!("sale-of-{name}"));
+    run_on(node, &format!("volume export {name}-data")).refused(3, &["can write to it"]);
+    check(format!("volume export --live {name}-data"), format!("sale-of-{name}"));
     assert_eq!(run_on(node, &format!("exec {name}.1 sh -c 'exit 3'")).code, Some(3));
 }
 
@@ -70,7 +71,7 @@ fn a_manager_without_a_majority_and_a_worker_answer_for_their_own_tasks() {
         ids.lines().find(greets).map(str::to_owned)
     });
     assert_eq!(run_on(worker, &format!("exec {task} {READ_SALES}")).stdout, "sale-of-printer\n");
-    assert!(run_on(worker, "volume export printer-data").stdout.contains("sale-of-printer"));
+    assert!(run_on(worker, "volume export --live printer-data").stdout.contains("sale-of-printer"));
     run_on(worker, "exec stock true").refused(125, &["this node is a worker, and has no task of"]);
     run_on(worker, "volume import printer-data").refused(3, &["this node is a worker"]);
     let log = worker.log_since(worker_log);
@@ -99,7 +100,8 @@ fn on_a_worker_the_group_of_the_socket_reaches_no_task() {
         run_to_end(command, b"")
     };
     run_as(65_534, "status").ok();
-    for (line, code) in [("service logs printer", 3), ("exec printer true", 125), ("volume export printer-data", 3)] {
+    let export = "volume export --live printer-data";
+    for (line, code) in [("service logs printer", 3), ("exec printer true", 125), (export, 3)] {
         assert_eq!(run_as(0, line).code, Some(0), "{line}");
         run_as(65_534, line).refused(code, &["only root may reach its tasks and volumes"]);
     }

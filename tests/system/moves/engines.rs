@@ -20,7 +20,7 @@ fn a_volume_leaves_docker_returns_and_follows_a_change_of_the_executor() {
 
     h2.docker(&format!("run -d --name own -v data:/data {IMAGE} sleep 1000")).ok();
     let before = h2.docker(&format!("exec own sh -ec {}", quote(&format!("{FILL}; {DESCRIBE}")))).ok();
-    assert_eq!(h1.sh("skep volume export data | tar -xO ./file ./twin").ok(), "rows");
+    assert_eq!(h1.sh("skep volume export --live data | tar -xO ./file ./twin").ok(), "rows");
     h1.skep("volume move data h3").refused_with_hint(3, &["the container own on h2 writes to data"]);
     h2.docker("rm -f own").ok();
     h1.skep("volume move data h3").ok();

@@ -34,8 +34,12 @@ fn a_volume_and_a_path_move_with_their_service_and_an_import_keeps_what_it_repla
     assert_eq!([&m, &w].map(|host| host.sh("cat /run/app/uploads/a /run/app/state").ok()), ["photo\none"; 2]);
     m.skep("volume release app:/run/app/state --node m").refused_with_hint(3, &["has replaced"]);
 
-    let exported = m.skep("volume export data >data.tar");
-    assert!(exported.stderr.contains("may be inconsistent"), "{exported:?}");
+    m.skep("volume export data >data.tar").refused_with_hint(3, &["db can write to it", "`skep stop db`", "--live"]);
+    assert_eq!(m.sh("wc -c <data.tar").ok(), "0");
+    m.skep("service update -q --label-add skep.volumes.concurrent=/uploads db").ok();
+    assert_eq!(m.sh("skep volume export /run/app/uploads | tar -xO ./a").ok(), "photo");
+    m.skep("volume export data >data.tar").refused(3, &["db can write to it"]);
+    m.skep("volume export --live data >data.tar").ok();
     assert_eq!(m.sh("gzip -k data.tar; tar -xOf data.tar ./file ./twin").ok(), "rows");
     in_task(&m, "echo newer >/data/file");
     m.skep("volume import data <data.tar").refused_with_hint(3, &["it has data on w"]);

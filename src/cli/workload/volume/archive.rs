@@ -18,15 +18,21 @@ use super::restore::dump;
 use super::session::{Session, Upload, amount, check_writers};
 use skep_base::image::compression::decompressed;
 use skep_base::sys::error::describe;
+use skep_base::types::api::Filter;
+use skep_base::types::labels::CONCURRENT_VOLUMES;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::stream::{CHUNK_BYTES, Message};
-use skep_base::types::workload::volumes::Claim;
-use skep_base::types::workload::volumes::transfer::{Action, Intent, Origin, Staging, Subject, Summary, contains};
+use skep_base::types::workload::volumes::transfer::{
+    Action, CopyDetails, Intent, Origin, Staging, Subject, Summary, contains,
+};
+use skep_base::types::workload::volumes::{Claim, is_concurrent};
 use skep_base::types::{Code, Status};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::output::Written;
+use skep_manager::volumes::tied::overlap;
+use skep_manager::volumes::{mounts, sample, slots};
 use skep_transport::client::of_manager;
 use skep_transport::stream::{Stream, unexpected};
 
@@ -43,6 +49,9 @@ pub struct ExportArgs {
     /// Read this copy from `skep volume ls --replaced` instead of the newest
     #[arg(long, requires = "replaced")]
     id: Option<String>,
+    /// Export although a task can write to the volume; the archive may be inconsistent
+    #[arg(long, conflicts_with = "replaced")]
+    live: bool,
     /// Show no progress
     #[arg(short, long)]
     quiet: bool,
@@ -116,7 +125,8 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
         } else {
             Action::Read { subject, origin: Origin::Replaced }
         };
-        return download(session, &name, &source, read, 0);
+        let summary = download(session, &name, &source, read, 0)?;
+        return if summary.changed_files > 0 { Err(written_meanwhile()) } else { Ok(()) };
     }
 
     let source = match named {
@@ -131,11 +141,62 @@ fn write_archive(session: &mut Session<'_>, args: &ExportArgs) -> Result<(), Fai
     if let Some(point) = &copy.inner_mount {
         session.warn(&format!("the archive also has the file system that is mounted at {point}"));
     }
-    if copy.is_in_use {
-        session
-            .warn(&format!("{name} is in use, so the archive may be inconsistent; stop its services for a sound one"));
+    if copy.is_in_use && !args.live {
+        check_writers_allow_export(session.context, &name, copy)?;
     }
-    download(session, &name, &source, Action::Read { subject, origin }, copy.size_bytes)
+    let is_live = args.live || copy.is_in_use;
+
+    let read = Action::Read { subject: subject.clone(), origin };
+    let Summary { changed_files, .. } = download(session, &name, &source, read, copy.size_bytes)?;
+    if is_live {
+        if changed_files > 0 {
+            session.warn(&format!("the archive may be inconsistent; files that changed meanwhile: {changed_files}"));
+        }
+        return Ok(());
+    }
+    // A task that has started meanwhile may have changed files that were already read.
+    let has_writer = source.inspect(&subject, false)?.of(origin).is_some_and(|copy| copy.is_in_use);
+    if changed_files > 0 || has_writer { Err(written_meanwhile()) } else { Ok(()) }
+}
+
+/// Fails unless only tasks write to the `copy`, and all their services have declared it concurrent.
+fn check_writers_allow_export(context: &mut CommandContext, name: &str, copy: &CopyDetails) -> Result<(), Failure> {
+    // A worker cannot list services. It then knows of no label.
+    let services = context.client.services(&Filter::default(), context.stale, context.timeout).unwrap_or_default();
+    let mut writers = BTreeSet::new();
+    let mut is_allowed = copy.writers.is_empty();
+    for summary in services.iter().filter(|summary| summary.running > 0) {
+        let annotations = &summary.service.spec.annotations;
+        for slot in slots(&summary.service) {
+            let task = sample(&summary.service, slot);
+            for (mounted, mount) in mounts::of(&task) {
+                if !mount.read_only && (mounted == name || overlap(&mounted, name)) {
+                    writers.insert(annotations.name.as_str());
+                    is_allowed &= is_concurrent(&annotations.labels, mount);
+                }
+            }
+        }
+    }
+    if is_allowed && !writers.is_empty() {
+        return Ok(());
+    }
+
+    let writers: Vec<_> = writers.into_iter().collect();
+    let (who, stop) = match copy.writers.first() {
+        Some(writer) => (format!("the container {}", writer.container), "stop it first".to_owned()),
+        None if writers.is_empty() => ("a running task".to_owned(), "stop it first".to_owned()),
+        None => (writers.join(", "), format!("run `skep stop {}` first", writers.join(" "))),
+    };
+    let why = format!("{who} can write to it, so the archive could be inconsistent");
+    let label = CONCURRENT_VOLUMES.key;
+    Err(Failure::refused(Code::FailedPrecondition, why).with_hint(format!(
+        "{stop}; for plain files such as uploads, add --live, or list the mount in the label {label}"
+    )))
+}
+
+fn written_meanwhile() -> Failure {
+    Failure::refused(Code::Aborted, "something has begun to write to it, so the archive may be inconsistent")
+        .with_hint("discard the archive, stop the writer and run the command again; --live accepts such an archive")
 }
 
 /// Describes the volume `name` for a request that reads it on `node`.
@@ -154,7 +215,7 @@ fn download(
     source: &Peer,
     read: Action,
     expected_bytes: u64,
-) -> Result<(), Failure> {
+) -> Result<Summary, Failure> {
     let stream = source.open(read)?;
     let mut hasher = Xxh3::new();
     let mut bytes = 0;
@@ -176,12 +237,8 @@ fn download(
     if summary.digest != Summary::default().with_digest(hasher.digest128()).digest {
         return Err(Failure::damaged("the archive was damaged on its way"));
     }
-    if summary.changed_files > 0 {
-        session
-            .warn(&format!("the archive may be inconsistent; files that changed meanwhile: {}", summary.changed_files));
-    }
     session.note(&format!("{name}: exported {} from {}", binary_size(bytes), source.hostname));
-    Ok(())
+    Ok(summary)
 }
 
 /// Replaces a volume's data with the archive on standard input. The tasks keep running until the whole archive is

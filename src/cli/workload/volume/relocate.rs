@@ -13,6 +13,8 @@ use super::print_result;
 use super::replaced;
 use super::session::{Session, Upload, check_writers, listed};
 use skep_base::types::workload::backup::order::{Job, Outcome};
+use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::{BackupRequest, Work};
 use skep_base::types::workload::stream::Message;
 use skep_base::types::workload::volumes::transfer::{
     Action, CopyDetails, Inspection, Intent, Origin, Owners, Plan, Staging, Subject, Summary,
@@ -126,10 +128,17 @@ fn relocate(session: &mut Session<'_>, args: &MoveArgs) -> Result<Moved, Failure
         if rebound.keys().any(|other| *other != name) {
             session.note(&format!("{name} is tied to other data; moving {}", listed(rebound.keys())));
         }
-        warn_of_missing_backups(session.context, &rebound, &target);
+        let unsavable = find_unsavable(session.context, &rebound, &target);
         confirm(session.context, &parts, &target, args.yes)?;
         let uploads = copy(session, &intent, &plan, &parts, &target)?;
         session.commit(uploads, rebound)?;
+        // The failure of this backup raises the alert, which would otherwise wait for the schedule.
+        for part in unsavable {
+            let request = BackupRequest::new(part, Work::Save, false);
+            if let Err(error) = session.context.client.put_record(&request, None, session.context.timeout) {
+                session.warn(&format!("the alert comes with the next scheduled backup: {}", error.status().message));
+            }
+        }
     }
     for claim in &plan.claims {
         replaced::retire(session, &subject(&claim.name, Some(&plan)), outer(&plan, claim).is_some());
@@ -257,21 +266,24 @@ fn rebound(plan: &Plan, parts: &[MovePart], target: &Peer) -> Result<BTreeMap<St
     Ok(rebound)
 }
 
-/// Warns if the backup repository is a local directory that the target cannot open, so that the moved volumes would no
-/// longer be backed up.
-fn warn_of_missing_backups(context: &mut CommandContext, moved: &BTreeMap<String, bool>, target: &Peer) {
-    let Some(directory) = backup_jobs::local_directory(context) else { return };
+/// Returns the saved parts among `moved` if the target cannot open the backup repository, and tells the user so.
+fn find_unsavable(context: &mut CommandContext, moved: &BTreeMap<String, bool>, target: &Peer) -> Vec<Part> {
     let status = context.client.backup_status(true, context.timeout).unwrap_or_default();
-    let names = listed(status.saved().map(|part| &part.name).filter(|name| moved.contains_key(*name)));
-    if names.is_empty() {
-        return;
+    let parts: Vec<_> = status.saved().filter(|part| moved.contains_key(&part.name)).collect();
+    if status.settings.is_none() || parts.is_empty() {
+        return Vec::new();
     }
+    // A remote repository that does not answer must not hold up a move. Its backup follows within minutes.
+    let Some(directory) = backup_jobs::local_directory(context) else { return Vec::new() };
     let why = match Runner::new(context, target.id, &target.hostname).run(Job::Find, None) {
-        Ok(Outcome::Found(true)) => return,
+        Ok(Outcome::Found(true)) => return Vec::new(),
         Ok(_) => format!("lacks the backups in {directory}; {SHARE_DIRECTORY}"),
         Err(fault) => format!("cannot open the backups in {directory}: {}", fault.message),
     };
-    warn(context.out.json, &format!("{names} will get no backup, because node {} {why}", target.hostname));
+    let names = listed(parts.iter().map(|part| &part.name));
+    let hostname = &target.hostname;
+    warn(context.out.json, &format!("{names} will get no backup, which is an alert, because node {hostname} {why}"));
+    parts.into_iter().map(|part| part.part.clone()).collect()
 }
 
 /// Returns the names whose data on the target is replaced only with the user's consent.
