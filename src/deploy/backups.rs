@@ -67,7 +67,10 @@ impl KnownGaps {
         for (part, gap) in status.unsaved() {
             if self.is_new(part) {
                 let hint = gap.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
-                warn(context.out.json, &format!("{} gets no backup: {}{hint}", part.name, gap.message));
+                warn(
+                    context.out.json,
+                    &format!("{} gets no backup, which is an alert: {}{hint}", part.name, gap.message),
+                );
             }
         }
     }

@@ -3,15 +3,19 @@
 //! Services that share some data may have different labels. The safer choice then wins. The data is excluded only if
 //! all services that write to it exclude it. It is saved with the safest of their methods and on all their schedules. A
 //! copy is kept if any of their retention policies keeps it.
+//!
+//! Data that a task can write to always has an entry. A gap that is not harmless is a failure, so its hint names the
+//! labels that end it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use crate::previews;
 use crate::records::{self, Rules as _};
 use crate::settings::backup as labels;
 use crate::volumes::tied::overlap;
-use crate::volumes::{mounts, sample, slots, stacks};
-use skep_base::types::labels::{BACKUP_KEEP, BACKUP_MAX_PAUSE, BACKUP_SCHEDULE};
+use crate::volumes::{mounts, per_node, sample, slots, stacks};
+use skep_base::types::labels::{BACKUP_EXCLUDE, BACKUP_KEEP, BACKUP_MAX_PAUSE, BACKUP_PATHS, BACKUP_SCHEDULE};
 use skep_base::types::object::{Mount, MountKind, Service};
 use skep_base::types::workload::backup::coverage::{
     Commands, Cost, Covered, DAILY_SCHEDULE, Gap, KnownDatabase, Plan, Reason,
@@ -21,6 +25,7 @@ use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::{
     BackupSettings, BackupState, DEFAULT_PAUSE_MS, DEFAULT_STOP_MS, Method, Retention,
 };
+use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, path_of, system};
 use skep_consensus::store::State;
 
@@ -43,7 +48,7 @@ pub fn coverage(state: &State) -> Vec<Covered> {
             Some(claim) => data.plan(state, &settings, claim),
             None => {
                 // Unclaimed data has no backup. It is left off the list if it is not worth a mention.
-                let Some(gap) = data.unclaimed() else { continue };
+                let Some(gap) = data.unclaimed(state) else { continue };
                 Err(gap)
             }
         };
@@ -77,6 +82,18 @@ fn hostname_of(state: &State, claim: &Claim) -> String {
 /// `coverage`, this function finds the commands even after the volume's node was removed.
 pub fn dump_commands(state: &State, name: &str) -> Option<Commands> {
     Data::new(&uses(state), name).dump().ok().flatten()
+}
+
+/// Returns whether the service keeps data under this name, and has no label that leaves that data out of the backups.
+pub fn wants_backup(service: &Service, name: &str) -> bool {
+    let mut uses = Uses::new();
+    add_uses(&mut uses, service);
+    if let Some(own) = uses.get(name) {
+        return own.iter().any(|usage| usage.keeps_data() && usage.left_out().is_none());
+    }
+    // An image's own volume appears in no spec.
+    let target = name.strip_prefix(&format!("{} at ", service.spec.annotations.name));
+    target.is_some_and(|target| !super::judge::anonymous::is_given_up(&service.spec, target))
 }
 
 /// One mount of a volume or path by one slot of a service.
@@ -155,9 +172,9 @@ impl<'a> Data<'a> {
         }
 
         let dump = self.dump()?;
-        // Data that is already being saved stays in the backups, even if a later deploy comes from another directory.
+        // Data that is already being saved stays in the backups.
         if !was_saved && dump.is_none() {
-            self.check_path_is_wanted(state)?;
+            self.check_path_is_wanted(state, was_left_out)?;
         }
         check_reachable(state, claim)?;
 
@@ -165,15 +182,30 @@ impl<'a> Data<'a> {
         Ok(self.combine_labels(dump, remembered_keep.unwrap_or(settings.keep)))
     }
 
-    /// Fails if the data is a path outside a project's directory, and no label asks for its backup.
-    fn check_path_is_wanted(&self, state: &State) -> Result<(), Gap> {
+    /// Fails if the data is a path whose backups must not begin unasked.
+    ///
+    /// Up to 0.8.0, a path outside a project's directory was left out by default. It may hold terabytes, so its upload
+    /// waits for a label.
+    fn check_path_is_wanted(&self, state: &State, was_left_out: bool) -> Result<(), Gap> {
         let Some(path) = path_of(self.name) else { return Ok(()) };
         let is_named_by_label = self.own.iter().any(|usage| labels::is_wanted_path(usage.labels(), &usage.mount));
         if is_named_by_label || stacks::is_project_path(state, self.name) {
             return Ok(());
         }
-        let hint = format!("the label skep.backup.paths={path} adds it");
-        Err(hinted(Reason::OutsideProject, "the path is not below a project's directory", hint))
+        if !is_data_path(path, self.writers.is_empty()) {
+            return Err(gap(Reason::NoData, "it is a socket, or has the system's files"));
+        }
+        if !was_left_out {
+            return Ok(());
+        }
+        let Some(writer) = self.own.iter().find(|usage| usage.keeps_data()) else {
+            let why = format!("no task keeps data in it; the label {}={path} adds it", BACKUP_PATHS.key);
+            return Err(gap(Reason::NoData, why));
+        };
+        let label = format!("{}={}", BACKUP_PATHS.key, list_with(BACKUP_PATHS.of(writer.labels()), path));
+        let remedy = format!("`skep service update --label-add {} {}` saves it", quoted(&label), writer.service_name());
+        let why = "the path was left out of earlier backups, and no label names it";
+        Err(hinted(Reason::OutsideProject, why, format!("{remedy}; {}", self.exclusion_hint())))
     }
 
     /// Builds a plan from the labels of all services that use the data. `default_keep` applies if no label sets a
@@ -217,41 +249,43 @@ impl<'a> Data<'a> {
         self.own.iter().filter_map(database_of).min_by_key(|database| !database.has_recipe)
     }
 
-    /// Returns the reason why data without a claim is not backed up. Returns `None` if the data is not worth listing: a
-    /// read-only bind mount, or a system path.
-    fn unclaimed(&self) -> Option<Gap> {
-        // Judge by a writable mount if there is one, and otherwise by the first mount.
-        let writable_usage = self.own.iter().find(|usage| !usage.mount.read_only);
-        let usage = writable_usage.or(self.own.first())?;
-        let mount = &usage.mount;
-        let is_bind = matches!(mount.kind, MountKind::Bind(_));
-        if is_bind && (mount.read_only || !system::is_data(mount)) {
-            return None;
-        }
-
+    /// Returns the reason why data without a claim is not backed up, or `None` if no task keeps data there.
+    fn unclaimed(&self, state: &State) -> Option<Gap> {
+        let usage = self.own.iter().find(|usage| usage.keeps_data())?;
         if let Some(gap) = self.left_out() {
             return Some(gap);
         }
-        if is_bind { Some(self.unclaimed_path(usage)) } else { Some(self.unclaimed_volume(usage)) }
+        let gap = match usage.mount.kind {
+            MountKind::Bind(_) => self.unclaimed_path(usage),
+            _ => self.unclaimed_volume(state, usage),
+        };
+        if gap.reason.is_harmless() {
+            return Some(gap);
+        }
+        let hint = match &gap.hint {
+            Some(remedy) => format!("{remedy}; {}", self.exclusion_hint()),
+            None => self.exclusion_hint(),
+        };
+        Some(Gap { hint: Some(hint), ..gap })
     }
 
     /// Explains why the path that `usage` mounts has no claim, and therefore no backup.
     fn unclaimed_path(&self, usage: &Use<'_>) -> Gap {
         let has_no_stack = self.name.starts_with('/');
         if usage.service.spec.mode.is_global() {
-            hinted(Reason::Global, "its service is global", usage.exclusion_hint())
+            gap(Reason::Global, "its service is global")
         } else if volumes::is_shared(usage.labels(), &usage.mount) {
-            hinted(Reason::UnclaimedPath, "the path is declared shared, so it has no claim", usage.exclusion_hint())
+            gap(Reason::UnclaimedPath, "the path is declared shared, so it has no claim")
         } else if has_no_stack {
             hinted(Reason::UnclaimedPath, "only a path of a stack can have a claim", "use a pinned volume instead")
         } else {
-            let hint = format!("`skep volume claim {} NODE` claims it", self.name);
+            let hint = format!("`skep volume claim {} NODE` claims it", quoted(self.name));
             hinted(Reason::UnclaimedPath, "the path has no claim", hint)
         }
     }
 
     /// Explains why the volume that `usage` mounts has no claim, and therefore no backup.
-    fn unclaimed_volume(&self, usage: &Use<'_>) -> Gap {
+    fn unclaimed_volume(&self, state: &State, usage: &Use<'_>) -> Gap {
         let spec = &usage.service.spec;
         let is_anonymous = usage.mount.source.is_empty();
         let is_local = match spec.task.container() {
@@ -260,19 +294,33 @@ impl<'a> Data<'a> {
         };
 
         if !is_local && !is_anonymous {
-            hinted(Reason::Remote, "it is on a file server, or a plugin has it", usage.exclusion_hint())
+            gap(Reason::Remote, "it is on a file server, or a plugin has it")
         } else if spec.mode.is_global() {
-            hinted(Reason::Global, "its service is global", usage.exclusion_hint())
+            gap(Reason::Global, "its service is global")
         } else if is_anonymous {
             hinted(Reason::Unpinned, "the volume is anonymous", "give it a name, and pin it")
-        } else if self.own.iter().any(|any_usage| volumes::is_pinned(any_usage.labels())) {
+        } else if self.own.iter().any(|any_usage| per_node::is_pinned_by(state, any_usage.service, self.name)) {
             // A pinned volume gets its claim only with its first task.
             not_created()
+        } else if per_node::is_recorded(state, self.name) {
+            let hint = "only a volume that has a name of its own, such as data-{{.Task.Slot}}, can be saved";
+            hinted(Reason::Unpinned, "each node has a volume of this name", hint)
         } else {
             let service = usage.service_name();
             let hint = format!("`skep service update --label-add skep.volumes=pin {service}` pins it");
             hinted(Reason::Unpinned, "the volume is not pinned", hint)
         }
+    }
+
+    /// Returns a hint that names the labels with which the user can declare that the data needs no backup.
+    fn exclusion_hint(&self) -> String {
+        let mut labels = BTreeSet::new();
+        for usage in self.own.iter().filter(|usage| !usage.mount.read_only && usage.left_out().is_none()) {
+            let items = list_with(BACKUP_EXCLUDE.of(usage.labels()), &usage.mount.target);
+            labels.insert(format!("{} the label {}={items}", usage.service_name(), BACKUP_EXCLUDE.key));
+        }
+        let labels: Vec<_> = labels.into_iter().take(MAX_HINTED_SERVICES).collect();
+        format!("if it needs no backup, give {}", labels.join(" and "))
     }
 
     /// Returns the reason why labels exclude the data from the backups, or `None` if they do not. All services that
@@ -326,9 +374,24 @@ impl Use<'_> {
         self.service.spec.annotations.name.clone()
     }
 
-    /// Returns a hint that names the label with which the user can declare that this mount needs no backup.
-    fn exclusion_hint(&self) -> String {
-        format!("the label skep.backup.exclude={} says that it needs none", self.mount.target)
+    /// Whether a task can keep data in this mount. It cannot in a socket, the system's files, memory or scratch space.
+    fn keeps_data(&self) -> bool {
+        let Mount { kind, source, target, read_only, .. } = &self.mount;
+        // Some programs have their data below `/tmp` by default, as Kafka does in `/tmp/kafka-logs`.
+        let is_below_tmp = Path::new(target).ancestors().skip(1).any(|parent| parent.ends_with("tmp"));
+        let is_scratch = system::is_scratch(target) && (source.is_empty() || !is_below_tmp);
+        if *read_only || is_scratch {
+            return false;
+        }
+        match kind {
+            MountKind::Bind(_) => is_data_path(source, false),
+            MountKind::Volume(volume) => {
+                let file_system = volume.driver.as_ref().and_then(|driver| driver.options.get("type"));
+                file_system.is_none_or(|name| name != "tmpfs")
+            }
+            MountKind::Cluster => true,
+            MountKind::Tmpfs(_) | MountKind::Npipe => false,
+        }
     }
 
     /// Whether the service asks for a backup of the files (`freeze`, `stop` or `live`), and can write through this
@@ -375,32 +438,55 @@ fn check_reachable(state: &State, claim: &Claim) -> Result<(), Gap> {
     Ok(())
 }
 
+/// Whether a path of a node may have the user's data. The manager does not see the file, so it knows a socket by its name.
+fn is_data_path(path: &str, read_only: bool) -> bool {
+    let is_socket = [".sock", ".socket", "/.X11-unix"].iter().any(|ending| path.ends_with(ending));
+    let mount = Mount {
+        kind: MountKind::Bind(Default::default()),
+        source: path.to_owned(),
+        target: path.to_owned(),
+        read_only,
+        consistency: Default::default(),
+    };
+    !is_socket && system::is_data(&mount)
+}
+
+/// Returns the value of a label that lists `items` and `added`.
+fn list_with(mut items: BTreeSet<String>, added: &str) -> String {
+    items.insert(added.to_owned());
+    items.into_iter().collect::<Vec<_>>().join(",")
+}
+
 /// Collects the mounts of all services.
 fn uses(state: &State) -> Uses<'_> {
     let mut uses = Uses::new();
     for service in state.services() {
-        let Some(container) = service.spec.task.container() else { continue };
-        if container.mounts.is_empty() {
-            continue;
-        }
-
-        // Treat a service with 0 replicas as if it had its first slot. That slot returns when the service is scaled up.
-        let (first_slot, last_slot) = slots(service).into_inner();
-        let service_slots = first_slot..=last_slot.max(first_slot);
-        // Only a source with a template can differ from slot to slot. Without a template, one slot stands for all.
-        let differs_by_slot = container.mounts.iter().any(|mount| mount.source.contains("{{"));
-        let max_slots = if differs_by_slot { Claim::LIMIT.count } else { 1 };
-
-        for slot in service_slots.take(max_slots) {
-            let sample_task = sample(service, slot);
-            for (name, mount) in mounts::of(&sample_task) {
-                // Slot 0 means that all slots mount the same data.
-                let usage = Use { service, slot: if differs_by_slot { slot } else { 0 }, mount: mount.clone() };
-                uses.entry(name).or_default().push(usage);
-            }
-        }
+        add_uses(&mut uses, service);
     }
     uses
+}
+
+fn add_uses<'a>(uses: &mut Uses<'a>, service: &'a Service) {
+    let Some(container) = service.spec.task.container() else { return };
+    if container.mounts.is_empty() {
+        return;
+    }
+
+    // Treat a service with 0 replicas as if it had its first slot. That slot returns when the service is scaled up.
+    let (first_slot, last_slot) = slots(service).into_inner();
+    let service_slots = first_slot..=last_slot.max(first_slot);
+    // Only a source with a template can differ from slot to slot. Without a template, one slot stands for all.
+    let differs_by_slot = container.mounts.iter().any(|mount| mount.source.contains("{{"));
+    let max_slots = if differs_by_slot { Claim::LIMIT.count } else { 1 };
+
+    for slot in service_slots.take(max_slots) {
+        let sample_task = sample(service, slot);
+        for (name, mount) in mounts::of(&sample_task) {
+            // Slot 0 means that all slots mount the same data.
+            let usage = Use { service, slot: if differs_by_slot { slot } else { 0 }, mount: mount.clone() };
+            uses.entry(name).or_default().push(usage);
+        }
+    }
 }
 
 /// Marks each path that lies inside another saved path as `Reason::Nested`. It needs no backup of its own, because the
@@ -408,7 +494,8 @@ fn uses(state: &State) -> Uses<'_> {
 fn fold_nested(all: &mut [Covered], claims: &BTreeMap<String, Claim>) {
     let saved_paths: Vec<Covered> = all.iter().filter(|covered| has_files(covered)).cloned().collect();
     for path in all {
-        if !has_files(path) {
+        let awaits_label = path.plan.as_ref().is_err_and(|gap| gap.reason == Reason::OutsideProject);
+        if !has_files(path) && !awaits_label {
             continue;
         }
         if let Some(outer_path) = saved_paths.iter().find(|other_path| lies_inside(path, other_path, claims)) {
@@ -565,3 +652,6 @@ fn gap(reason: Reason, message: impl Into<String>) -> Gap {
 fn hinted(reason: Reason, message: impl Into<String>, hint: impl Into<String>) -> Gap {
     Gap { hint: Some(hint.into()), ..gap(reason, message) }
 }
+
+/// The most services that one hint names.
+const MAX_HINTED_SERVICES: usize = 5;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::judge::anonymous;
 use super::{coverage, is_on_standby, settings};
 use crate::volumes::written::changes_image_on_data;
 use crate::{records, volumes};
@@ -55,12 +56,15 @@ pub fn follow(state: &State, stack: &str, progress: &mut DeployBackupProgress) -
             if copy.is_unflushed {
                 progress.unflushed.insert(name.clone());
             }
+            for (service, target) in anonymous::unsaved_beside(state, &copy) {
+                progress.unsaved.insert(format!("{service} at {target}"));
+            }
             progress.saved.snapshots.insert(name, copy.snapshot);
         } else {
             progress.failed.insert(name);
         }
     }
-    let is_complete = progress.pending.is_empty() && progress.failed.is_empty();
+    let is_complete = progress.pending.is_empty() && progress.failed.is_empty() && progress.unflushed.is_empty();
     if is_complete { add_to_history(state, stack, &mut progress.saved) } else { Vec::new() }
 }
 

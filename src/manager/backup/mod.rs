@@ -57,7 +57,7 @@ mod twin;
 mod validate;
 mod writers;
 
-pub use self::coverage::{coverage, dump_commands};
+pub use self::coverage::{coverage, dump_commands, wants_backup};
 pub use self::machine::Backups;
 pub use self::run::{BackupRunner, Conversation, Link};
 use crate::records;

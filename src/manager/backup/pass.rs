@@ -291,10 +291,13 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// Whether the user's own configuration keeps this volume or path out of the backups.
+/// Whether this volume or path is left out of the backups by a label, or for lack of one.
 fn is_left_out_by_user(covered: &Covered) -> bool {
     let Err(gap) = &covered.plan else { return false };
-    matches!(gap.reason, Reason::LabelNone | Reason::Excluded | Reason::Disposable | Reason::OutsideProject)
+    matches!(
+        gap.reason,
+        Reason::LabelNone | Reason::Excluded | Reason::Disposable | Reason::OutsideProject | Reason::NoData
+    )
 }
 
 /// Updates a part's state with what the labels of its services currently ask for. `default_keep` is the swarm's

@@ -69,7 +69,8 @@ fn a_deployer_saves_but_does_not_restore_and_a_failure_changes_nothing() {
     let as_deployer = |line: &str| shop(&format!("env -u SKEP_DATA_DIR SKEP_CONTEXT=$(cat ../ci) V=2 skep {line}"));
 
     // The dump command fails while there are no rows.
-    as_deployer("up --backup").refused_with_hint(3, &["the backup of shop_data has failed; nothing was changed"]);
+    let words = ["the backup of shop_data has failed; nothing was changed", "--no-backup"];
+    as_deployer("up --backup --yes").refused_with_hint(3, &words);
     assert_eq!(in_db(&m, "echo $V; echo saved >/data/rows"), "1");
     as_deployer("up --backup").ok();
     in_db(&m, "echo newer >/data/rows");

@@ -96,17 +96,48 @@ fn data_without_a_backup_is_named_and_one_command_restores_a_lost_node() {
     }
     m.skep("exec one touch /data/inner/rows").ok();
     m.skep(&format!("backup enable --schedule @weekly {}", repository(&lan))).ok();
-    save(&m);
+    m.skep("backup now").refused_with_hint(3, &["the backup leaves out one at /data/inner", "disposable"]);
+    await_rest(&m);
     let listed = m.skep("backup ls").ok();
     assert!(listed.contains("one at /data/inner is not saved") && !listed.contains("two at"), "{listed}");
-    let said = up(&m, "shop", "volumes: ['/srv/elsewhere:/data']");
-    assert!(said.contains("shop:/srv/elsewhere gets no backup"), "{said}");
 
     m.skep("volume restore --yes --from-node w").refused_with_hint(3, &["is not down"]);
-    drop(w);
+    w.kill("node", "KILL");
     m.until_says("node ls", "down");
+    m.skep("volume restore --yes --from-node w").refused_with_hint(3, &["only the daemon of w is down"]);
+    m.skep("volume restore --yes two").refused_with_hint(3, &["two is not lost", "systemctl start skep"]);
+    drop(w);
+    m.until_says("service why two", "skep volume restore");
     m.skep("volume restore --yes --from-node w").ok();
     assert_eq!(m.sh("skep exec one cat /data/rows; skep exec two cat /data/rows").ok(), "one\ntwo");
+}
+
+#[test]
+#[ignore = "slow"]
+fn data_that_cannot_be_saved_fails_backups_and_deploys_until_a_label_excludes_it() {
+    let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
+    let m = manager(&lan, "m");
+    m.skep(&format!("backup enable --schedule @weekly {}; skep alert update --after 1s", repository(&lan))).ok();
+    m.sh("mkdir -p /srv/db /srv/nas").ok();
+    let project = |label: &str| {
+        let labels = format!("{{skep.volumes.shared: /srv/nas, {label}}}");
+        format!("volumes: ['/srv/db:/db', '/srv/nas:/nas'], environment: [V], deploy: {{labels: {labels}}}")
+    };
+    let said = up(&m, "shop", &project(""));
+    assert!(said.contains("shop:/srv/nas gets no backup") && !said.contains("/srv/db gets"), "{said}");
+    m.skep("exec shop_app touch /db/rows").ok();
+
+    let words = ["the backup leaves out shop:/srv/nas", "skep.backup.exclude=/nas"];
+    m.skep("backup now").refused_with_hint(3, &words);
+    assert!(row(&m, "shop:/srv/db")["last_good"].is_object());
+    m.until_says("status", "shop:/srv/nas is not backed up");
+    m.sh("cd /srv/shop; V=2 skep up --backup --yes").refused_with_hint(3, &words);
+    assert_eq!(m.skep("exec shop_app sh -c 'echo $V'").ok(), "");
+
+    write_project(&m, "shop", &project("skep.backup.exclude: /nas"));
+    m.sh("cd /srv/shop; V=2 skep up --backup").ok();
+    save(&m);
+    m.until_eq(false, || m.skep("status").stdout.contains("is not backed up"));
 }
 
 #[test]
@@ -150,9 +181,13 @@ fn manager(lan: &Lan, name: &str) -> Host {
 /// Deploys a project whose one service has these keys. Returns all that the command has printed.
 #[track_caller]
 fn up(host: &Host, stack: &str, keys: &str) -> String {
+    write_project(host, stack, keys);
+    host.sh(&format!("cd /srv/{stack}; skep up 2>&1")).ok()
+}
+
+fn write_project(host: &Host, stack: &str, keys: &str) {
     let service = format!("{{image: {IMAGE}, command: sleep 10000, stop_signal: KILL, restart: always, {keys}}}");
     host.write(&format!("/srv/{stack}/compose.yaml"), format!("services: {{app: {service}}}\nvolumes: {{data: {{}}}}"));
-    host.sh(&format!("cd /srv/{stack}; skep up 2>&1")).ok()
 }
 
 /// Returns the address and the flag for the key. Both outlive the nodes.

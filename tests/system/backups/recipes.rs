@@ -181,8 +181,8 @@ fn redis_is_flushed_unless_it_is_a_cache_and_a_failed_flush_says_that_keys_may_b
         m.until(&format!("skep exec shop_{name} redis-cli {login} set job 1 | grep OK"));
     }
 
-    let said = m.sh_within(PATIENCE, "skep up --backup 2>&1").ok();
-    assert!(said.contains("keys may be missing from the backup of shop_locked, because"), "{said}");
+    let deploy = m.sh_within(PATIENCE, "skep up --backup --yes");
+    deploy.refused_with_hint(3, &["keys may be missing from the backup of shop_locked, because", "--no-backup"]);
     let listed = m.skep("backup ls").ok();
     let notes: Vec<_> = listed.lines().filter(|line| line.starts_with("note:")).collect();
     assert!(matches!(notes[..], [note] if note.contains("keys may be missing") && note.contains("NOAUTH")), "{listed}");

@@ -18,10 +18,10 @@ fn stacks_that_share_only_what_they_read_or_do_not_save_are_restored_alone() {
     for stack in ["shop", "blog"] {
         let media = format!("/srv/media/{stack}");
         let mounts = ["data:/data", &format!("{media}:/media"), "/srv/certs:/certs:ro", "/srv/scratch:/scratch"];
-        let cron = service(&["/srv/certs:/certs:ro", "/srv/scratch:/scratch"], "/srv/certs");
-        deploy(&m, stack, &json!({"app": service(&mounts, &media), "cron": cron}));
+        let cron = service(&["/srv/certs:/certs:ro", "/srv/scratch:/scratch"]);
+        deploy(&m, stack, &json!({"app": service(&mounts), "cron": cron}));
     }
-    deploy(&m, "viewer", &json!({"app": service(&["/srv/media:/media:ro"], "/srv/media")}));
+    deploy(&m, "viewer", &json!({"app": service(&["/srv/media:/media:ro"])}));
     let write = |text: &str| {
         for app in ["shop_app", "blog_app"] {
             inside(&m, app, &format!("echo {text} >/data/rows; echo {text} >/media/photo"));
@@ -62,7 +62,7 @@ fn only_a_person_at_a_terminal_restores_the_data_of_a_stack_that_writes_to_the_s
     let m = manager(&lan);
     m.sh("mkdir -p /srv/inbox").ok();
     for stack in ["shop", "blog"] {
-        deploy(&m, stack, &json!({"app": service(&["data:/data", "/srv/inbox:/inbox"], "/srv/inbox")}));
+        deploy(&m, stack, &json!({"app": service(&["data:/data", "/srv/inbox:/inbox"])}));
     }
     let write = |text: &str| {
         inside(&m, "shop_app", &format!("echo {text} >/data/rows; echo {text} >/inbox/order"));
@@ -139,11 +139,11 @@ fn manager(lan: &Lan) -> Host {
     host
 }
 
-/// Returns a service of a Compose file. `saved_path` is the one of its bind mounts that gets backups.
-fn service(mounts: &[&str], saved_path: &str) -> Value {
+/// Returns a service of a Compose file. Its mount at `/scratch` gets no backups.
+fn service(mounts: &[&str]) -> Value {
     json!({
         "image": IMAGE, "command": "sleep 10000", "stop_signal": "KILL", "restart": "always", "volumes": mounts,
-        "environment": {"V": "${V:-1}"}, "deploy": {"labels": {"skep.backup.paths": saved_path}},
+        "environment": {"V": "${V:-1}"}, "deploy": {"labels": {"skep.backup.exclude": "/scratch"}},
     })
 }
 

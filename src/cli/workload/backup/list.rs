@@ -8,7 +8,7 @@ use skep_base::types::duration::{ago, short_duration};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::coverage::{DEFAULT_CHECK_SCHEDULE, Gap};
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
-use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, ProblemKind};
 use skep_base::types::workload::backup::{Method, Work};
 use skep_base::types::workload::volumes::{is_name, path_of};
 use skep_deploy::command::backup_jobs::{describe_progress, list_copies};
@@ -32,7 +32,9 @@ pub fn parts(context: &mut CommandContext, format: &FormatArg) -> Ended {
     }
     let mut warnings = String::new();
     for problem in status.parts.iter().flat_map(|part| &part.problems) {
-        warnings += &with_hint(&format!("warning: {}", problem.text), problem.hint.as_ref());
+        // The section on data without a backup has the hint.
+        let hint = if problem.kind == ProblemKind::Unsaved { None } else { problem.hint.as_ref() };
+        warnings += &with_hint(&format!("warning: {}", problem.text), hint);
     }
     let sections = [summary(&status), table(&status), warnings, notes(&status) + &tried::notes(&status), gaps(&status)];
     context.out.text(&join_sections(&sections))?;

@@ -15,14 +15,14 @@ use skep_base::types::Code;
 use skep_base::types::duration::short_duration;
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::backup::repository::Part;
-use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
+use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, ProblemKind};
 use skep_base::types::workload::backup::trial::{Trial, TrialResult};
 use skep_base::types::workload::backup::{Attempt, BackupRequest, Cause, Fault, Work};
 use skep_deploy::command::backup_jobs::describe_progress;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::output::tell;
 use skep_deploy::command::progress::Progress;
 use skep_manager::backup::not_enabled;
 use skep_transport::client::ClientError;
@@ -45,12 +45,16 @@ pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forc
         Work::Trial => ("test", "trial"),
     };
     let parts = request(context, args, work, is_forced).map_err(cannot(action, "a backup"))?;
+    let saves_everything = args.names.is_empty() && work == Work::Save;
     if args.detach {
         if context.out.json {
             let requested: Vec<_> = parts.iter().map(|part| &part.name).collect();
             context.out.document(&json!({ "requested": requested }))?;
         } else {
             tell("Requested. `skep backup ls` shows the progress and the outcome.");
+        }
+        if saves_everything {
+            check_complete(&context.client.backup_status(false, context.timeout)?)?;
         }
         return DONE;
     }
@@ -64,6 +68,9 @@ pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forc
 
     let failed: Vec<_> = outcomes.iter().filter(|outcome| outcome.attempt.fault.is_some()).collect();
     if failed.is_empty() {
+        if saves_everything {
+            check_complete(&status)?;
+        }
         return DONE;
     }
     let ending = if work == Work::Trial { "did not pass" } else { "failed" };
@@ -77,6 +84,20 @@ pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forc
     }
 }
 
+/// Fails if some data is neither saved nor excluded by a label.
+fn check_complete(status: &BackupStatus) -> Result<(), Failure> {
+    let unsaved: Vec<_> = status.unsaved().filter(|(part, _)| part.has(ProblemKind::Unsaved)).collect();
+    let (why, hint) = match unsaved[..] {
+        [] => return Ok(()),
+        [(part, gap)] => (format!("{}: {}", part.name, gap.message), gap.hint.as_deref().unwrap_or_default()),
+        _ => {
+            let all = names(unsaved.iter().map(|(part, _)| *part));
+            (format!("{all:.300}"), "`skep backup ls` says for each how to save or exclude it")
+        }
+    };
+    Err(Failure::refused(Code::Unavailable, format!("the backup leaves out {why}")).with_hint(hint))
+}
+
 /// Writes a request for each part that the arguments name. Returns the status that those parts had before the requests
 /// were written.
 fn request(
@@ -87,12 +108,6 @@ fn request(
 ) -> Result<Vec<PartStatus>, Failure> {
     let status = context.client.backup_status(false, context.timeout)?;
     let parts = choose(&status, &args.names, work)?;
-    // A user who asks for a backup of everything is warned about the data that it will not include.
-    let saves_everything = args.names.is_empty() && work == Work::Save;
-    if saves_everything && status.unsaved().next().is_some() {
-        let unsaved = names(status.unsaved().map(|(part, _)| part));
-        warn(context.out.json, &format!("there is no backup of {unsaved:.300}; `skep backup ls` says why"));
-    }
     for part in &parts {
         let request = BackupRequest::new(part.part.clone(), work, is_forced);
         // If it is unknown whether the write has succeeded, write again. A duplicate request does no harm.

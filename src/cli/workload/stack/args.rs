@@ -169,6 +169,9 @@ pub struct DeployArgs {
     /// Do not ask before the deploy takes something away: pinned data, a route's protection, a host or a variable
     #[arg(short, long)]
     pub yes: bool,
+    /// Skip the backup that a protected stack makes before a migration, as for a hotfix
+    #[arg(long)]
+    pub no_backup: bool,
     /// Return at once; else the command waits, for 15m unless --timeout is given
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub detach: Option<bool>,
@@ -223,7 +226,7 @@ impl DeployArgs {
             wait: self.wait.options(),
             sends_registry_auth: self.with_registry_auth,
             pull_policy: self.resolve_image.as_deref().map(pull_policy),
-            backs_up: None,
+            backs_up: self.no_backup.then_some(false),
             rolls_back: false,
             stays_up: false,
         }

@@ -73,10 +73,6 @@ fn judge_backups(status: &BackupStatus) -> Vec<Found> {
             }
             None => found = ok("the first backup is under way"),
         }
-        let unsaved = status.unsaved().map(|(part, _)| part.name.as_str()).collect::<Vec<_>>().join(", ");
-        if !unsaved.is_empty() {
-            found.extend(warn(format!("there is no backup of {unsaved:.300}"), "`skep backup ls` says what to set"));
-        }
     }
     found
 }

@@ -1,4 +1,4 @@
-//! Warns about services that are backed up, but also keep data in an anonymous volume, which is never saved.
+//! Reports services that are backed up, but also keep data in an anonymous volume, which is never saved.
 //!
 //! An image's `VOLUME` instruction creates such a volume. It appears in no spec, so only the nodes can find it. If the
 //! anonymous volume is mounted inside a pinned volume, the backup of the pinned volume succeeds but lacks that data.
@@ -11,41 +11,47 @@ use skep_base::types::labels::{BACKUP_EXCLUDE, DISPOSABLE_VOLUMES};
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::backup::coverage::{Gap, Reason};
 use skep_base::types::workload::backup::labels::Choice;
-use skep_base::types::workload::backup::repository::Part;
+use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::status::{PartStatus, Problem, ProblemKind};
 use skep_base::types::workload::volumes::system;
 use skep_consensus::store::State;
 
-/// Returns a status row for each anonymous volume that a node found during the last backup of one of `parts`. A volume
-/// is skipped if its service is gone, or if it no longer needs a warning (see `accounts_for`).
+/// Returns a status row for each anonymous volume that a node found during the last backup of one of `parts`.
 pub(super) fn rows(state: &State, parts: &[PartStatus]) -> Vec<PartStatus> {
     let mut rows = BTreeMap::new();
     for part in parts.iter().filter(|part| part.gap.is_none()) {
         let Some(copy) = part.last_good() else { continue };
-        for (service_name, target) in &copy.anonymous {
-            let Some(stored) = state.by_name(Kind::Service, service_name) else { continue };
-            let Some(service) = state.service(stored.object.id()) else { continue };
-            if !accounts_for(&service.spec, target) {
-                // Several parts can report the same anonymous volume. The map keeps one row for it.
-                rows.insert((service_name, target), row(service_name, target, part));
-            }
+        for (service_name, target) in unsaved_beside(state, copy) {
+            // Several parts can report the same anonymous volume. The map keeps one row for it.
+            rows.insert((service_name, target), row(service_name, target, part));
         }
     }
     rows.into_values().collect()
 }
 
-/// Whether the data at `target` needs no warning: the service now mounts something there, a label leaves the data out,
-/// or the directory is for scratch files.
-fn accounts_for(spec: &ServiceSpec, target: &str) -> bool {
-    let labels = &spec.annotations.labels;
-    let mut handled_paths = BACKUP_EXCLUDE.of(labels);
-    handled_paths.extend(DISPOSABLE_VOLUMES.of(labels));
-    if let Some(container) = spec.task.container() {
-        handled_paths.extend(container.mounts.iter().map(|mount| mount.target.clone()));
+/// Returns the service and the target of each anonymous volume that the node has found while it made `copy`. A volume is
+/// skipped if its service is gone, now mounts something there, or has given the data up.
+pub(in crate::backup) fn unsaved_beside<'c>(state: &State, copy: &'c GoodCopy) -> Vec<(&'c String, &'c String)> {
+    let mut unsaved = Vec::new();
+    for (service_name, target) in &copy.anonymous {
+        let Some(stored) = state.by_name(Kind::Service, service_name) else { continue };
+        let Some(service) = state.service(stored.object.id()) else { continue };
+        let mut mounts = service.spec.task.container().into_iter().flat_map(|container| &container.mounts);
+        let is_mounted = mounts.any(|mount| Path::new(&mount.target) == Path::new(target));
+        if !is_mounted && !is_given_up(&service.spec, target) {
+            unsaved.push((service_name, target));
+        }
     }
-    let is_mounted_or_excluded = handled_paths.iter().any(|path| Path::new(path) == Path::new(target));
-    let wants_no_backup = Choice::of(labels) == Choice::None;
-    is_mounted_or_excluded || wants_no_backup || system::is_scratch(target)
+    unsaved
+}
+
+/// Whether a label leaves the data at `target` out of the backups, or the directory is for scratch files.
+pub(in crate::backup) fn is_given_up(spec: &ServiceSpec, target: &str) -> bool {
+    let labels = &spec.annotations.labels;
+    let mut paths = BACKUP_EXCLUDE.of(labels);
+    paths.extend(DISPOSABLE_VOLUMES.of(labels));
+    let is_named = paths.iter().any(|path| Path::new(path) == Path::new(target));
+    is_named || Choice::of(labels) == Choice::None || system::is_scratch(target)
 }
 
 /// Returns the status row of the anonymous volume that `service` has at `target`. `saved` is the volume or path during

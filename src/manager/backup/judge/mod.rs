@@ -1,7 +1,7 @@
 //! Finds out what is wrong with the backups. `skep backup ls`, `skep doctor` and the metrics only show the result, so
 //! they always agree.
 
-mod anonymous;
+pub(super) mod anonymous;
 pub mod metrics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,26 +104,27 @@ struct Judge {
 impl Judge {
     /// Returns the part with its age and its problems filled in. `generation` is the generation of the part's claim.
     fn part(&self, mut part: PartStatus, schedules: &BTreeSet<String>, generation: u64) -> PartStatus {
-        let Some(state) = &part.state else { return part };
         let name = if part.part == Part::swarm() { "the swarm" } else { &part.name };
         let makes_backups = self.is_on && !self.is_on_standby;
 
         // Report a volume that a restore has emptied for a dump.
-        let awaits_dump = state.awaits_load_from.is_some_and(|emptied_generation| generation >= emptied_generation);
-        if awaits_dump {
+        if let Some(state) = &part.state
+            && state.awaits_load_from.is_some_and(|emptied_generation| generation >= emptied_generation)
+        {
             part.problems.push(unloaded_dump_problem(name, state));
         }
 
-        // Report a part that had copies, and is no longer saved. A removed node is not reported here: it has no data
-        // left to save, and its services already raise an alert.
-        let had_copies = state.last_good.is_some() || state.former.is_some();
-        if let Some(gap) = &part.gap {
-            let is_worrying = !gap.reason.is_harmless() && gap.reason != Reason::NodeRemoved;
-            if makes_backups && had_copies && is_worrying {
-                let text = format!("{name} is no longer saved: {}", gap.message);
-                part.problems.push(Problem { kind: ProblemKind::Unsaved, cause: None, text, hint: gap.hint.clone() });
-            }
+        // Report data that is neither saved nor excluded. A removed node is not reported here: it has no data left to
+        // save, and its services already raise an alert.
+        if let Some(gap) = &part.gap
+            && makes_backups
+            && !gap.reason.is_harmless()
+            && gap.reason != Reason::NodeRemoved
+        {
+            let text = format!("{name} is not saved: {}", gap.message);
+            part.problems.push(Problem { kind: ProblemKind::Unsaved, cause: None, text, hint: gap.hint.clone() });
         }
+        let Some(state) = &part.state else { return part };
 
         // Set the age of a part that is saved, or that has a copy and should still be saved.
         let needs_backups = match &part.gap {
@@ -313,6 +314,19 @@ mod tests {
             });
             assert_eq!(judged, (age, vec![]));
         }
+    }
+
+    #[test]
+    fn a_gap_is_a_problem_even_if_the_part_never_had_a_copy() {
+        let problems = |is_on, is_on_standby, reason| {
+            let judge = Judge { now: Timestamp(0), zone: TimeZone::UTC, is_on, is_on_standby };
+            let part = PartStatus { gap: Some(Gap { reason, ..Gap::default() }), ..PartStatus::default() };
+            judge.part(part, &BTreeSet::new(), 0).problems.iter().map(|it| it.kind).collect::<Vec<_>>()
+        };
+        assert_eq!(problems(true, false, Reason::Remote), [ProblemKind::Unsaved]);
+        assert_eq!(problems(true, false, Reason::Excluded), []);
+        assert_eq!(problems(false, false, Reason::Remote), []);
+        assert_eq!(problems(true, true, Reason::Remote), []);
     }
 
     #[test]

@@ -62,11 +62,11 @@ fn a_dump_stands_for_one_volume() {
 }
 
 #[test]
-fn paths_count_below_the_project_and_once() {
+fn each_pinned_path_with_data_is_saved_once() {
     check(
-        &[(&["/p/a:ro", "/srv/x", "/srv/y"], &["skep.backup.paths=/srv/y"]), (&["/p/a/db"], &["skep.backup=stop"])],
-        &["s:/p/a", "s:/p/a/db", "s:/srv/x", "s:/srv/y"],
-        &["s:/p/a Stop s:/p/a", "s:/p/a/db Nested", "s:/srv/x OutsideProject", "s:/srv/y Freeze s:/srv/y"],
+        &[(&["/p/a:ro", "/srv/x", "/srv/y.sock"], &[]), (&["/p/a/db"], &["skep.backup=stop"])],
+        &["s:/p/a", "s:/p/a/db", "s:/srv/x", "s:/srv/y.sock"],
+        &["s:/p/a Stop s:/p/a", "s:/p/a/db Nested", "s:/srv/x Freeze s:/srv/x", "s:/srv/y.sock NoData"],
     );
 }
 

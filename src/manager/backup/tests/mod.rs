@@ -4,8 +4,10 @@ mod databases;
 mod deploys;
 mod dumps;
 mod evidence;
+mod gaps;
 mod labels;
 mod losses;
+mod standby;
 mod swarm;
 mod trials;
 

@@ -47,7 +47,8 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) {
         let is_explained = node_is_lost || is_loading || lacks_task_for_dump(state, part, troubles);
         let problems = if is_explained { Vec::new() } else { lasting_problems(state, part, is_busy) };
         let node_changed_ms = node.map_or(0, |node| round.clock.node_updated_ms(node));
-        let stored_ms = Some(last_attempt_ms(part).max(node_changed_ms));
+        // The store does not show since when data is left out of the backups.
+        let stored_ms = if is_left_out_of_backups { None } else { Some(last_attempt_ms(part).max(node_changed_ms)) };
 
         let verdict = match problems.split_first() {
             None if part.problems.is_empty() => Verdict::Well(0),

@@ -169,7 +169,7 @@ pub enum Reason {
     Global,
     /// The volume is on a file server, or belongs to a volume plugin.
     Remote,
-    /// The path is outside the Compose project's directory, and no label asks for its backup.
+    /// The path is outside the Compose project's directory, was left out of earlier backups, and no label names it.
     OutsideProject,
     /// The path is a writable bind mount without a claim.
     UnclaimedPath,
@@ -177,6 +177,8 @@ pub enum Reason {
     NodeRemoved,
     /// One service asks for a dump of the data, and another service for a different kind of backup.
     Contradiction,
+    /// No task keeps data in the path: it is a socket, has the system's files, or was left out and is only read.
+    NoData,
     #[default]
     #[serde(other)]
     Other,
@@ -185,6 +187,9 @@ pub enum Reason {
 impl Reason {
     /// Whether the lack of a backup is no cause for concern: the user has asked for none, or there is nothing to save.
     pub const fn is_harmless(self) -> bool {
-        matches!(self, Self::LabelNone | Self::Excluded | Self::Disposable | Self::Nested | Self::NotCreated)
+        matches!(
+            self,
+            Self::LabelNone | Self::Excluded | Self::Disposable | Self::Nested | Self::NotCreated | Self::NoData
+        )
     }
 }

@@ -38,7 +38,7 @@ pub struct DeployBackupProgress {
     /// The volumes and paths whose backups have not ended.
     pub pending: BTreeSet<String>,
     pub failed: BTreeSet<String>,
-    /// The data that skep cannot back up, although no label excludes it.
+    /// The data that skep cannot back up, although no label excludes it. The stack may only read some of it.
     pub unsaved: BTreeSet<String>,
     /// The data that was saved although its database could not be flushed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

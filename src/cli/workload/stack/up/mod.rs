@@ -46,7 +46,7 @@ pub struct UpArgs {
     /// The program that builds [default: docker, or else podman]
     #[arg(long, value_name = "PROGRAM", env = "SKEP_BUILD_WITH", hide_env_values = true)]
     build_with: Option<String>,
-    /// Back up the stack's data first, for `skep rollback --with-data`; if that fails, only --yes deploys
+    /// Back up the stack's data first, for `skep rollback --with-data`; if that fails, nothing is deployed
     #[arg(long)]
     backup: bool,
     /// Skip the backup that a protected stack makes before a migration, as for a hotfix
