@@ -78,7 +78,7 @@ impl Server {
         }
         if let Some(kind) = kind.filter(|kind| ContainerKind::load(&data_dir).is_some_and(|earlier| earlier != *kind)) {
             warn!(
-                "--containers has changed: the volumes of earlier containers stay where they are, and new tasks do not see them"
+                "--containers has changed: a task whose volume is from the earlier containers waits for `skep volume move`"
             );
             kind.save(&data_dir);
         }

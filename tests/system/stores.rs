@@ -55,6 +55,7 @@ fn after_a_change_of_containers_a_task_names_the_volume_in_the_other_store() {
         let Some(lan) = Lan::start_with(&["dockerd"]) else { return };
         let host = host(&lan, true);
         start_node(&host, before);
+        host.skep("cluster update --pin-volumes=false").ok();
         for (name, label) in [("pinned", "skep.volumes=pin"), ("loose", "a=b")] {
             let flags = format!("--name {name} --label {label} --mount src={name},dst=/data --stop-signal KILL");
             host.skep(&format!("service create -q {flags} --restart-delay 100ms {IMAGE} sleep 1d")).ok();
@@ -63,7 +64,9 @@ fn after_a_change_of_containers_a_task_names_the_volume_in_the_other_store() {
         host.kill("node", "TERM");
         start_node(&host, after);
         host.until_says("service why pinned", "`skep volume move pinned m`");
-        host.until_says("--json service ps loose", "volume loose is new and empty");
+        host.until_says("service why loose", "`skep volume move loose m`");
+        host.skep("volume move loose m").ok();
+        host.skep("exec loose ls /data/file").ok();
     }
 }
 

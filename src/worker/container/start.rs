@@ -94,7 +94,7 @@ fn prepare(
     let mut ignored = ignored(task, spec, Ignored::of(task, spec, node, is_on_host, health_check.is_some()));
     let all_volumes = Volumes::of(&node.data_dir);
     let is_only_there = |name: &str| Ok::<_, String>(!all_volumes.is_whole(name)? && engine_has_volume(shared, name));
-    ignored.0.extend(check_other_store(task, &node.hostname, is_only_there)?);
+    check_other_store(task, &node.hostname, is_only_there)?;
     check_not_vanished(task, |name| all_volumes.is_whole(name))?;
     for name in existing_names(task) {
         let contents = all_volumes.dir(name)?.join(volumes::DATA);
@@ -165,7 +165,7 @@ fn prepare(
     })
 }
 
-/// It only explains why a volume is missing, so an engine that does not answer holds up no task.
+/// Returns whether an engine has the volume. An engine that does not answer holds up no task.
 fn engine_has_volume(shared: &Shared, name: &str) -> bool {
     let query = Query { sources: [name.to_owned()].into(), ..Query::default() };
     let survey = shared.shim.run_job::<Survey>(&Job::Survey(shared.shim.stores().get(), query));

@@ -26,8 +26,9 @@ use skep_base::types::workload::volumes::{check_not_vanished, existing_names, is
 pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> Result<Vec<String>, Obstacle> {
     let is_own = |name: &str| Volumes::of(&node.data_dir).is_whole(name) == Ok(true);
     let is_only_own = |name: &str| Ok::<_, Obstacle>(is_own(name) && find(engine, name)?.is_none());
-    let mut warnings = check_other_store(task, &node.hostname, is_only_own)?;
+    check_other_store(task, &node.hostname, is_only_own)?;
     check_not_vanished(task, |name| Ok::<_, Obstacle>(find(engine, name)?.is_some()))?;
+    let mut warnings = Vec::new();
     for mount in spec.mounts.iter().filter(|mount| !mount.source.is_empty()) {
         let MountKind::Volume(volume) = &mount.kind else { continue };
         let driver = volume.driver.clone().unwrap_or_default();

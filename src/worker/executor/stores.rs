@@ -1,14 +1,13 @@
 //! What the daemon knows of the places where its node keeps volumes. `worker::data` looks into them.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
-use skep_base::types::object::Task;
-use skep_base::types::workload::volumes::{EXISTING_LABEL, is_name};
+use skep_base::types::object::{MountKind, Task};
+use skep_base::types::workload::volumes::{existing_names, is_disposable, is_name, watched};
 
 /// Goes to a helper of the shim with each job on volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,28 +92,29 @@ fn configured_root((settings, default): &(&str, &str)) -> PathBuf {
     PathBuf::from(named.unwrap_or(default))
 }
 
-/// Refuses a pinned volume that the node has only in the store which the task does not use. Returns a warning for each
-/// other such volume, because the task gets an empty one.
+/// Refuses a volume that the node has only in the store which the task does not use, because the task would get an empty
+/// one. A disposable volume passes, and so does a claim that says that the volume is yet to be created.
 pub fn check_other_store<E: From<String>>(
     task: &Task,
     hostname: &str,
     mut is_only_there: impl FnMut(&str) -> Result<bool, E>,
-) -> Result<Vec<String>, E> {
-    let mounts = task.spec.container().into_iter().flat_map(|container| container.local_volumes());
-    let pinned = task.annotations.labels.get(EXISTING_LABEL);
-    let mut warnings = Vec::new();
-    for name in mounts.map(|mount| &mount.source).filter(|name| is_name(name)).collect::<BTreeSet<_>>() {
-        if !is_only_there(name)? {
-            continue;
+) -> Result<(), E> {
+    let claimed = watched(task);
+    for mount in task.spec.container().into_iter().flat_map(|container| container.local_volumes()) {
+        let name = &mount.source;
+        // The files of a volume with options are in no store.
+        let driver = if let MountKind::Volume(volume) = &mount.kind { volume.driver.as_ref() } else { None };
+        let has_options = driver.is_some_and(|driver| !driver.options.is_empty());
+        let is_new = (has_options || claimed.contains_key(name)) && !existing_names(task).any(|it| it == name);
+        if is_name(name) && !is_new && !is_disposable(&task.service_annotations.labels, mount) && is_only_there(name)? {
+            return Err(E::from(format!(
+                "volume {name} is in this node's other store (an engine's volumes and skep's own are apart); `skep volume \
+                 move {name} {hostname}` brings it over, and the label skep.volumes.disposable={} starts without it",
+                mount.target
+            )));
         }
-        let place = "this node's other store (an engine's volumes and skep's own are apart)";
-        if pinned.is_some_and(|names| names.split(',').any(|it| it == name)) {
-            let hint = format!("`skep volume move {name} {hostname}` brings it over");
-            return Err(E::from(format!("the pinned volume {name} is in {place}; {hint}")));
-        }
-        warnings.push(format!("volume {name} is new and empty, and {place} has one of that name"));
     }
-    Ok(warnings)
+    Ok(())
 }
 
 /// With `userns-remap` Docker keeps everything in a directory such as `100000.100000`.
@@ -141,10 +141,11 @@ const DOCKER: [(&str, &str); 2] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skep_base::types::object::{ContainerSpec, Mount, MountKind, Runtime};
+    use skep_base::types::object::{ContainerSpec, Mount, Runtime};
+    use skep_base::types::workload::volumes::{EXISTING_LABEL, WATCHED_LABEL};
 
     #[test]
-    fn a_volume_in_the_other_store_rejects_a_pinned_task_and_warns_another() {
+    fn a_volume_in_the_other_store_rejects_a_task_unless_it_may_start_empty() {
         let mount = |name: &str| Mount {
             kind: MountKind::Volume(Default::default()),
             source: name.to_owned(),
@@ -156,9 +157,15 @@ mod tests {
         let container = ContainerSpec { mounts: vec![mount("db"), mount("new")], ..ContainerSpec::default() };
         task.spec.runtime = Runtime::Container(container.into());
         let check = |task: &Task| check_other_store::<String>(task, "n1", |name| Ok(name == "db"));
-        assert!(check(&task).is_ok_and(|it| it.len() == 1 && it[0].starts_with("volume db is new and empty")));
+        let is_refused = |task: &Task| check(task).is_err_and(|error| error.contains("`skep volume move db n1`"));
+        assert!(is_refused(&task));
+        let mut disposable = task.clone();
+        disposable.service_annotations.labels.insert("skep.volumes.disposable".to_owned(), "/db".to_owned());
+        assert_eq!(check(&disposable), Ok(()));
+        task.annotations.labels.insert(WATCHED_LABEL.to_owned(), r#"{"db": false}"#.to_owned());
+        assert_eq!(check(&task), Ok(()));
         task.annotations.labels.insert(EXISTING_LABEL.to_owned(), "new,db".to_owned());
-        assert!(check(&task).is_err_and(|error| error.contains("`skep volume move db n1`")));
+        assert!(is_refused(&task));
     }
 
     #[test]

@@ -120,7 +120,8 @@ impl ProcessSpec {
                 .any(|root| root.join("volumes").join(name).is_dir())
         };
         let is_only_there = |name: &str| Ok::<_, String>(!own.is_whole(name)? && on_engine(name));
-        let mut ignored = Ignored(check_other_store(task, &node.hostname, is_only_there)?);
+        check_other_store(task, &node.hostname, is_only_there)?;
+        let mut ignored = Ignored(Vec::new());
         let journal = JournalFields::of(task, None, &mut ignored);
         check_not_vanished(task, |name| own.is_whole(name))?;
         let files = |files: &[TaskFile]| files.iter().map(FileSpec::of).collect();
