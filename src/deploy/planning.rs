@@ -6,10 +6,10 @@ use super::queries::{read_history, swarm};
 use super::{backups, git, mounts, reversals, unloaded};
 use crate::command::context::CommandContext;
 use crate::command::escape::clean;
+use crate::command::heartbeat;
 use crate::command::output::{tell, warn};
 use crate::command::port_warnings::{PortChange, warn_of_ports};
 use crate::command::protections::{self, Consent};
-use crate::command::{heartbeat, pinned};
 use crate::stack::{
     Action, Condition, DeployOptions, DeployPlan, Loss, LossKind, ProjectInputs, Stack, Step, name_list,
 };
@@ -63,7 +63,6 @@ pub fn make_plan(
         warn(json, &clean(&warning));
     }
     confirm_losses(context, stack, &plan, &history, options)?;
-    warn_of_unpinned_volumes(json, &plan);
     warn_of_firewall(context, stack, &plan);
 
     // `skep service run` writes a tool without tasks, so there is nothing to wait for.
@@ -145,15 +144,6 @@ fn spare_data_of_revisions(history: &StackHistory, plan: &mut DeployPlan) {
     let removes_needed_data =
         |step: &Step| removes_data(step) && step.id.is_some_and(|id| ids_in_revisions.contains(&id));
     plan.steps.retain(|step| !removes_needed_data(step));
-}
-
-/// Warns of the new services whose tasks could move away from their local volumes.
-fn warn_of_unpinned_volumes(json: bool, plan: &DeployPlan) {
-    let unpinned = plan.steps.iter().filter(|step| step.created().is_some_and(pinned::is_loose));
-    let names: Vec<&str> = unpinned.map(|step| step.name.as_str()).collect();
-    if !names.is_empty() {
-        warn(json, &pinned::advice(&names, "add `skep.volumes: pin` to deploy.labels, or deploy with --compose"));
-    }
 }
 
 /// Warns if a firewall would block the stack's published ports, or if those ports bypass the firewall.

@@ -130,6 +130,8 @@ pub enum FindingKey {
     /// The backup repository as a whole.
     Repository,
     Receiver(ObjectId),
+    /// All services whose tasks wait for a volume that is not pinned.
+    UnpinnedVolumes,
     /// All services whose image no second node can keep.
     SpareImages,
     /// All services whose tag names a newer image.
@@ -248,6 +250,8 @@ pub enum Cause {
     UntriedBackup,
     /// A service from before 0.7.0 runs a known database, and is backed up without its recipe.
     UnusedRecipe,
+    /// Some services have a local volume that is not pinned, and would wait for its node.
+    UnpinnedVolume,
     /// No second node has the image of some services, so their failover depends on a registry.
     NoSpareImage,
     /// The weekly check cannot find out whether some services have the newest image of their tag.
@@ -395,6 +399,7 @@ impl FindingKey {
                 Self::Repository,
                 Self::Maps,
                 Self::UserKeys,
+                Self::UnpinnedVolumes,
                 Self::SpareImages,
                 Self::OutdatedImages,
                 Self::UncheckedImages,
@@ -474,6 +479,7 @@ impl fmt::Display for FindingKey {
             Self::Loss(name) => write!(f, "loss/{name}"),
             Self::Repository => f.write_str("repository"),
             Self::Receiver(receiver) => write!(f, "receiver/{receiver}"),
+            Self::UnpinnedVolumes => f.write_str("unpinned-volumes"),
             Self::SpareImages => f.write_str("spare-images"),
             Self::OutdatedImages => f.write_str("outdated-images"),
             Self::UncheckedImages => f.write_str("unchecked-images"),
@@ -521,7 +527,7 @@ impl Cause {
                 AlertKind::UpdateFailed
             }
             Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
-            Self::NodeCheck | Self::KeyExpires | Self::GraceEnds => AlertKind::Maintenance,
+            Self::NodeCheck | Self::KeyExpires | Self::GraceEnds | Self::UnpinnedVolume => AlertKind::Maintenance,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull | Self::MapsNearlyFull => AlertKind::DiskFull,
             Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => {
                 AlertKind::Backup
@@ -557,7 +563,7 @@ impl Cause {
             | Self::GuardIgnored
             | Self::LoginOpen => Impact::Notice,
             Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => Impact::Notice,
-            Self::KeyExpires | Self::SitePaused => Impact::Notice,
+            Self::KeyExpires | Self::SitePaused | Self::UnpinnedVolume => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
             Self::ProxyStuck => Impact::Notice,
             _ => Impact::Degraded,
@@ -635,6 +641,7 @@ mod tests {
             (FindingKey::Receiver(id), "receiver/ID"),
             (FindingKey::Flaps(Cause::SiteFlaps, id), "site-flaps/ID"),
             (FindingKey::Flaps(Cause::MemoryKills, id), "memory-kills/ID"),
+            (FindingKey::UnpinnedVolumes, "unpinned-volumes"),
             (FindingKey::SpareImages, "spare-images"),
             (FindingKey::OutdatedImages, "outdated-images"),
             (FindingKey::UncheckedImages, "unchecked-images"),

@@ -78,7 +78,7 @@ pub enum ClusterCommand {
         /// The prefix length of the subnets of new networks, such as 24
         #[arg(long, value_name = "N", group = "settings")]
         default_addr_pool_mask_length: Option<u32>,
-        /// Pin the volumes of all new services, as the label skep.volumes=pin does; `--pin-volumes=false` turns this off
+        /// Keep tasks with their local volumes, which is the default; with `--pin-volumes=false` only a label does
         #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings", conflicts_with_all = ["if_version", "change_id"])]
         pin_volumes: Option<bool>,
         /// Replace the stateless tasks of a machine that stops answering before its node is down;

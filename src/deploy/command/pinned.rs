@@ -1,42 +1,14 @@
-//! Advice about local volumes: how to pin one to its node, and which pinned volumes stay where they are.
+//! Tells which pinned volumes stay where they are, and what follows from that.
 
 use super::backup_jobs;
 use super::context::CommandContext;
 use super::output::warn;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{Node, NodeState, ServiceSpec};
+use skep_base::types::object::{Node, NodeState};
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::backup::repository::Part;
-use skep_base::types::workload::volumes::{self, Claim, VolumeSummary};
-
-/// Returns whether a new service has a local volume, and neither a pin nor a constraint keeps its tasks on that node.
-pub fn is_loose(spec: &ServiceSpec) -> bool {
-    let has_volume =
-        !spec.mode.is_global() && spec.task.container().is_some_and(|container| container.has_local_volume());
-    let mut constraints = spec.task.placement.iter().flat_map(|placement| &placement.constraints);
-    let names_a_node = constraints.any(|constraint| {
-        let constraint = constraint.replace(' ', "");
-        constraint.starts_with("node.id==") || constraint.starts_with("node.hostname==")
-    });
-    has_volume && !volumes::is_pinned(&spec.annotations.labels) && !names_a_node
-}
-
-/// Returns whether the swarm's defaults pin the volumes of a new service with this spec. If the defaults cannot be read
-/// they count as empty, because the answer only decides whether advice is printed.
-pub fn is_pinned_by_swarm(context: &mut CommandContext, spec: &ServiceSpec) -> bool {
-    let mut spec = spec.clone();
-    context.client.service_defaults(true, context.timeout).unwrap_or_default().apply(None, &mut spec);
-    volumes::is_pinned(&spec.annotations.labels)
-}
-
-/// Returns the warning for services whose volumes are not pinned. `how` says how to add the label.
-pub fn advice(services: &[&str], how: &str) -> String {
-    format!(
-        "{}: a task that moves to another node finds an empty volume there; to keep it with its data, {how}",
-        services.join(", ")
-    )
-}
+use skep_base::types::workload::volumes::{Claim, VolumeSummary};
 
 /// Warns of each pinned volume that a service uses and that `concerns` selects. `text` ends the warning, and says what
 /// follows from the pin.

@@ -13,7 +13,7 @@ use ipnet::Ipv4Net;
 
 use super::convert::{ComposeOptions, FixedAddress};
 use super::node::Warnings;
-use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, exposure, up_defaults};
+use super::{Condition, NetworkDefinition, ServiceDefinition, Stack, exposure, jobs, up_defaults};
 use skep_base::types::api::Filter;
 use skep_base::types::labels::{DEPENDS_ON, DNS_SELF, KEEPS_UNHEALTHY, PROXY_PROTOCOL, SCHEDULE, VIRTUAL_IPS};
 use skep_base::types::object::{
@@ -61,6 +61,7 @@ pub(super) fn adapt(
         let old = deployed_spec(&service.spec.annotations.name);
         adapter.adapt_service(service, old, warnings)?;
     }
+    jobs::check_awaited(&stack.services)?;
 
     if swarm.node_count > 1 && !adapter.new_in_host_mode.is_empty() {
         warnings.push(format!(
@@ -92,8 +93,7 @@ impl Adapter<'_> {
         old: Option<&ServiceSpec>,
         warnings: &mut Warnings,
     ) -> Result<(), Status> {
-        self.swarm.defaults.apply(old, &mut service.spec);
-        settings::recipes::add_default(old, &mut service.spec);
+        settings::defaults::complete(&self.swarm.defaults, old, &mut service.spec);
         // The other defaults are only for a service in Compose's dialect.
         let Some(compose_options) = service.compose_options.take() else { return Ok(()) };
 

@@ -5,11 +5,11 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::Condition;
 use super::plan::DeployPlan;
 use super::step::Operation;
+use super::{Condition, ServiceDefinition};
 use skep_base::types::object::Service;
-use skep_base::types::{Kind, Timestamp};
+use skep_base::types::{Kind, Status, Timestamp};
 use skep_manager::orchestrator::schedule::write_starts_run;
 use skep_manager::settings::Settings;
 use skep_manager::volumes::written::changes_image_on_data;
@@ -55,6 +55,25 @@ impl DeployPlan {
             self.steps.iter().find(|step| step.job.as_ref().is_some_and(|job| job.runs_now && job.is_awaited))?;
         Some(&step.name)
     }
+}
+
+/// Refuses a service that waits for a job to complete, if that job runs only on its schedule. A deploy does not wait
+/// for a schedule, so the service would start before the job has run. The specs must have the swarm's defaults.
+pub(super) fn check_awaited(services: &[ServiceDefinition]) -> Result<(), Status> {
+    for job in services {
+        if !Settings::of(&job.spec).defers_first_run() {
+            continue;
+        }
+        let name = &job.spec.annotations.name;
+        let waiting_service = services.iter().find(|service| service.after.get(name) == Some(&Condition::Completed));
+        if let Some(service) = waiting_service {
+            let error = service.location.error(format!("it waits for {name}, which does not run at the deploy"));
+            return Err(error.with_hint(
+                "add `skep.schedule.run-at-creation: \"true\"` to the job's deploy.labels, or remove the dependency",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Sets [`JobPlan`] in each step whose service is a job. `services` has the services that exist before the deploy.

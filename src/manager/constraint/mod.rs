@@ -63,6 +63,19 @@ impl Constraint {
         texts.filter_map(|text| Self::parse(text).ok()).collect()
     }
 
+    /// Returns whether no node could ever meet both constraints. Two networks may overlap, so addresses do not count.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        if self.key != other.key || matches!(self.key, Key::Ip | Key::Architecture) {
+            return false;
+        }
+        let is_same_value = self.value.eq_ignore_ascii_case(&other.value);
+        match (self.is_equality, other.is_equality) {
+            (true, true) => !is_same_value,
+            (false, false) => false,
+            (true, false) | (false, true) => is_same_value,
+        }
+    }
+
     pub fn holds(&self, node: &Node) -> bool {
         let actual = self.key.value(node);
         let is_equal = match self.key {

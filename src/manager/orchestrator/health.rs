@@ -143,11 +143,13 @@ impl Survey<'_> {
             return Lack::Busy;
         }
         let last_node = slot.entries.iter().rev().find_map(|earlier| earlier.task.node_id);
-        let needed = task.node_id.or(claims.first().map(|claim| claim.node)).or(last_node);
+        let unpinned = volumes::unpinned::of_task(view.state, task).map(|volume| volume.node);
+        let needed = task.node_id.or(claims.first().map(|claim| claim.node)).or(unpinned).or(last_node);
         let node = if ended_by_itself(entry) { None } else { needed.and_then(|id| view.state.node(id)) };
         let away = node.filter(|node| !node.takes_traffic()).map(|node| node.id);
         if let Some(node) = away.or_else(|| task.node_id.is_none().then(|| self.only_suited())?) {
-            return Lack::Node { node, has_its_data: claims.iter().any(|claim| claim.node == node) };
+            let has_its_data = unpinned == Some(node) || claims.iter().any(|claim| claim.node == node);
+            return Lack::Node { node, has_its_data };
         }
         if task.status.state == TaskState::Running {
             return Lack::Health { since_ms: view.clock.updated_ms(task) };

@@ -105,6 +105,7 @@ impl Rules for Claim {
             container_hostnames: _,
             loss: _,
             may_shrink: _,
+            is_per_node: _,
         } = &self;
         self
     }

@@ -7,6 +7,7 @@ use super::load::{NodeLoad, host_ports, reservations};
 use crate::allocator::port_name;
 use crate::constraint::{Constraint, has_level, has_platform, platforms};
 use crate::encryption;
+use crate::volumes::unpinned::UnpinnedVolume;
 use crate::volumes::{self, Ties};
 use skep_base::types::NodeId;
 use skep_base::types::duration::short_duration;
@@ -51,6 +52,8 @@ pub enum Obstacle<'a> {
     OtherPlatform(&'a str),
     /// The node does not have this claim.
     Volume(&'a Claim),
+    /// The task would leave this volume behind.
+    UnpinnedVolume(&'a UnpinnedVolume),
     VolumeInUse(&'a str),
     /// A move, an import, a restore or a backup has the volume.
     VolumeHeld(&'a str),
@@ -112,6 +115,8 @@ impl<'a> Needs<'a> {
             let name = other.spec.annotations.name.as_str();
             Constraint::of(&other.spec.task).into_iter().map(move |constraint| (name, constraint))
         };
+        let busy_unpinned = ties.unpinned.as_ref().filter(|volume| volume.is_busy(state, task));
+        let busy_pinned = volumes::other_writer(state, task, &ties.claims).map(|(_, name)| name);
         let mut ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
         let has_ingress_port = ports.any(|port| port.publish_mode == PublishMode::Ingress);
         Self {
@@ -121,7 +126,7 @@ impl<'a> Needs<'a> {
             levels: labels::node_levels(&task.service_annotations.labels).collect(),
             devices: DEVICES.of(&task.service_annotations.labels),
             others_constraints: ties.others.iter().flat_map(of_other).collect(),
-            busy_volume: volumes::other_writer(state, task, &ties.claims).map(|(_, name)| name),
+            busy_volume: busy_pinned.or(busy_unpinned.map(|volume| volume.name.clone())),
             outdated_copies: Vec::new(),
             avoids_silent_nodes: true,
             ties,
@@ -130,7 +135,8 @@ impl<'a> Needs<'a> {
 
     /// The nodes to consider: the task's own if it was made for one, or that of its volumes, or else all.
     pub fn nodes<'s>(&self, state: &'s State) -> impl Iterator<Item = &'s Node> + use<'s> {
-        let only = self.task.node_id.or(self.ties.claims.first().map(|claim| claim.node));
+        let of_claim = self.ties.claims.first().map(|claim| claim.node);
+        let only = self.task.node_id.or(of_claim).or(self.ties.unpinned.as_ref().map(|volume| volume.node));
         let all = only.is_none().then(|| state.nodes());
         only.and_then(|id| state.node(id)).into_iter().chain(all.into_iter().flatten())
     }
@@ -156,6 +162,7 @@ impl<'a> Needs<'a> {
         let elsewhere = self.ties.claims.iter().find(|claim| claim.node != node.id).map(Obstacle::Volume);
         let of_other = || self.others_constraints.iter().find(|(_, constraint)| !constraint.holds(node));
         elsewhere
+            .or_else(|| self.ties.unpinned.as_ref().filter(|it| it.node != node.id).map(Obstacle::UnpinnedVolume))
             .or_else(|| self.constraints.iter().find(|constraint| !constraint.holds(node)).map(Obstacle::Constraint))
             .or_else(|| (!has_platform(&self.task.spec, node)).then_some(Obstacle::Platform(&self.task.spec)))
             .or_else(|| of_other().map(|(service, _)| Obstacle::OtherService(service)))
@@ -257,7 +264,8 @@ impl<'a> Obstacle<'a> {
             Self::Constraint(_) => "scheduling constraints not satisfied",
             Self::Platform(_) | Self::OtherPlatform(_) => "unsupported platform",
             Self::Volume(_) => "its pinned volumes are on different nodes",
-            Self::VolumeInUse(_) => "an earlier task still has its pinned volume",
+            Self::UnpinnedVolume(_) => "another of its volumes is on another node",
+            Self::VolumeInUse(_) => "an earlier task still has its volume",
             Self::VolumeHeld(_) => "its volume is being moved, imported, restored or saved",
             Self::OutdatedCopy(_) => "outdated copy of its volume",
             Self::OtherService(_) => "constraints of a service that shares its volume not satisfied",
@@ -309,6 +317,7 @@ impl<'a> Obstacle<'a> {
             Self::Platform(spec) => format!("{has} another platform than the image's {}", platforms::describe(spec)),
             Self::OtherPlatform(name) => format!("cannot run the image of {name}, which shares a volume"),
             Self::Volume(claim) => format!("{lacks} volume {}, which is pinned to {}", claim.name, claim.hostname),
+            Self::UnpinnedVolume(volume) => format!("{lacks} volume {}, which is on {}", volume.name, volume.hostname),
             Self::VolumeInUse(name) => format!("still {has} an earlier task with volume {name}"),
             Self::VolumeHeld(name) => format!("{is} busy with a move, an import, a restore or a backup of {name}"),
             Self::OutdatedCopy(name) => format!("{has} a copy of {name} that was replaced"),

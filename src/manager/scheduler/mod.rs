@@ -25,10 +25,11 @@ use skep_base::types::object::{
 };
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::change::TaskEdit;
+use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::restart::restart_node;
 use skep_base::types::workload::status::DetailedStatus;
-use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX};
 use skep_base::types::workload::wording::sentences::NEEDS_STOP_FIRST;
 use skep_base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
 use skep_consensus::store::State;
@@ -104,7 +105,9 @@ impl Controller for Scheduler {
                     self.loads.list(node.id, new.is_some());
                 }
             }
-            Changed::Record { old, new } => self.retry_all |= new.or(old).is_some_and(|record| record.is::<Claim>()),
+            Changed::Record { old, new } => {
+                self.retry_all |= new.or(old).is_some_and(|it| it.is::<Claim>() || it.is::<ServiceDefaults>());
+            }
             Changed::Cluster => self.retry_all = true,
             Changed::Service { old, new } => {
                 self.retry_all |= old.is_some_and(|old| self.held.service_changed(old, new));
@@ -401,10 +404,11 @@ impl<'a> Round<'a, '_> {
             return self.assign(task, node, generic, batch);
         }
         let fits_afterwards = outgoing.is_some_and(|old| {
-            // A task with pinned data cannot move, so a drain has to stop it.
+            // A task that stays with its data cannot move, so a drain has to stop it.
             let node = old.node_id.and_then(|id| self.state.node(id));
             let is_drained = node.is_some_and(|node| node.spec.availability == Availability::Drain);
-            if !claims.is_empty() && (is_drained || volumes::other_writer(self.state, task, &claims).is_some()) {
+            let stays = !claims.is_empty() || ties.unpinned.is_some();
+            if stays && (is_drained || volumes::other_writer(self.state, task, &claims).is_some()) {
                 return true;
             }
             self.loads.count(old, -1);
@@ -439,7 +443,7 @@ impl<'a> Round<'a, '_> {
                 for operation in claims.iter().flat_map(|claim| records::put_admitted(self.state, claim)) {
                     batch.push(operation);
                 }
-                self.volumes.extend(claims.into_iter().map(|claim| claim.name));
+                self.volumes.extend(claims.iter().map(|claim| claim.name.trim_start_matches(PLACE_PREFIX).to_owned()));
             }
             Err(why) => self.explain(task, why.cause, "waiting for its data", &why.error, batch),
         }
@@ -456,12 +460,15 @@ impl<'a> Round<'a, '_> {
         let obstacles = needs.nodes(self.state).filter_map(|node| needs.obstacle(node, self.loads.of(node.id)));
         let kinds: BTreeSet<&str> = obstacles.map(|obstacle| obstacle.kind()).collect();
         let kinds = kinds.into_iter().collect::<Vec<_>>().join("; ");
-        match needs.ties.claims.first() {
-            Some(Claim { name, hostname, .. }) => {
+        match (needs.ties.claims.first(), &needs.ties.unpinned) {
+            (Some(Claim { name, hostname, .. }), _) => {
                 let kinds = if kinds.is_empty() { "that node was removed" } else { &kinds };
                 format!("no suitable node (volume {name} is pinned to {hostname}; {kinds})")
             }
-            None => format!("no suitable node ({kinds})"),
+            (None, Some(volume)) => {
+                format!("no suitable node (volume {} is on {}; {kinds})", volume.name, volume.hostname)
+            }
+            (None, None) => format!("no suitable node ({kinds})"),
         }
     }
 

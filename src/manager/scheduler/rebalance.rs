@@ -12,8 +12,7 @@ use skep_consensus::store::State;
 /// The tasks to replace, each with the node that its replacement would get now.
 pub fn plan<'a>(state: &'a State, service: &Service, now_ms: u64) -> Vec<(&'a Task, NodeId)> {
     let mut on_node: BTreeMap<NodeId, Vec<&Task>> = BTreeMap::new();
-    let is_movable =
-        |task: &&Task| task.is_wanted() && holds_resources(task) && volumes::claims(state, task).is_empty();
+    let is_movable = |task: &&Task| task.is_wanted() && holds_resources(task) && !stays_with_data(state, task);
     for task in state.tasks(Selector::Service(service.id)).filter(is_movable) {
         // A paused node keeps its tasks, and those of a drained or down node move anyway.
         let node = task.node_id.and_then(|id| state.node(id));
@@ -38,4 +37,8 @@ pub fn plan<'a>(state: &'a State, service: &Service, now_ms: u64) -> Vec<(&'a Ta
         }
     }
     on_node.into_values().flatten().zip(destinations).collect()
+}
+
+fn stays_with_data(state: &State, task: &Task) -> bool {
+    !volumes::claims(state, task).is_empty() || volumes::unpinned::of_task(state, task).is_some()
 }

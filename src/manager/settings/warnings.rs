@@ -121,7 +121,7 @@ impl Warnings {
     }
 
     fn pinning(&mut self, container: &ContainerSpec, spec: &ServiceSpec) {
-        if !volumes::is_pinned(&spec.annotations.labels) {
+        if !volumes::is_pinned_by_author(&spec.annotations.labels) {
             return;
         }
         let field = "label skep.volumes";

@@ -8,10 +8,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{emptied, find, hostnames, mounts, names, new_claim, places};
+use super::{emptied, find, hostnames, mounts, names, new_claim, per_node, places};
 use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::records::{self, Writer};
-use skep_base::types::object::{Node, NodeState, Task, TaskState};
+use skep_base::types::object::{Node, NodeState, Service, Task, TaskState};
 use skep_base::types::workload::volumes::{self, Claim};
 use skep_base::types::{NodeId, ObjectId, Operation, Timestamp};
 use skep_consensus::store::State;
@@ -60,14 +60,11 @@ impl Controller for ClaimKeeper {
             if node.status.state == NodeState::Down {
                 return None;
             }
-            let service = task.owner_id().and_then(|id| state.service(id));
-            let is_pinned =
-                task.is_wanted() && service.is_some_and(|service| volumes::is_pinned(&service.spec.annotations.labels));
-
-            if task.is_wanted() && !is_pinned {
-                updates.note_places(task, node.id, batch);
+            let service = task.owner_id().and_then(|id| state.service(id)).filter(|_| task.is_wanted());
+            if task.is_wanted() {
+                updates.note_places(task, service, node.id, batch);
             }
-            updates.note_existence(task, node.id, is_pinned, batch);
+            updates.note_existence(task, service, node.id, batch);
             let is_complete = updates.put_all(hostnames::remember(state, task), batch);
             if is_complete { None } else { Some(clock.now_ms() + 1) }
         });
@@ -96,10 +93,14 @@ struct ClaimUpdates<'a> {
 }
 
 impl ClaimUpdates<'_> {
-    /// Records that the task's unclaimed volumes were last used on `node`.
-    fn note_places(&mut self, task: &Task, node: NodeId, batch: &mut Batch) {
+    fn is_pinned(&self, service: Option<&Service>, name: &str) -> bool {
+        service.is_some_and(|service| per_node::is_pinned_by(self.state, service, name))
+    }
+
+    /// Records that the task's volumes which get no claim were last used on `node`.
+    fn note_places(&mut self, task: &Task, service: Option<&Service>, node: NodeId, batch: &mut Batch) {
         for name in places::own_names(task) {
-            if find(self.state, &name).is_some() {
+            if find(self.state, &name).is_some() || self.is_pinned(service, &name) {
                 continue;
             }
             // A one-off task must not change the recorded node. The service's next task would go there, without data.
@@ -112,13 +113,13 @@ impl ClaimUpdates<'_> {
         }
     }
 
-    /// Sets `exists` in each of the task's claims that is bound to `node`. If `is_pinned` is true, a volume without a
-    /// claim gets a new claim.
-    fn note_existence(&mut self, task: &Task, node: NodeId, is_pinned: bool, batch: &mut Batch) {
+    /// Sets `exists` in each of the task's claims that is bound to `node`. A volume that `service` pins gets a
+    /// claim if it has none.
+    fn note_existence(&mut self, task: &Task, service: Option<&Service>, node: NodeId, batch: &mut Batch) {
         for name in names(task) {
             let claim = match find(self.state, &name) {
                 Some(claim) => claim,
-                None if is_pinned && volumes::is_name(&name) => new_claim(self.state, &name, node),
+                None if volumes::is_name(&name) && self.is_pinned(service, &name) => new_claim(self.state, &name, node),
                 None => continue,
             };
             if claim.node != node || claim.exists {

@@ -5,6 +5,9 @@
 //! assignment. From then on a claim binds every task that mounts the volume, whatever its labels are, until an operator
 //! releases it.
 //!
+//! A new service gets that label by default (`settings::defaults`), but the default leaves some names as Swarm has them
+//! (`per_node`). The task of a service without the label gets no claim, and waits for its data all the same (`unpinned`).
+//!
 //! Before the scheduler makes a volume's first claim, it asks the nodes which of them has the volume. `surveys` carries
 //! the questions, and `search` judges the answers.
 //!
@@ -28,6 +31,7 @@ pub mod hostnames;
 mod keeper;
 pub mod mounts;
 pub mod overlap;
+pub mod per_node;
 mod places;
 pub mod presence;
 pub mod replicas;
@@ -35,6 +39,7 @@ pub mod search;
 pub mod stacks;
 mod surveys;
 pub mod tied;
+pub mod unpinned;
 pub mod writes;
 pub mod written;
 
@@ -47,13 +52,14 @@ pub use mounts::suspected_servers;
 pub use places::{history, place_for};
 pub use surveys::{Inquiries, Surveys};
 
+use self::unpinned::UnpinnedVolume;
 use crate::records::{self, Rules as _};
 use skep_base::sys::order::Order as _;
 use skep_base::template::{Context, NodeFields};
 use skep_base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskSpec, TaskState};
 use skep_base::types::workload::volumes::paths::{EXPECTED_LABEL, ExpectedPaths};
 use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
-use skep_base::types::{NodeId, Selector};
+use skep_base::types::{NodeId, ObjectId, Selector};
 use skep_consensus::store::State;
 
 /// The label of a task that names the node on which its slot last ran with a local volume.
@@ -131,25 +137,10 @@ pub fn is_bound(state: &State, service: &Service) -> bool {
         return false;
     }
     let task = sample(service, *slots(service).start());
-    if volumes::is_pinned(&service.spec.annotations.labels) && !volume_names(&task).is_empty() {
+    if volume_names(&task).iter().any(|name| per_node::is_pinned_by(state, service, name)) {
         return true;
     }
     claims(state, &task).iter().any(|claim| writes_to(&task, &claim.name))
-}
-
-/// Returns a warning if the task was assigned to a new node, while its unclaimed volumes have data on the former node.
-pub fn left_behind(state: &State, task: &Task) -> Option<String> {
-    let former = data_node(task)?;
-    if task.node_id? == former {
-        return None;
-    }
-    let mut unclaimed = volume_names(task);
-    unclaimed.retain(|name| find(state, name).is_none());
-    if unclaimed.is_empty() {
-        return None;
-    }
-    let hostname = state.node(former).map_or("a removed node", |node| &node.description.hostname);
-    Some(format!("the data of volume {} has stayed behind on {hostname}", unclaimed.join(", ")))
 }
 
 /// Returns the task as it is sent to its node: with its host name, and with labels that list the volumes and paths
@@ -201,6 +192,8 @@ pub struct Ties<'a> {
     /// The unclaimed volumes of the task and of the services in `others`. The task must run on the node that has data
     /// in any of these volumes.
     pub sought: BTreeSet<String>,
+    /// A volume that no service pins, and that the task must not leave behind. A task that has its node has none.
+    pub unpinned: Option<UnpinnedVolume>,
 }
 
 impl<'a> Ties<'a> {
@@ -215,9 +208,19 @@ impl<'a> Ties<'a> {
             }
         }
         if !ties.unclaimed.is_empty() {
+            if task.node_id.is_none() {
+                ties.unpinned = unpinned::of_task(state, task);
+            }
             ties.add_others(state, task);
         }
         ties
+    }
+
+    /// Returns whether only the swarm's default asks for the first claims, and no author of a service.
+    pub fn are_by_default(&self, state: &State, task: &Task) -> bool {
+        let own_service = task.owner_id().and_then(|id| state.service(id));
+        let mut services = own_service.iter().chain(&self.others);
+        !services.any(|service| volumes::is_pinned_by_author(&service.spec.annotations.labels))
     }
 
     /// Adds the services that share an unclaimed volume with the task, and drops the volumes that no service pins.
@@ -239,11 +242,12 @@ impl<'a> Ties<'a> {
             }
         }
         let own_service = task.owner_id().and_then(|id| state.service(id));
-        // If the task's own service is not pinned, a volume gets a claim only if a pinned service mounts it too.
-        if !own_service.is_some_and(is_pinned) {
-            self.unclaimed
-                .retain(|name| candidates.iter().any(|(other, mounted)| is_pinned(other) && mounted.contains(name)));
-        }
+        // A volume gets a claim if the task's own service pins it, or another service that mounts it.
+        self.unclaimed.retain(|name| {
+            let pins = |service: &Service| per_node::is_pinned_by(state, service, name);
+            own_service.is_some_and(pins)
+                || candidates.iter().any(|(other, mounted)| mounted.contains(name) && pins(other))
+        });
 
         // Add each service that mounts a sought volume. If that service is pinned, its volumes are sought too.
         let mut sought: BTreeSet<String> = self.unclaimed.iter().cloned().collect();
@@ -254,7 +258,7 @@ impl<'a> Ties<'a> {
             for name in mounted {
                 if let Some(claim) = find(state, &name) {
                     self.claims.push(claim);
-                } else if is_pinned(other) && volumes::path_of(&name).is_none() {
+                } else if volumes::path_of(&name).is_none() && per_node::is_pinned_by(state, other, &name) {
                     sought.insert(name);
                 }
             }
@@ -413,6 +417,21 @@ pub fn sample(service: &Service, slot: u64) -> Task {
     let service_annotations = service.spec.annotations.clone();
     let job_iteration = service.spec.mode.is_job().then_some(0);
     Task { spec, slot, service_id: Some(service.id), service_annotations, job_iteration, ..Task::default() }
+}
+
+/// Returns the task's volumes whose names are the same for every task of its slot, and on every node.
+fn stable_names(task: &Task) -> Vec<String> {
+    let mut names = made_up_names(task, 1);
+    let others = made_up_names(task, 2);
+    names.retain(|name| others.contains(name));
+    names
+}
+
+/// Expands the names of the volumes for a made-up task id and node, all of whose fields come from `number`.
+fn made_up_names(task: &Task, number: u128) -> Vec<String> {
+    let text = number.to_string();
+    let node = NodeFields { id: NodeId(number), hostname: text.clone(), architecture: text.clone(), os: text };
+    expanded_names(&Task { id: ObjectId(number), ..task.clone() }, &node)
 }
 
 /// Returns the sorted names of a task's local volumes, with their templates expanded. Disposable volumes are left out.

@@ -1,6 +1,6 @@
 //! Decides whether the new task of a slot may start beside the old one, although both mount claimed data.
 
-use super::{claims, is_bound, sample, slots, volume_names, writes_to};
+use super::{claims, is_bound, per_node, sample, slots, volume_names, writes_to};
 use skep_base::types::object::{Runtime, Service, Task, UpdateOrder};
 use skep_base::types::workload::volumes;
 use skep_consensus::store::State;
@@ -30,6 +30,6 @@ fn starts_first(state: &State, service: &Service, task: &Task) -> bool {
     if let Runtime::Container(container) = &mut exclusive.spec.runtime {
         container.mounts.retain(|mount| !volumes::allows_overlap(spec, mount));
     }
-    let has_pinned_volume = volumes::is_pinned(&spec.annotations.labels) && !volume_names(&exclusive).is_empty();
+    let has_pinned_volume = volume_names(&exclusive).iter().any(|name| per_node::is_pinned_by(state, service, name));
     !has_pinned_volume && !claims(state, task).iter().any(|claim| writes_to(&exclusive, &claim.name))
 }

@@ -2,10 +2,10 @@
 //!
 //! The old tasks of a slot would tell that node too. They are not enough, because `scale 0` and `stack rm` delete them.
 //!
-//! A place reuses the record type [`Claim`], under a name that no volume can have. Unlike a real claim, a place is only
-//! a preference, and binds no task to the node.
+//! A place reuses the record type [`Claim`], under a name that no volume can have. Tasks prefer its node, and
+//! `unpinned` says which of them wait for that node.
 
-use super::{find, mounts, new_claim, volume_names};
+use super::{find, mounts, new_claim, per_node, volume_names};
 use crate::records::Writer;
 use skep_base::types::object::Task;
 use skep_base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
@@ -46,8 +46,7 @@ pub(super) fn own_names(task: &Task) -> Vec<String> {
 /// Returns the write which records that the volume `name` was last used on `node`. `user` is the task that runs with
 /// the volume, or `None` when a claim is released.
 ///
-/// The scheduler takes this record only as a preference. So if the record cannot be stored, the function returns no
-/// write and does not fail.
+/// If the record cannot be stored, the function returns no write and does not fail.
 pub(super) fn note(
     state: &State,
     writer: &mut Writer<'_, Claim>,
@@ -55,7 +54,12 @@ pub(super) fn note(
     node: NodeId,
     user: Option<&Task>,
 ) -> Vec<Operation> {
-    let new = Claim { name: format!("{PLACE_PREFIX}{name}"), exists: user.is_some(), ..new_claim(state, name, node) };
+    let new = Claim {
+        name: format!("{PLACE_PREFIX}{name}"),
+        exists: user.is_some(),
+        is_per_node: user.is_some() && per_node::is_recorded(state, name),
+        ..new_claim(state, name, node)
+    };
     // A path needs this record only to keep its generation and its list of outdated copies.
     let has_history = new.generation > 0 || !new.outdated_on.is_empty();
     if !volumes::is_name(name) && !has_history {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::surveys::{Answers, Question};
-use super::{Ties, find, new_claim, presence};
+use super::{Ties, find, new_claim, per_node, presence};
 use crate::constraint::Constraint;
 use skep_base::types::object::{Availability, MountKind, Node, NodeState, Task};
 use skep_base::types::workload::facts::ExecutorState;
@@ -134,7 +134,8 @@ impl Search<'_> {
         Ok(if question.nodes.is_empty() { None } else { Some(question) })
     }
 
-    /// Returns new claims for the volumes that the nodes have found. An empty list means that the task may be assigned.
+    /// Returns new claims for the volumes that the nodes have found, or the places of those that turn out to be per node.
+    /// An empty list means that the task may be assigned.
     pub fn judge(&self, answers: &Answers) -> Result<Vec<Claim>, String> {
         for (node, survey) in answers {
             if survey.is_none() && self.state.node(*node).is_some() {
@@ -145,6 +146,11 @@ impl Search<'_> {
             if let Some(found) = found_on(answers, claim.node, &claim.name) {
                 self.check_usable(claim, found, true)?;
             }
+        }
+
+        let places = self.places_of_per_node_volumes(answers);
+        if !places.is_empty() {
+            return Ok(places);
         }
 
         let mut claims = Vec::new();
@@ -161,6 +167,24 @@ impl Search<'_> {
         Ok(claims)
     }
 
+    /// Returns a place for each volume that has data on several nodes, if only the swarm's default would pin it.
+    fn places_of_per_node_volumes(&self, answers: &Answers) -> Vec<Claim> {
+        let mut places = Vec::new();
+        if self.ties.are_by_default(self.state, self.task) {
+            for name in &self.ties.sought {
+                if let DataLocation::Several(_) = self.locate(answers, name, None) {
+                    places.push(per_node::place(self.state, name, true));
+                }
+            }
+        }
+        places
+    }
+
+    fn locate(&self, answers: &Answers, name: &str, only: Option<NodeId>) -> DataLocation {
+        let copies = answers.keys().filter_map(|node| Some((*node, found_on(answers, *node, name)?)));
+        DataLocation::of(copies, self.place(name).as_ref(), only)
+    }
+
     /// Returns the unclaimed volumes that have data, each with the node that has the data. If none has data, returns at
     /// most one empty volume, on a node that suits the task.
     fn volumes_to_claim(&self, answers: &Answers) -> Result<Vec<(&String, NodeId)>, String> {
@@ -172,8 +196,7 @@ impl Search<'_> {
         let mut with_data = Vec::new();
         let mut empty = Vec::new();
         for name in &self.ties.sought {
-            let copies = answers.keys().filter_map(|node| Some((*node, found_on(answers, *node, name)?)));
-            match DataLocation::of(copies, self.place(name).as_ref(), only) {
+            match self.locate(answers, name, only) {
                 DataLocation::On(node) => with_data.push((name, node)),
                 DataLocation::Several(nodes) => return Err(self.several_copies_message(name, &nodes)),
                 DataLocation::Empty(nodes) if nodes.is_empty() && self.is_external(name) => {
@@ -239,10 +262,11 @@ impl Search<'_> {
     ///
     /// A stack puts its label on each volume that it may create, so a volume without the label is external. But a mount
     /// that an update has added lacks the label too. The answer is therefore false for a service that was updated.
+    /// It is also false for a pin by default, because Swarm creates a missing external volume.
     fn is_external(&self, name: &str) -> bool {
         let is_as_deployed = self.task.spec_version == Some(Revision(0))
             && self.task.service_annotations.labels.contains_key(STACK_LABEL);
-        if !is_as_deployed || self.place(name).is_some() {
+        if !is_as_deployed || self.place(name).is_some() || self.ties.are_by_default(self.state, self.task) {
             return false;
         }
         let Some(container) = self.task.spec.container() else { return false };

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{all_names, data_node, expanded_names, find, holders, holds, names, new_claim, places, sample};
+use super::{all_names, data_node, find, holders, holds, made_up_names, names, new_claim, per_node, places, sample};
 use crate::constraint::Constraint;
 use crate::records::{self, Writer};
-use skep_base::template::NodeFields;
 use skep_base::types::object::{NodeState, Service, Task, TaskState};
 use skep_base::types::workload::restart::may_be_running;
 use skep_base::types::workload::volumes::{self, Claim, LABEL};
-use skep_base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
+use skep_base::types::{Code, Expect, Kind, NodeId, Operation, Status};
 use skep_consensus::store::State;
 
 /// Returns the conditions under which `task` may be assigned without a claim on these volumes.
@@ -28,15 +27,31 @@ pub fn require_unclaimed<'a>(state: &State, task: &Task, names: impl Iterator<It
     operations
 }
 
-/// Checks a service that is about to be written. If the service is pinned, returns the writes that claim each of its
-/// volumes on the node that has the data.
+/// Checks a service that is about to be written. Returns the writes that record which of its names are per node, and
+/// that claim each volume which it pins on the node that has the data.
 pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
+    let mut meanings = per_node::changes(state, service);
+    let mut operations = first_claims(state, service, &mut meanings)?;
+    operations.extend(per_node::record(state, &meanings)?);
+    Ok(operations)
+}
+
+/// Returns the writes that claim the service's volumes where they are known to be.
+///
+/// `meanings` has the names whose meaning this write changes. They get no claim, so the scheduler searches for their data.
+/// A name that only the default pins is added to them if tasks on two nodes mount it.
+fn first_claims(
+    state: &State,
+    service: &Service,
+    meanings: &mut BTreeMap<String, bool>,
+) -> Result<Vec<Operation>, Status> {
     if !service.spec.has_pinned_volume() {
         return Ok(Vec::new());
     }
     check_names(service)?;
     let mut unclaimed = all_names(service);
     unclaimed.retain(|name| volumes::path_of(name).is_none() && find(state, name).is_none());
+    unclaimed.retain(|name| !meanings.contains_key(name) && per_node::is_pinned_by(state, service, name));
     if unclaimed.is_empty() {
         return Ok(Vec::new());
     }
@@ -68,7 +83,10 @@ pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
             let new = new_claim(state, &name, node);
             let claim = claims.entry(name).or_insert(new.clone());
             if claim.node != node {
-                return Err(on_two_nodes(claim, &new));
+                if volumes::is_pinned_by_author(&service.spec.annotations.labels) {
+                    return Err(on_two_nodes(claim, &new));
+                }
+                meanings.insert(new.name, true);
             }
             claim.exists |= task.status.state == TaskState::Running && task.node_id == Some(node);
         }
@@ -87,6 +105,7 @@ pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
             }
         }
     }
+    claims.retain(|name, _| !meanings.contains_key(name));
     operations.extend(claims.values().flat_map(|claim| records::put_admitted(state, claim)));
     Ok(operations)
 }
@@ -133,9 +152,13 @@ pub fn claim(state: &State, name: &str, node: NodeId, found: Option<u64>) -> Res
 }
 
 /// Returns the writes that remove a claim. If `node` is given, the writes bind the claim to that node instead. A task
-/// may then create an empty volume there.
+/// may then create an empty volume there. A volume without a claim is released from the node on which it was last used.
 pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Operation>, Status> {
-    let claim = find(state, name).filter(|it| !it.is_place()).ok_or_else(|| {
+    let last_use = || {
+        let place = places::place(state, name).filter(|place| place.exists && !place.is_per_node)?;
+        Some(Claim { name: name.to_owned(), ..place })
+    };
+    let claim = find(state, name).filter(|it| !it.is_place()).or_else(last_use).ok_or_else(|| {
         Status::new(Code::NotFound, "no volume with this name is pinned").with_hint("`skep volume ls` lists them")
     })?;
     holds::check_free(state, name, node)?;
@@ -155,7 +178,7 @@ pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Op
     }
 
     if let Some(node) = node {
-        return Ok(records::put_admitted(state, &new_claim(state, name, node)));
+        return records::put(state, &new_claim(state, name, node));
     }
     let mut operations = places::note(state, &mut Writer::new(state), name, claim.node, None);
     operations.extend(records::remove::<Claim>(state, name));
@@ -163,17 +186,12 @@ pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Op
 }
 
 /// Checks that each volume of a service has a valid name, which is the same for every task of a slot and on every node.
-fn check_names(service: &Service) -> Result<(), Status> {
-    // Expands the templates for a made-up task and node, all of whose fields come from `number`.
-    let names_for = |number: u128| {
-        let text = number.to_string();
-        let node = NodeFields { id: NodeId(number), hostname: text.clone(), architecture: text.clone(), os: text };
-        expanded_names(&Task { id: ObjectId(number), ..sample(service, 1) }, &node)
-    };
+pub fn check_names(service: &Service) -> Result<(), Status> {
+    let task = sample(service, 1);
     let invalid = |why: &str| Status::new(Code::InvalidArgument, format!("label {LABEL}: {why}"));
 
-    let names = names_for(1);
-    if names != names_for(2) {
+    let names = made_up_names(&task, 1);
+    if names != made_up_names(&task, 2) {
         return Err(invalid("a volume's name changes with the task or its node").with_hint("use {{.Task.Slot}} in it"));
     }
     if let Some(name) = names.iter().find(|name| !volumes::is_name(name)) {

@@ -26,7 +26,14 @@ pub fn assigned(state: &State, task: &Task, nodes: &[SimNode]) {
     let service = task.service_id.and_then(|id| state.service(id));
     let was_pinned = service.is_some_and(|it| volumes::is_pinned(&it.spec.annotations.labels))
         && volumes::is_pinned(&task.service_annotations.labels);
-    assert!(!was_pinned || claims.len() == names(task).len(), "promise 15: {} has no claim", task.full_name());
+    // The swarm's default leaves a name alone that means a volume on each node. An author's pin never does.
+    let is_by_author = service.is_some_and(|it| volumes::is_pinned_by_author(&it.spec.annotations.labels));
+    for name in names(task) {
+        let is_per_node = records::get::<Claim>(state, &format!("~{name}")).is_some_and(|place| place.is_per_node);
+        let has_claim = claims.iter().any(|claim| claim.name == name);
+        let needs_claim = was_pinned && (is_by_author || !is_per_node);
+        assert!(has_claim || !needs_claim, "promise 15: {} has no claim", task.full_name());
+    }
     let mut mounts = task.spec.container().into_iter().flat_map(|it| &it.mounts);
     let may_overlap = service.is_some_and(|service| {
         let mut configs = service.spec.update.iter().chain(&service.spec.rollback);

@@ -1,8 +1,6 @@
 //! What the services of a Compose project need from the managers: stops, fixed addresses, and the swarm's pin.
 
 use super::*;
-use skep_base::types::record::{Edit, Record as _, RecordWrite};
-use skep_base::types::workload::defaults::ServiceDefaults;
 
 fn stopped(spec: &Spec) -> Spec {
     spec.clone().label("skep.stopped", "true")
@@ -134,24 +132,18 @@ fn a_service_gets_the_virtual_address_that_it_names_unless_that_is_taken() {
 
 #[test]
 fn the_swarm_pins_new_services_and_only_an_explicit_edit_removes_that_pin() {
-    let set = |world: &mut World, pin_volumes| {
-        let kind = ServiceDefaults::KIND.to_owned();
-        let key = ServiceDefaults::KEY.to_owned();
-        let edit = Edit::Put(ServiceDefaults { pin_volumes }.to_json());
-        world.try_write(WorkloadWrite::Record(RecordWrite { kind, key, expect: None, edit })).unwrap();
-    };
     let is_pinned =
         |world: &World, name| world.summary(name).service.spec.annotations.labels.contains_key("skep.volumes");
     let with_volume = |name| Spec::replicated(name, 1).in_container().volume(name);
-    let mut world = settled(1, &with_volume("old"));
-    set(&mut world, true);
+    let mut world = World::new(1, 1);
+    world.create_unpinned(&with_volume("old"));
     world.update(&with_volume("old").env("V=2"));
     world.create(&with_volume("new"));
     world.create(&Spec::new("global", ServiceMode::Global).in_container().volume("global"));
     world.create(&Spec::replicated("later", 1).in_container());
     assert_eq!(["old", "new", "global", "later"].map(|name| is_pinned(&world, name)), [false, true, false, false]);
     world.update(&with_volume("later"));
-    set(&mut world, false);
+    world.pin_by_default(false);
     world.update(&with_volume("new").env("V=2"));
     assert!(is_pinned(&world, "new") && is_pinned(&world, "later"));
     let read = Spec(world.summary("new").service.spec);

@@ -16,6 +16,7 @@ mod boot_order;
 mod clocks;
 mod compose;
 mod control;
+mod default_pins;
 mod deployers;
 mod deploys;
 mod docker_socket;

@@ -27,6 +27,15 @@ fn release(world: &mut World, name: &str, node: Option<u128>) -> Result<(), Stat
     world.try_write(WorkloadWrite::ReleaseVolume { name: name.to_owned(), node: node.map(|it| NodeId(it).to_string()) })
 }
 
+/// Returns a settled swarm in which only a label pins volumes.
+fn settled(nodes: u128, spec: &Spec) -> World {
+    let mut world = World::new(1, nodes);
+    world.pin_by_default(false);
+    world.create(spec);
+    world.settle();
+    world
+}
+
 /// Makes n1, where the first task runs, the busiest node.
 fn crowded(spec: &Spec) -> World {
     let mut world = settled(3, spec);
@@ -51,7 +60,7 @@ fn a_service_that_is_pinned_while_its_task_is_placed_has_its_claim_with_the_assi
 }
 
 #[test]
-fn a_task_prefers_the_node_of_its_data_and_says_when_it_has_left() {
+fn without_the_default_a_task_only_prefers_the_node_of_its_data() {
     let mut world = crowded(&loose("a", 1, "data"));
     world.update(&loose("a", 1, "data").env("A=b"));
     world.settle();
@@ -61,7 +70,7 @@ fn a_task_prefers_the_node_of_its_data_and_says_when_it_has_left() {
     assert_eq!((world.spread("a"), claims(&world)), (vec![1, 0, 0], Vec::new()));
     set_availability(&mut world, 1, Availability::Drain);
     world.settle();
-    assert_eq!(world.why("a"), ["has moved to n2, and the data of volume data has stayed behind on n1"]);
+    assert_eq!(world.spread("a"), [0, 1, 0]);
 }
 
 #[test]

@@ -15,6 +15,7 @@ use skep_base::types::access::Principal;
 use skep_base::types::log::Command;
 use skep_base::types::object::*;
 use skep_base::types::workload::ServiceSummary;
+use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWrite, WorkloadWriteRequest};
 use skep_base::types::*;
 use skep_consensus::apply::{self, Applier};
@@ -248,6 +249,18 @@ impl World {
 
     pub fn create(&mut self, spec: &Spec) {
         self.try_write(WorkloadWrite::CreateService(spec.0.clone().into())).unwrap();
+    }
+
+    /// Creates a service as a release did that pinned no volume by default.
+    pub fn create_unpinned(&mut self, spec: &Spec) {
+        self.pin_by_default(false);
+        self.create(spec);
+        self.pin_by_default(true);
+    }
+
+    /// Does what `skep cluster update --pin-volumes` does.
+    pub fn pin_by_default(&mut self, pin_volumes: bool) {
+        self.commit(skep_manager::records::put(&self.state(), &ServiceDefaults { pin_volumes }).unwrap());
     }
 
     pub fn try_update(&mut self, spec: &Spec) -> Result<(), Status> {

@@ -138,10 +138,10 @@ table! {
         reader: Reader::new(boolean, || true),
         on_change: OnChange::Keeps,
         syntax: "true|false",
-        example: "false",
-        default: "true",
+        example: "true",
+        default: "a new job gets false",
         help: "Whether a job with a schedule also runs when it is created.",
-        set_by: None,
+        set_by: Some("the swarm, for a new job"),
         page: Some("reference/services.md#schedules"),
     };
 
@@ -163,9 +163,9 @@ table! {
         on_change: OnChange::Keeps,
         syntax: "pin",
         example: "pin",
-        default: "not pinned",
+        default: "a new service gets the label",
         help: "Pins each local named volume to one node. A task that uses the volume runs only there, and waits if the node is down.",
-        set_by: Some("`stack deploy --compose`"),
+        set_by: Some("`stack deploy --compose`, and the swarm's setting `--pin-volumes`"),
         page: Some("reference/volumes.md#pinned-volumes"),
     };
 

@@ -18,14 +18,11 @@ use crate::swarm::baseline::{Baseline, Services, Settling};
 use crate::swarm::unlock;
 use skep_base::types::NodeId;
 use skep_base::types::api::ReportedState;
-use skep_base::types::object::TaskState;
-use skep_base::types::workload::TaskFilter;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::output::{progress, table, warn};
 use skep_deploy::command::pinned;
 use skep_deploy::command::several;
-use skep_manager::volumes;
 
 #[derive(Clone, Debug, Args)]
 pub struct RebootArgs {
@@ -67,7 +64,8 @@ fn check_and_run(context: &mut CommandContext, args: &RebootArgs) -> Ended {
     for warning in &plan.warnings {
         warn(json, warning);
     }
-    warn_of_data(context, &plan.pending())?;
+    let pending = plan.pending();
+    pinned::report(context, |volume| pending.contains(&volume.claim.node), "its tasks wait while that machine reboots");
     if !json {
         context.out.text(&table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
         context.out.flush()?;
@@ -197,26 +195,6 @@ fn check_node(
 fn serves_sites(context: &mut CommandContext, id: NodeId) -> bool {
     let status = context.client.https_status(false, context.timeout).unwrap_or_default();
     status.entry_nodes.iter().any(|entry| entry.id == id && entry.is_serving)
-}
-
-fn warn_of_data(context: &mut CommandContext, nodes: &[NodeId]) -> Result<(), Failure> {
-    pinned::report(context, |volume| nodes.contains(&volume.claim.node), "its tasks wait while that machine reboots");
-    let claims = context.client.volumes(false, context.timeout)?;
-    let nodes = nodes.iter().map(NodeId::to_string).collect();
-    let filter = TaskFilter::default().with_nodes(nodes).with_states(vec![TaskState::Running]);
-    for summary in context.client.tasks(&filter, false, context.timeout)? {
-        let names = volumes::volume_names(&summary.task);
-        if let Some(name) = names.iter().find(|name| !claims.iter().any(|it| it.claim.name == **name)) {
-            let node = &summary.node_name;
-            let text = format!(
-                "{}: volume {name} is not pinned, so a slow reboot may move the task to an empty one; `skep volume claim \
-                 {name} {node}` prevents that",
-                summary.name
-            );
-            warn(context.out.json, &text);
-        }
-    }
-    Ok(())
 }
 
 /// A second run would reboot every machine that it is given, so the hint names those that are left.

@@ -62,9 +62,6 @@ pub fn create(
         warn(context.out.json, &warning);
     }
     data::follow(context, None, &mut spec).map_err(cannot("create service", &name))?;
-    if pinned::is_loose(&spec) && !pinned::is_pinned_by_swarm(context, &spec) {
-        warn(context.out.json, &pinned::advice(&[&name], "add `--label skep.volumes=pin`"));
-    }
     warn_of_ports(context, &[(&spec, PortChange::Publishes)]);
     let is_routed = route::is_routed(&spec.annotations.labels);
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];

@@ -68,7 +68,6 @@ pub fn stack(
         unsorted_services.push(converter.service(key, node, dependencies)?);
     }
     let mut services = order::sort(unsorted_services)?;
-    order::check_awaited_jobs(&services)?;
     order::join_placements(&mut services);
     converter.warn_of_unused_declarations();
 

@@ -8,7 +8,6 @@ use crate::stack::{Condition, Project, ServiceDefinition};
 use crate::syntax::values::choice;
 use skep_base::types::Status;
 use skep_base::types::object::ServiceSpec;
-use skep_manager::settings::Settings;
 
 /// Returns the key of each service that `service` depends on, with the condition that the dependency must reach.
 ///
@@ -104,23 +103,6 @@ fn circle_error(services: &[ServiceDefinition]) -> Status {
         names.push(service.spec.annotations.name.as_str());
     }
     services[0].location.error(format!("depends_on forms a circle among {}", names.join(", ")))
-}
-
-/// Refuses a service that waits for a job to complete, if that job runs only on its schedule. A deploy does not wait
-/// for a schedule, so the service would start before the job has run.
-pub(super) fn check_awaited_jobs(services: &[ServiceDefinition]) -> Result<(), Status> {
-    for job in services {
-        if !Settings::of(&job.spec).defers_first_run() {
-            continue;
-        }
-        let name = &job.spec.annotations.name;
-        let waiting_service = services.iter().find(|service| service.after.get(name) == Some(&Condition::Completed));
-        if let Some(service) = waiting_service {
-            let error = service.location.error(format!("it waits for {name}, which does not run at the deploy"));
-            return Err(error.with_hint("remove the job's label skep.schedule.run-at-creation, or the dependency"));
-        }
-    }
-    Ok(())
 }
 
 /// Gives the same placement constraints to all services that share a pinned volume.

@@ -31,6 +31,7 @@ mod keeping;
 mod losses;
 mod owners;
 mod past;
+mod per_node;
 mod places;
 mod rows;
 mod sources;

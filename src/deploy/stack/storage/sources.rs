@@ -119,9 +119,10 @@ impl StoragePlanner<'_> {
             self.stack.services.iter().filter(|service| volumes::is_pinned(&service.spec.annotations.labels));
         let pinned_mounts = pinning_services.flat_map(|service| claimable(&service.spec));
         let pinned_names: BTreeSet<_> = pinned_mounts.map(|mount| mount.name).collect();
+        let left_to_manager = self.volumes_left_to_manager();
 
         for index in 0..self.stack.services.len() {
-            for mut group in self.groups_of_service(index, &pinned_names) {
+            for mut group in self.groups_of_service(index, &pinned_names, &left_to_manager) {
                 // The new group absorbs each earlier group with which it overlaps.
                 let overlapping: Vec<_> = groups.extract_if(.., |other| other.overlaps(&group)).collect();
                 for other in overlapping {
@@ -137,11 +138,19 @@ impl StoragePlanner<'_> {
     }
 
     /// Returns one group for each slot that must stay on a node, for the service at `index`. `pinned` has the names of
-    /// the volumes that any service of the stack pins.
-    fn groups_of_service(&self, index: usize, pinned: &BTreeSet<String>) -> Vec<Group> {
+    /// the volumes that any service of the stack pins. The volumes in `left_to_manager` join no group.
+    fn groups_of_service(
+        &self,
+        index: usize,
+        pinned: &BTreeSet<String>,
+        left_to_manager: &BTreeSet<String>,
+    ) -> Vec<Group> {
         let service = &self.stack.services[index];
         let mut by_slot = BTreeMap::<u64, Group>::new();
         for Claimable { slot, name, mount } in claimable(&service.spec) {
+            if left_to_manager.contains(&name) {
+                continue;
+            }
             let should_get_claim = if volumes::is_name(&name) {
                 pinned.contains(&name)
             } else {

@@ -234,12 +234,6 @@ fn what_cannot_work_is_refused_with_its_cause() {
     for (services, rest, cause) in [
         ("a: {image: a, depends_on: [b]}", "", "there is no service b"),
         ("a: {image: a, depends_on: [b]}, b: {image: b, depends_on: [a]}", "", "a circle among s_a, s_b"),
-        (
-            "a: {image: a, depends_on: {b: {condition: service_completed_successfully}}}, b: {image: b, deploy: \
-             {mode: replicated-job, labels: {skep.schedule: '0 3 * * *', skep.schedule.run-at-creation: 'false'}}}",
-            "",
-            "waits for s_b, which does not run at the deploy",
-        ),
         ("a: {extends: b}, b: {extends: a}", "", "extend each other in a circle"),
         ("a: {image: a}", "include: [circle.yml]", "include each other in a circle"),
         ("a: {image: a, network_mode: 'service:b'}", "", "cannot share the network namespace"),

@@ -128,6 +128,23 @@ fn the_pin_of_the_swarm_is_no_change_at_the_next_deploy() {
 }
 
 #[test]
+fn no_service_may_wait_for_a_new_scheduled_job_unless_its_label_asks_for_a_first_run() {
+    let stack = |label: &str| {
+        converted(&format!(
+            "a: {{image: a, depends_on: {{b: {{condition: service_completed_successfully}}}}}}, b: {{image: b, deploy: \
+             {{mode: replicated-job, labels: {{skep.schedule: '0 3 * * *', {label}}}}}}}"
+        ))
+    };
+    let swarm = SwarmProperties::default();
+    let error = adapted(stack(""), None, &swarm).map(drop).unwrap_err();
+    assert!(error.contains("waits for s_b, which does not run at the deploy"), "{error}");
+    adapted(stack("skep.schedule.run-at-creation: 'true'"), None, &swarm).unwrap();
+
+    let older = stack("");
+    assert_eq!(definitions(&adapted(stack(""), Some(&older), &swarm).unwrap().0), definitions(&older));
+}
+
+#[test]
 fn a_deploy_runs_again_what_has_ended_unless_it_is_older_or_scheduled() {
     let check = |mut stack: Stack, running, completed| {
         let service = Service { spec: stack.services.remove(0).spec, ..Service::default() };

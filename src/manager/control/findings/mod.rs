@@ -44,6 +44,7 @@ mod schedules;
 mod services;
 mod sites;
 pub mod tracker;
+mod unpinned;
 
 use std::cmp::Reverse;
 
@@ -68,6 +69,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     backups::judge(round, &troubles);
     left_stopped::judge(round);
     losses::judge(round);
+    unpinned::judge(round);
     certificates::judge(round);
     mounted::judge(round);
     dns::judge(round);

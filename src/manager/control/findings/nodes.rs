@@ -167,6 +167,14 @@ fn recovery_steps(state: &State, first_step: String, held_up: &HeldUpServices<'_
             steps.push(step);
         }
     }
+    let tasks = held_up.values().filter_map(|task| state.task(*task));
+    for volume in tasks.filter_map(|task| volumes::unpinned::of_task(state, task)).take(MAX_NAMED_VOLUMES) {
+        let name = volume.name;
+        let step = format!("volume {name} has no backup, and `skep volume release {name}` starts without it");
+        if !steps.contains(&step) {
+            steps.push(step);
+        }
+    }
     steps
 }
 

@@ -239,9 +239,6 @@ impl<'a> Explainer<'a> {
         if has_run && let Some(text) = lost::awaited_dump(self.state, task) {
             self.add(None, text);
         }
-        if let Some(left) = volumes::left_behind(self.state, task) {
-            self.add(Some(task), format!("has moved to {}, and {left}", node_name(self.state, task.node_id)));
-        }
         if task.status.state == TaskState::Running
             && let Some(node) = task.node_id.and_then(|id| self.state.node(id))
             && let ExecutorState::Unavailable(reason) = node.description.executor(task.spec.executor())
@@ -338,6 +335,18 @@ impl<'a> Explainer<'a> {
             }
             let parts: Vec<String> =
                 groups.iter().take(REASONS).map(|(count, it)| it.describe(*count, now_ms)).collect();
+            if let Some(volume) = &needs.ties.unpinned {
+                let obstacle = parts.concat();
+                let obstacle = obstacle.trim_start_matches("1 ");
+                let cause = match needs.ties.claims.first() {
+                    Some(claim) if claim.node != volume.node => {
+                        format!("but {} is pinned to {}", claim.name, claim.hostname)
+                    }
+                    _ => format!("which {obstacle}"),
+                };
+                let ways_out = volume.ways_out(self.state, task);
+                return format!("waits for volume {} on node {}, {cause}; {ways_out}", volume.name, volume.hostname);
+            }
             match needs.ties.claims.first() {
                 Some(Claim { name, hostname, .. }) if total == 0 => format!(
                     "volume {name} is pinned to node {hostname}, which was removed from the swarm; `skep volume restore \

@@ -6,7 +6,6 @@ use super::folds::{Folds, Topic};
 use super::report::{Report, describe, of_task};
 use crate::controller::Batch;
 use crate::orchestrator::record::{Origin, Record};
-use crate::volumes;
 use skep_base::types::ObjectId;
 use skep_base::types::event::{Event, Kind, Level};
 use skep_base::types::object::{Task, TaskState};
@@ -42,11 +41,6 @@ struct Kills {
 impl Tasks {
     pub fn changed(&mut self, state: &State, old: Option<&Task>, new: &Task, report: &mut Report) {
         let is_assignment = old.is_some_and(|old| old.node_id.is_none()) && new.node_id.is_some();
-        if let Some(left) = is_assignment.then(|| volumes::left_behind(state, new)).flatten() {
-            let line = format!("{}: {left}", describe(state, new));
-            report.record(Level::Warning, of_task(Kind::Task, state, new, line.clone()));
-            report.log(log::Level::Warn, line);
-        }
         if is_assignment && !new.annotations.labels.is_empty() && Record::of(new).origin == Origin::EarlySuccessor {
             let line = format!("{} starts early, to replace a task whose node does not answer", describe(state, new));
             let event =

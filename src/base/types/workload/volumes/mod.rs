@@ -14,7 +14,7 @@ use self::loss::{LossKind, UnconfirmedLoss};
 use self::transfer::Hold;
 use super::wording::sentences::vanished;
 use crate::types::NodeId;
-use crate::types::labels::{CONCURRENT_VOLUMES, DISPOSABLE_VOLUMES, SHARED_PATHS};
+use crate::types::labels::{CONCURRENT_VOLUMES, DISPOSABLE_VOLUMES, PINNED_BY_SWARM, SHARED_PATHS};
 use crate::types::object::{Mount, ServiceMode, ServiceSpec, Task};
 use crate::types::record::Record;
 
@@ -22,7 +22,7 @@ use crate::types::record::Record;
 pub const LABEL: &str = "skep.volumes";
 pub const PIN: &str = "pin";
 /// The first character in the name of a *place*: the record of the node on which an unclaimed volume was last used. A
-/// place is stored as a [`Claim`], but does not bind any task to that node.
+/// place is stored as a [`Claim`], but is no claim: it gets no backup and no hold.
 pub const PLACE_PREFIX: char = '~';
 /// The task label that lists the volumes which must already exist on the node. A manager adds it when it sends the
 /// task, and does not store it.
@@ -79,6 +79,9 @@ pub struct Claim {
     /// Whether a person has accepted a shrink of the volume. Later ones are then no notice.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_shrink: bool,
+    /// In a place, whether the name means a separate volume on each node, as in Swarm. No default pins such a volume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_per_node: bool,
 }
 
 /// A claim as `skep volume ls` gets it, with facts that are not stored in the claim.
@@ -125,10 +128,12 @@ struct ListedClaim {
     loss: Option<UnconfirmedLoss>,
     #[serde(skip)]
     may_shrink: bool,
+    #[serde(skip)]
+    is_per_node: bool,
 }
 
 impl Claim {
-    /// Returns whether this record only notes where a volume was last used, and binds no task. See [`PLACE_PREFIX`].
+    /// Returns whether this record only notes where a volume was last used. See [`PLACE_PREFIX`].
     pub fn is_place(&self) -> bool {
         self.name.starts_with(PLACE_PREFIX)
     }
@@ -178,6 +183,11 @@ impl Record for Claim {
 /// Returns whether the labels of a service ask for claims.
 pub fn is_pinned(labels: &BTreeMap<String, String>) -> bool {
     labels.contains_key(LABEL)
+}
+
+/// Returns whether the author of a service has asked for claims, as opposed to the swarm's default.
+pub fn is_pinned_by_author(labels: &BTreeMap<String, String>) -> bool {
+    is_pinned(labels) && !PINNED_BY_SWARM.of(labels)
 }
 
 /// Returns whether the labels of a service say that every node has the source of this bind mount.
