@@ -93,3 +93,51 @@ fn single_services_are_deployed_stopped_and_started_and_a_stop_ends_an_awaited_j
     assert_eq!(cluster.rows("service ls").len(), 2, "web must not start after half a migration");
     assert_eq!(cluster.running("shop_db")[0]["id"], task);
 }
+
+#[test]
+fn a_project_that_has_only_the_name_of_its_directory_changes_no_stack_of_another_directory() {
+    let cluster = Cluster::start(1, 0);
+    let run = |project: &str, line: &str| {
+        let directory = cluster.shared_dir().join(project).join("app");
+        let web = format!("image: host, command: sleep 1000, environment: [SITE={project}], deploy: {{replicas: 0}}");
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join("compose.yaml"), format!("services: {{web: {{{web}}}}}")).unwrap();
+        skep(|command| {
+            command.args(line.split(' ')).env("SKEP_SOCKET", cluster.manager().socket()).current_dir(&directory);
+        })
+    };
+    run("shop", "up").ok();
+    for line in [
+        "up --yes",
+        "stack deploy --compose",
+        "down --volumes --yes",
+        "stop web",
+        "rollback --yes",
+        "stack restart",
+        "env set KEY=1",
+    ] {
+        run("blog", line).refused_with_hint(3, &["was deployed from", "shop/app", "`name: app`"]);
+    }
+    assert!(run("blog", "service inspect app_web").ok().contains("SITE=shop"));
+    for line in ["ps", "env set --stack app KEY=1", "up app", "up"] {
+        run("blog", line).ok();
+    }
+}
+
+#[test]
+fn a_value_that_would_not_run_as_it_is_written_is_refused_and_the_hint_is_accepted() {
+    let cluster = start("\n  web: {<<: *app, command: sleep 1 && sleep 1000, environment: {PIN: 012345}}");
+    let file = cluster.shared_dir().join("compose.yaml");
+    for (written, hinted) in [
+        ("command: sleep 1 && sleep 1000", r#"command: [sh, -c, "sleep 1 && sleep 1000"]"#),
+        ("PIN: 012345", r#"PIN: "012345""#),
+    ] {
+        for line in ["up --yes", "stack deploy --compose"] {
+            in_project(&cluster, line).refused_with_hint(3, &[hinted]);
+        }
+        assert!(cluster.rows("service ls").is_empty());
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace(written, hinted)).unwrap();
+    }
+    in_project(&cluster, "up").ok();
+    assert_eq!(in_project(&cluster, "exec web printenv PIN").ok(), "012345");
+}

@@ -35,7 +35,7 @@ fn sleepers(replicas: u32) -> String {
   a:
     image: host
     command: sleep 1000
-    environment: {{K: k, B: 1.50, Z: z}}
+    environment: {{K: k, B: 1.5, Z: z}}
     networks: [q, p]
     secrets: [key]
     deploy: {{replicas: {replicas}, update_config: {{monitor: 1ms}}}}

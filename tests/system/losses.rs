@@ -42,6 +42,8 @@ fn a_protected_stack_asks_before_it_loses_something() {
     run("skep service rm --yes shop_job").ok();
     run("skep stack rollback && skep stop --yes web && skep down --yes && skep up --yes && skep stack protect --off")
         .ok();
+    run("KEY= skep up").refused_with_hint(3, &["loses the value of KEY", "${NAME:-}"]);
+    run("sed -i 's/\\[KEY]/[\"KEY=${KEY:-}\"]/' compose.yaml").ok();
     assert!(run("KEY= skep up 2>&1").ok().contains("the value of KEY; after `skep stack protect`"));
     run("skep stack rm shop").ok();
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use serde_json::json;
 
-use super::project::open_stack;
+use super::project::{Intent, open_stack};
 use crate::workload::project_args::ProjectArgs;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::types::Code;
@@ -80,7 +80,7 @@ pub enum EnvCommand {
 pub fn env(common: &Common, command: &EnvCommand, out: Output) -> Ended {
     let (project, edit) = match command {
         EnvCommand::Ls { values, format, project } => {
-            let (context, stack) = &mut open_stack(common, out, project)?;
+            let (context, stack) = &mut open_stack(common, out, project, Intent::Read)?;
             return list(context, stack, *values, format);
         }
         EnvCommand::Import { file, overwrite, project } => return import(common, out, project, file, *overwrite),
@@ -92,7 +92,7 @@ pub fn env(common: &Common, command: &EnvCommand, out: Output) -> Ended {
         }
         EnvCommand::Rm { names, project } => (project, Edit::Remove(names.clone())),
     };
-    let (context, stack) = &mut open_stack(common, out, project)?;
+    let (context, stack) = &mut open_stack(common, out, project, Intent::Change)?;
     if let EnvCommand::Set { variables, generate: true, .. } = command {
         refuse_deployed(context, stack, variables)?;
     }
@@ -104,7 +104,7 @@ fn import(common: &Common, out: Output, project: &ProjectArgs, path: &Path, over
     let file = TextFile::read_with_hint(path, MAX_FILE_BYTES, "keep large data in a secret")?;
     let source = Source { name: file.name().to_owned(), text: file.text() };
     let project = &project_of_import(project, path, &source);
-    let (context, stack) = &mut open_stack(common, out, project)?;
+    let (context, stack) = &mut open_stack(common, out, project, Intent::Change)?;
 
     let mut fallback = process_environment();
     fallback.extend(variables::values_of(read_with_inherited(context, stack)?)?);

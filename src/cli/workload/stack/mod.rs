@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
+use self::project::Intent;
 use self::project::down;
 use self::report::StepReport;
 use super::service::{logs, read, sites};
@@ -50,14 +51,14 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
         StackCommand::Config { files, stack, quiet } => config(common, &mut out, files, stack.as_deref(), *quiet)?,
         StackCommand::Ls(format) => list(&mut CommandContext::open(common, out)?, format)?,
         StackCommand::Services { stack, list } => {
-            let (context, stack) = &mut open(common, out, stack)?;
+            let (context, stack) = &mut open(common, out, stack, Intent::Read)?;
             require(context, stack)?;
             let mut list = list.clone();
             list.filter.push(FilterTerm::Label(NAMESPACE_LABEL.to_owned(), Some(stack.clone())));
             read::services(context, &list)?;
         }
         StackCommand::Ps { stack, list } => {
-            let (context, stack) = &mut open(common, out, stack)?;
+            let (context, stack) = &mut open(common, out, stack, Intent::Read)?;
             // A stack that was just removed may still have tasks, and they are listed. An unknown stack is therefore an
             // error only if it has no tasks.
             let tasks = context.client.tasks_as(&tasks_of(stack), context.stale, context.timeout, drop);
@@ -67,29 +68,29 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
             read::tasks(context, tasks_of(stack), list)?;
         }
         StackCommand::Logs { stack, options } => {
-            let (context, stack) = &mut open(common, out, stack)?;
+            let (context, stack) = &mut open(common, out, stack, Intent::Read)?;
             require(context, stack)?;
             logs::print(context, tasks_of(stack), options).map_err(cannot("read the logs of stack", stack))?;
         }
         StackCommand::History { stack, format } => {
-            let (context, stack) = &mut open(common, out, stack)?;
+            let (context, stack) = &mut open(common, out, stack, Intent::Read)?;
             history::list(context, stack, format)?;
         }
         StackCommand::Rollback(args) => {
-            let (context, stack) = &mut open(common, out, &args.name)?;
+            let (context, stack) = &mut open(common, out, &args.name, Intent::Change)?;
             roll_back(context, stack, args)?;
         }
         StackCommand::Protect { stack, off } => {
-            let (context, stack) = &mut open(common, out, stack)?;
+            let (context, stack) = &mut open(common, out, stack, Intent::Change)?;
             protect::set(context, stack, !off).map_err(cannot("change the protection of stack", stack))?;
         }
         StackCommand::Stop { args, yes } => {
-            let (mut context, stack) = open(common, out, &args.name)?;
+            let (mut context, stack) = open(common, out, &args.name, Intent::Change)?;
             protect::confirm(&mut context, "stop", &stack, *yes)?;
             switch((context, stack), Switch::Stop, args)?;
         }
-        StackCommand::Start(args) => switch(open(common, out, &args.name)?, Switch::Start, args)?,
-        StackCommand::Restart(args) => switch(open(common, out, &args.name)?, Switch::Restart, args)?,
+        StackCommand::Start(args) => switch(open(common, out, &args.name, Intent::Change)?, Switch::Start, args)?,
+        StackCommand::Restart(args) => switch(open(common, out, &args.name, Intent::Change)?, Switch::Restart, args)?,
         StackCommand::Rm { stacks, volumes: true, yes, .. } => remove_with_volumes(common, out, stacks, *yes)?,
         StackCommand::Rm { stacks, detach, yes, .. } => {
             let context = &mut open_named(common, out, stacks)?;
@@ -147,7 +148,7 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
 
 /// Runs `skep rollback`, which finds its stack and its swarm as `skep up` does.
 pub fn roll_back_project(common: &Common, args: &RollbackArgs, out: Output) -> Result<Exit, CommandError> {
-    let (context, stack) = &mut project::open_stack(common, out, &args.name.as_flags())?;
+    let (context, stack) = &mut project::open_stack(common, out, &args.name.as_flags(), Intent::Change)?;
     roll_back(context, stack, args)?;
     Ok(Exit::Done)
 }
@@ -179,9 +180,14 @@ fn switch(mut opened: (CommandContext, String), switch: Switch, args: &args::Swi
 
 /// Connects to the swarm of a stack, and returns the connection and the stack's name. If `arg` gives no name, the name
 /// comes from the Compose project in the working directory.
-fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandContext, String), Failure> {
+fn open(
+    common: &Common,
+    out: Output,
+    arg: &args::NameArg,
+    intent: Intent,
+) -> Result<(CommandContext, String), Failure> {
     if arg.project.is_given() {
-        return project::open_stack(common, out, &arg.as_flags());
+        return project::open_stack(common, out, &arg.as_flags(), intent);
     }
     if let Some(name) = &arg.stack {
         return Ok((open_named(common, out, std::slice::from_ref(name))?, name.clone()));
@@ -190,7 +196,7 @@ fn open(common: &Common, out: Output, arg: &args::NameArg) -> Result<(CommandCon
         Failure::usage(format!("the command names no stack: {}", failure.message))
             .with_hint("give the stack's name; `skep stack ls` lists the stacks")
     })?;
-    let mut context = located.connect(common, out)?;
+    let mut context = intent.connect(common, out, &located)?;
     let names = located.deployed_names(&mut context, &mut Warnings::default())?;
     Ok((context, names.stack))
 }

@@ -46,7 +46,7 @@ pub use self::args::ProjectCommand;
 pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result<Exit, CommandError> {
     match command {
         ProjectCommand::Down(args) => {
-            let (mut context, names) = open_project(common, out, &args.project, "`skep stack stop STACK`", true)?;
+            let (mut context, names) = open_project(common, out, &args.project, "stop", Intent::Change)?;
             let stack = &names.stack;
             if args.volumes {
                 let external = names.external_volumes;
@@ -57,18 +57,18 @@ pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result
             }
         }
         ProjectCommand::Ps(args) => {
-            let (context, names) = &mut open_project(common, out, &args.project, "`skep stack ps STACK`", false)?;
+            let (context, names) = &mut open_project(common, out, &args.project, "ps", Intent::Read)?;
             list(context, &names.stack, args)?;
         }
         ProjectCommand::Logs(args) => {
-            let (context, names) = &mut open_project(common, out, &args.project, "`skep stack logs STACK`", false)?;
+            let (context, names) = &mut open_project(common, out, &args.project, "logs", Intent::Read)?;
             let stack = &names.stack;
             let services = select(context, stack, &args.services)?;
             logs::print(context, scope(stack, &args.services, &services), &args.options)
                 .map_err(cannot("read the logs of stack", stack))?;
         }
         ProjectCommand::Restart(args) => {
-            let (context, names) = &mut open_project(common, out, &args.project, "`skep stack restart STACK`", true)?;
+            let (context, names) = &mut open_project(common, out, &args.project, "restart", Intent::Change)?;
             restart(context, &names.stack, args)?;
         }
         ProjectCommand::Stop { args, yes } => stop_services(common, out, args, *yes)?,
@@ -77,31 +77,47 @@ pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result
     Ok(Exit::Done)
 }
 
-/// Connects to the swarm of the project, and reads its files. If it finds none, the hint names `stack_command`, which
-/// needs no Compose file.
+/// What a command does with the stack of a project. Only a change must be sure that the stack is this project's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Intent {
+    Read,
+    Change,
+}
+
+impl Intent {
+    /// Connects to the project's swarm. A change is refused if another project may own the stack.
+    pub fn connect(self, common: &Common, out: Output, project: &LocatedProject) -> Result<CommandContext, Failure> {
+        let mut context = project.connect(common, out)?;
+        if self == Self::Change {
+            checks::directory(&mut context, project, Some("--stack"))?;
+        }
+        Ok(context)
+    }
+}
+
+/// Connects to the swarm of the project, and reads its files. If it finds none, the hint names `stack_command`, a
+/// subcommand of `skep stack` that needs no Compose file.
 fn open_project(
     common: &Common,
     out: Output,
     args: &ProjectArgs,
     stack_command: &str,
-    changes_stack: bool,
+    intent: Intent,
 ) -> Result<(CommandContext, DeployedNames), Failure> {
-    if args.stack.is_some() && !changes_stack {
-        let (context, stack) = open_stack(common, out, args)?;
+    if args.stack.is_some() && intent == Intent::Read {
+        let (context, stack) = open_stack(common, out, args, intent)?;
         return Ok((context, DeployedNames { stack, external_volumes: BTreeSet::new() }));
     }
     let located = LocatedProject::new(args.files(), args.stack.as_deref()).map_err(|failure| {
-        let alternative = format!("{stack_command} needs no file, and `skep stack ls` lists the stacks");
+        let alternative =
+            format!("`skep stack {stack_command} STACK` needs no file, and `skep stack ls` lists the stacks");
         let hint = if failure.hint.is_empty() { alternative } else { format!("{}; {alternative}", failure.hint) };
         failure.with_hint(hint)
     })?;
-    let mut context = located.connect(common, out)?;
+    let mut context = intent.connect(common, out, &located)?;
     let project_name = located.name.clone();
-    if changes_stack {
-        checks::directory(&mut context, &located, Some("--stack"))?;
-    }
     let names = with_warnings(common.json, |warnings| located.deployed_names(&mut context, warnings))?;
-    if changes_stack {
+    if intent == Intent::Change {
         refuse_former_name(&project_name, &names.stack)?;
     }
     Ok((context, names))
@@ -113,6 +129,7 @@ pub(super) fn open_stack(
     common: &Common,
     out: Output,
     args: &ProjectArgs,
+    intent: Intent,
 ) -> Result<(CommandContext, String), Failure> {
     if let Some(pattern) = args.stack.as_ref().filter(|stack| is_stack_pattern(stack)) {
         // A pattern of previews names no project, but the files here may still name the swarm.
@@ -126,7 +143,7 @@ pub(super) fn open_stack(
     let Some(located) = args.locate()? else {
         return Ok((CommandContext::open(common, out)?, args.stack.clone().unwrap_or_default()));
     };
-    let mut context = located.connect(common, out)?;
+    let mut context = intent.connect(common, out, &located)?;
     let stack = located.name.clone();
     if args.stack.is_none() {
         refuse_former_name(&stack, &located.stack_name(&mut context))?;
@@ -146,7 +163,7 @@ fn refuse_former_name(project_name: &str, stack: &str) -> Result<(), Failure> {
 
 /// Runs `skep stop`.
 fn stop_services(common: &Common, out: Output, args: &ServicesArgs, assumes_yes: bool) -> Result<(), CommandError> {
-    let (context, stack) = &mut open_stack(common, out, &args.project)?;
+    let (context, stack) = &mut open_stack(common, out, &args.project, Intent::Change)?;
     if let [word] = args.services.as_slice()
         && end_detached_command(context, stack, word)?
     {
@@ -200,7 +217,7 @@ fn end_detached_commands(
 
 /// Runs `skep start`.
 fn start_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<(), CommandError> {
-    let (context, stack) = &mut open_stack(common, out, &args.project)?;
+    let (context, stack) = &mut open_stack(common, out, &args.project, Intent::Change)?;
     let services = select(context, stack, &args.services)?;
     for other in deployed_services(context, stack)? {
         let other_name = name(&other);
