@@ -12,6 +12,7 @@ use skep_base::types::labels::{DEPENDS_ON, DRAIN, UP};
 use skep_base::types::object::{Annotations, ServiceSpec, UpdateOrder};
 use skep_base::types::workload::https::{LONGEST_HOLD_MS, route};
 use skep_manager::settings::TaskTemplate;
+use skep_manager::settings::gaps::exclusive_mounts;
 
 /// Adds the drain limit to `new`, which must be complete otherwise. `old` is the deployed spec.
 ///
@@ -24,14 +25,36 @@ pub(super) fn add_default(new: &mut ServiceSpec, old: Option<&ServiceSpec>, stac
     // A service that stops first has no task while it drains.
     let rollback_stops_first = new.rollback.is_some_and(|config| config.order == UpdateOrder::StopFirst);
     if !existing.gaps.starts_first(new) || rollback_stops_first {
+        if let Some(old) = old
+            && !exclusive_mounts(new).is_empty()
+        {
+            keep_while_tasks_stay(new, old, longest_drain_of_sites(&new.annotations.name, stack, existing));
+        }
         return;
     }
     if old.is_some_and(|old| !has_limit(old) && TaskTemplate::of(new).is_met_by(&TaskTemplate::of(old))) {
         return;
     }
     if let Some(limit_ms) = longest_drain_of_sites(&new.annotations.name, stack, existing) {
-        new.annotations.labels.insert(DRAIN.key.to_owned(), format!("{}s", limit_ms.div_ceil(1000)));
+        new.annotations.labels.insert(DRAIN.key.to_owned(), label_value(limit_ms));
     }
+}
+
+/// Keeps the default limit of a service whose data now makes it stop first, until a change replaces its tasks anyway.
+/// Up to 0.8.0, a service with data on a file server started first, and so may have the limit.
+fn keep_while_tasks_stay(new: &mut ServiceSpec, old: &ServiceSpec, default_ms: Option<u64>) {
+    let Some(default) = default_ms.map(label_value) else { return };
+    if old.annotations.labels.get(DRAIN.key) != Some(&default) {
+        return;
+    }
+    new.annotations.labels.insert(DRAIN.key.to_owned(), default);
+    if !TaskTemplate::of(new).is_met_by(&TaskTemplate::of(old)) {
+        new.annotations.labels.remove(DRAIN.key);
+    }
+}
+
+fn label_value(limit_ms: u64) -> String {
+    format!("{}s", limit_ms.div_ceil(1000))
 }
 
 /// Returns the longest drain, in milliseconds, of the routed services that depend on `service`, also through others.
@@ -124,5 +147,17 @@ mod tests {
         assert_eq!(up(existing, &changed, SITE), (Some(30), true));
         assert_eq!(up(existing, &changed, SITE), (Some(30), false));
         assert_eq!(up(existing, &changed, ""), (Some(30), false));
+    }
+
+    #[test]
+    fn a_service_that_now_stops_first_for_its_data_loses_the_limit_only_with_its_tasks() {
+        let existing = &mut Existing::default();
+        let app = "volumes: ['/nas:/v'], deploy: {labels: {skep.route: 'b.example.com:80', skep.volumes.shared: /v}}";
+        // Version 0.8.0 has chosen this order by itself.
+        let as_before = app.replace("deploy: {", "deploy: {update_config: {order: start-first}, ");
+        assert_eq!(up(existing, &as_before, SITE).0, Some(30));
+        assert_eq!(up(existing, app, SITE), (Some(30), false));
+        assert_eq!(up(existing, app, SITE), (Some(30), false));
+        assert_eq!(up(existing, &format!("{app}, command: new"), SITE), (None, true));
     }
 }
