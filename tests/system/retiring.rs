@@ -47,6 +47,7 @@ fn a_node_stays_until_its_services_run_elsewhere_however_often_the_command_is_re
     m.skep("node update --availability pause m").ok();
     m.skep("service create -q --name app --restart-delay 2s host sh -c '[ ! -e /run/broken ] && exec sleep 1000'").ok();
     m.skep("node retire --yes w").refused_with_hint(3, &["m is paused", "nothing was changed"]);
+    m.skep("cluster update --pin-volumes=false").ok();
     m.skep("service create -q --name notes --mount src=notes,dst=/data host sh -c 'exec sleep 999'").ok();
     m.skep("service scale -q notes=0").ok();
     m.skep("node update --availability active m").ok();

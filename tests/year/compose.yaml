@@ -17,5 +17,6 @@ services:
       mode: replicated-job
       labels:
         skep.schedule: "0 3 * * *"
+        skep.schedule.run-at-creation: "true"
 volumes:
   data:
