@@ -295,8 +295,8 @@ table! {
         on_change: OnChange::Keeps,
         syntax: "PATH,...",
         example: "/srv/uploads",
-        default: "a bind mount is backed up only if it is below the project's directory",
-        help: "Lists further pinned bind mounts to back up. Name each by its path on the node or in the container.",
+        default: "a pinned bind mount is backed up, unless it was left out before",
+        help: "Lists pinned bind mounts to back up that were left out before. Name each by its path on the node or in the container.",
         set_by: None,
         page: Some("reference/volumes.md#backups"),
     };
