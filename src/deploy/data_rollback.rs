@@ -139,7 +139,9 @@ fn plan_and_ask(
     let backup = choose_backup(&history, options.to)?;
     let to = backup.revision;
     let restored = backup.snapshots.keys().map(|name| path_of(name).unwrap_or(name).to_owned()).collect();
-    let rollback = with_warnings(json, |warnings| swarm(context).plan_rollback_with(&history, to, restored, warnings))?;
+    let mut rollback =
+        with_warnings(json, |warnings| swarm(context).plan_rollback_with(&history, to, restored, warnings))?;
+    swarm(context).judge_rollback(&mut rollback)?;
     for risk in &rollback.risks {
         warn(json, &clean(risk));
     }

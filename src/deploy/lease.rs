@@ -18,6 +18,7 @@ use crate::command::escape::clean;
 use crate::command::exit::Failure;
 use crate::command::heartbeat;
 use crate::command::output::warn;
+use crate::stack::DeployPlan;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::mutex::lock;
@@ -30,6 +31,7 @@ use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
 };
+use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Revision, Status};
 use skep_manager::revisions;
 use skep_transport::client::{Client, ClientError};
@@ -174,6 +176,14 @@ impl Lease {
         });
         let step = DeployStep { handover: Some(work), ..DeployStep::new(held.id, LeaseAction::Renew) };
         context.client.deploy_step(stack, &step, context.timeout)
+    }
+
+    /// Has the guard judge the whole plan, whose harms the user has confirmed. It must precede the plan's first write.
+    pub fn accept_plan(&self, context: &mut CommandContext, plan: &DeployPlan) -> Result<(), ClientError> {
+        let writes = plan.guarded_writes();
+        let Some(held) = self.held.as_ref().filter(|_| !writes.is_empty()) else { return Ok(()) };
+        let write = WorkloadWrite::AcceptPlan { stack: held.stack.clone(), lease: held.id, writes };
+        context.client.write_workload(write, None, context.timeout).map(drop)
     }
 
     /// Sets the warning for a user who interrupts the command.

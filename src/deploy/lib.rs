@@ -26,6 +26,7 @@
 //!
 //! - Images are built and pushed before the lease is taken, so a long build blocks no other deploy.
 //! - The plan is made after the lease is taken, so no other deploy can outdate it.
+//! - The manager's guard judges the whole plan before its first write (`manager::guard`).
 //! - Every write of a plan goes through [`lease::Lease::write`], which first renews the lease. A command that has lost
 //!   its lease therefore writes nothing more.
 //! - Every path gives the lease back, also after SIGINT and SIGTERM. If the client dies, the leader ends the lease.

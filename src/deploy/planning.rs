@@ -40,6 +40,8 @@ pub fn make_plan(
         observer.take_remarks(warnings);
         planned
     })?;
+    let harms = swarm(context).harms_of(&plan)?;
+    plan.add_harms(harms);
     let history = read_history(context, &stack.name)?;
     spare_data_of_revisions(&history, &mut plan);
 

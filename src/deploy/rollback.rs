@@ -131,6 +131,7 @@ fn plan_again(
 ) -> Result<Rollback, Failure> {
     let history = read_history(context, stack)?;
     let mut rollback = swarm(context).plan_rollback(&history, to, &mut Warnings::default())?;
+    swarm(context).judge_rollback(&mut rollback)?;
     rollback.risks.extend(migrating_tasks(context, &rollback.plan)?.into_iter().map(|task| task.text));
     confirmed.ask(context, stack, to, &rollback, options)?;
     Ok(rollback)
@@ -159,6 +160,7 @@ fn plan_requested(
     };
     let json = context.out.json;
     let mut rollback = with_warnings(json, |warnings| swarm(context).plan_rollback(&history, to, warnings))?;
+    swarm(context).judge_rollback(&mut rollback)?;
     rollback.risks.extend(migrating_tasks(context, &rollback.plan)?.into_iter().map(|task| task.text));
     if !context.out.json && !options.is_quiet {
         let verb = if options.is_dry_run { "would return" } else { "returning" };
@@ -219,6 +221,7 @@ pub(super) fn carry_out(
     rollback: Rollback,
 ) -> Result<(), RunError> {
     run.lease.roll_back(context, to).map_err(repeatable)?;
+    run.lease.accept_plan(context, &rollback.plan).map_err(repeatable)?;
     run.settled = Some(rollback.settled);
     procedure::follow(context, run, rollback.plan, Untouched::default(), None, &mut |_| Ok(()))
 }

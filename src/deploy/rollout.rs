@@ -189,6 +189,7 @@ fn carry_out(
     plan: DeployPlan,
     wait: WaitOptions,
 ) -> Result<(), RunError> {
+    run.lease.accept_plan(context, &plan).map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
     let mut plan =
         settle_storage(context, run.lease, plan).map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
     // This is `Some` if an image could not be read for the plan. It holds the services as they are before the deploy.

@@ -17,6 +17,7 @@
 //! | `lag` | stores which managers are behind |
 //! | `images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `volumes` | the claims that keep tasks with their named volumes |
+//! | `guard` | what the writes of services would put at risk |
 //! | `traffic` | which tasks get traffic, also while their node has no daemon |
 //! | `previews` | the stacks that deployers have created through patterns, and clearing up after them |
 //! | `allocator` | gives out published ports, subnets and addresses |
@@ -54,6 +55,7 @@ pub mod controller;
 pub mod dispatcher;
 pub mod encryption;
 pub mod finisher;
+pub mod guard;
 pub mod https;
 pub mod images;
 pub mod lag;

@@ -1,7 +1,7 @@
 //! Shows what a change takes away, and has it confirmed with one question.
 //!
-//! Scripts depend on changes that earlier versions let pass, such as dropping `auth=`. A script is therefore only
-//! warned of those, unless an admin has protected the stack. [`who_confirms`] has the rule for each kind of loss.
+//! A script must confirm a risk to data as a person does. Of some other changes, such as dropping `auth=`, it is only
+//! warned, unless an admin has protected the stack. [`who_confirms`] has the rule for each kind of loss.
 
 use std::io::{IsTerminal as _, stderr, stdin};
 
@@ -121,7 +121,7 @@ const fn who_confirms(kind: LossKind) -> Confirmer {
         LossKind::Data | LossKind::Login | LossKind::MissingEnvFile | LossKind::OtherEnvFile | LossKind::Variable => {
             Confirmer::Everybody
         }
-        LossKind::DataAtRisk | LossKind::Protection => Confirmer::Person,
+        LossKind::Protection => Confirmer::Person,
         LossKind::Setting => Confirmer::EverybodyIfProtected,
         LossKind::Route => Confirmer::Nobody,
     }
@@ -171,7 +171,7 @@ const fn hint_for(kind: LossKind) -> &'static str {
         LossKind::OtherEnvFile => {
             "if you mean another stack, name it, as in `skep up STACK`; to change this one, add --yes"
         }
-        LossKind::DataAtRisk | LossKind::Setting | LossKind::Route => "if that is what you want, add --yes",
+        LossKind::Setting | LossKind::Route => "if that is what you want, add --yes",
     }
 }
 
@@ -189,7 +189,6 @@ mod tests {
             (LossKind::OtherEnvFile, [true, true, true]),
             (LossKind::Variable, [true, true, true]),
             (LossKind::Protection, [false, true, true]),
-            (LossKind::DataAtRisk, [false, true, true]),
             (LossKind::Setting, [false, false, true]),
             (LossKind::Route, [false, false, false]),
         ] {

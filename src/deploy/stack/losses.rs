@@ -25,10 +25,8 @@ pub struct Loss {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossKind {
-    /// A service leaves its pinned data behind.
+    /// A service may no longer find or read its pinned data.
     Data,
-    /// A service may no longer find or read its data, by a change that is often meant.
-    DataAtRisk,
     /// A route loses `forward-auth=`.
     Login,
     /// A route loses `auth=` or `allow=`.

@@ -33,6 +33,7 @@ mod expand;
 mod exposure;
 mod fields;
 mod guards;
+mod harms;
 pub mod images;
 mod inputs;
 mod jobs;

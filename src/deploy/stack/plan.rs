@@ -46,7 +46,7 @@ pub struct DeployPlan {
     pub storage: StoragePlan,
     /// The protections that routes lose by these steps.
     pub(crate) lost_protections: Vec<Loss>,
-    /// The specs that the stack's services have before a deploy, by name.
+    /// The specs that the stack's services have before the steps, by name.
     pub(super) former_specs: BTreeMap<String, ServiceSpec>,
     /// Whether the plan is that of a deployer, who may not read the state of backups.
     pub(crate) is_of_deployer: bool,
@@ -73,7 +73,7 @@ impl DeployPlan {
             planner.data(data, warnings)?;
         }
         // Services are removed before any are written, so that a renamed database never runs twice.
-        planner.orphans(prune, warnings)?;
+        planner.orphans(prune, warnings);
         planner.services(warnings)?;
         pruning::postpone_removals(&mut planner.plan.steps, stack, &existing.services);
         planner.old_versions();
@@ -272,7 +272,7 @@ impl<'a> Planner<'a> {
 
     /// Handles the stack's services that the files no longer have. Each is removed if `prune` is true, and otherwise
     /// gets a warning.
-    fn orphans(&mut self, prune: bool, warnings: &mut Warnings) -> Result<(), Status> {
+    fn orphans(&mut self, prune: bool, warnings: &mut Warnings) {
         // A service of an inactive profile is still declared, so it is no orphan.
         let active = self.stack.services.iter().map(|service| &service.spec.annotations.name);
         let declared: BTreeSet<&String> = active.chain(&self.stack.inactive).collect();
@@ -284,11 +284,9 @@ impl<'a> Planner<'a> {
             if prune {
                 self.plan.steps.push(Step::removal(Kind::Service, name, service.id));
             } else {
-                pruning::check_second_server(service, self.stack, &self.existing.services)?;
                 warnings.push(format!("the service {name} is not in the file; --prune removes it"));
             }
         }
-        Ok(())
     }
 
     /// Adds a step for each declared service, in an order in which their ports and routes do not clash.

@@ -2,14 +2,11 @@
 
 use super::Stack;
 use super::step::{Action, Step};
-use skep_base::types::labels::STOPPED;
+use skep_base::types::Kind;
 use skep_base::types::object::{PublishMode, Service, ServiceSpec};
 use skep_base::types::workload::https::route;
-use skep_base::types::{Kind, Status};
 use skep_manager::revisions::rollback::is_in_the_way;
 use skep_manager::settings;
-use skep_manager::settings::recipes::Recipe;
-use skep_manager::volumes::slots;
 use skep_manager::volumes::written::{mounts, writes_to};
 
 /// Moves the removal of each such service from the start of `steps` to just before the first write that needs its route
@@ -29,38 +26,6 @@ pub(super) fn postpone_removals(steps: &mut Vec<Step>, stack: &Stack, deployed: 
         let removal = steps.remove(removal_index);
         steps.insert(successor_index - 1, removal);
     }
-}
-
-/// Refuses to create a database on the files of `orphan`, which the files no longer have and which keeps running.
-/// PostgreSQL's own lock does not work across containers, so both servers would write, and destroy the data.
-pub(super) fn check_second_server(orphan: &Service, stack: &Stack, deployed: &[Service]) -> Result<(), Status> {
-    let old_name = &orphan.spec.annotations.name;
-    let is_stopped = STOPPED.of(&orphan.spec.annotations.labels) || slots(orphan).is_empty();
-    let Some(data) = database_files(&orphan.spec) else { return Ok(()) };
-    // A volume that is named after its service is another one for each name.
-    if is_stopped || data.contains("{{.Service") {
-        return Ok(());
-    }
-    for new in stack.services.iter().filter(|service| service.is_compose) {
-        let new_name = &new.spec.annotations.name;
-        let is_created = !deployed.iter().any(|service| service.spec.annotations.name == *new_name);
-        if is_created && database_files(&new.spec) == Some(data) {
-            let why = format!("{new_name} would be a second database server on {data}, beside {old_name}");
-            let hint =
-                format!("if you have renamed {old_name}, add --prune, which removes it first and keeps the data");
-            return Err(new.location.error(why).with_hint(hint));
-        }
-    }
-    Ok(())
-}
-
-/// Returns the volume or path in which a database that skep knows keeps its files.
-fn database_files(spec: &ServiceSpec) -> Option<&str> {
-    if spec.mode.is_job() {
-        return None;
-    }
-    let recipe = Recipe::of_service(spec)?;
-    Some(&recipe.data(spec)?.source)
 }
 
 fn has_visitors(spec: &ServiceSpec) -> bool {
@@ -120,29 +85,6 @@ mod tests {
         let database = format!("{PORT}, volumes: ['data:/d']");
         assert_eq!(check(&database, &database), REMOVED_FIRST);
         assert_eq!(check(&database, &format!("{PORT}, volumes: ['data:/d:ro']")), REMOVED_FIRST);
-    }
-
-    #[test]
-    fn without_prune_only_a_second_server_on_the_files_of_a_running_database_is_refused() {
-        let plan = |name: &str, keys: &str, existing: &Existing| {
-            let stack =
-                compose_stack(&format!("volumes: {{data: {{}}, other: {{}}}}\nservices: {{{name}: {{{keys}}}}}"));
-            DeployPlan::new(&stack, existing, false, &mut Warnings::default())
-        };
-        let is_refused = |old_keys: &str, new_keys: &str| {
-            let mut existing = Existing::default();
-            for spec in plan("db", old_keys, &existing).unwrap().steps.iter().filter_map(Step::created) {
-                existing.services.push(Service { id: ObjectId(1), spec: spec.clone(), ..Service::default() });
-            }
-            plan("pg", new_keys, &existing).err().is_some_and(|refusal| refusal.hint.contains("--prune"))
-        };
-        let database = "image: 'postgres:17', volumes: ['data:/var/lib/postgresql/data']";
-        let worker = "image: app, volumes: ['data:/uploads']";
-        assert!(is_refused(database, database));
-        assert!(!is_refused(database, &database.replace("'data:", "'other:")));
-        assert!(!is_refused(&format!("{database}, deploy: {{replicas: 0}}"), database));
-        assert!(!is_refused(database, worker));
-        assert!(!is_refused(worker, worker));
     }
 
     #[test]

@@ -52,6 +52,9 @@ impl Rollback {
         rollback.add_removals(&planned.removed_last, &all_healthy);
 
         rollback.plan.lost_protections = guards::losses(&rollback.plan.steps, &deployed);
+        for Service { spec, .. } in deployed {
+            rollback.plan.former_specs.insert(spec.annotations.name.clone(), spec);
+        }
         rollback.plan.networks =
             present.networks.iter().map(|network| (network.name().to_owned(), network.id)).collect();
         Ok(rollback)

@@ -14,6 +14,7 @@ use skep_base::types::workload::checkup::Checkup;
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::disk::DiskReport;
 use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::workload::harm::SharedData;
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, Order, PrivateRoot};
 use skep_base::types::workload::https::dns::DnsSettings;
@@ -72,6 +73,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<SpareImage>(),
     Entry::of::<MissingSpares>(),
     Entry::of::<RevisionSpec>(),
+    Entry::of::<SharedData>(),
     Entry::of::<StackData>(),
     Entry::of::<StackHistory>(),
     Entry::of::<StackLease>(),

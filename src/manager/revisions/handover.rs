@@ -84,11 +84,19 @@ pub fn mark_written(state: &State, work: &mut Handover, service: &str) {
     work.written.insert(service.to_owned(), state.revision());
 }
 
+/// Returns whether `lease` is that of a failed deploy of `by`, which is being undone. Only a deploy has a handover.
+pub fn is_undo_by(lease: &StackLease, by: Principal) -> bool {
+    let is_of_author = lease.handover.as_ref().is_some_and(|handover| is_same_caller(handover.author, by));
+    is_of_author && lease.purpose.restores().is_some()
+}
+
 /// Returns the spec of the service that `write` creates, changes or removes.
 fn written_service<'a>(state: &'a State, write: &'a WorkloadWrite) -> Option<&'a ServiceSpec> {
     let reference = match write {
         WorkloadWrite::CreateService(spec) => return Some(spec),
         WorkloadWrite::UpdateService { service, .. }
+        | WorkloadWrite::UpdateConfirmed { service, .. }
+        | WorkloadWrite::RollbackConfirmed { service, .. }
         | WorkloadWrite::ScaleService { service, .. }
         | WorkloadWrite::RollbackService { service }
         | WorkloadWrite::RollbackVersion { service, .. }

@@ -27,7 +27,7 @@ mod room;
 mod rules;
 
 pub(crate) use handover::end_failed;
-pub use handover::{mark_written, note_write};
+pub use handover::{is_undo_by, mark_written, note_write};
 pub use leases::StackLeaseReaper;
 pub use room::RevisionReaper;
 
@@ -82,6 +82,7 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
                 ended_by: None,
                 backup: None,
                 dump_hold: None,
+                confirmed_writes: BTreeSet::new(),
                 displaced: abandoned.clone().map(|StackLease { purpose, author, handover, .. }| DisplacedWork {
                     purpose,
                     author,
@@ -126,6 +127,12 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         operations.extend(history::note_failure(state, stack, restored));
     }
     Ok(operations)
+}
+
+/// Returns the lease of `stack`, if the command with the number `id` holds it.
+pub fn held_lease(state: &State, stack: &str, id: u64) -> Result<StackLease, Status> {
+    let lease = records::get::<StackLease>(state, stack).filter(|lease| lease.id == id && !lease.is_abandoned);
+    lease.ok_or_else(expired)
 }
 
 /// Returns the operations that begin or follow the backup of the stack's data, and that renew the lease.

@@ -29,6 +29,7 @@ impl Rules for StackLease {
             displaced: _,
             backup,
             dump_hold,
+            confirmed_writes: _,
             is_abandoned,
             ended_by,
         } = self;
@@ -48,6 +49,7 @@ impl Rules for StackLease {
             displaced: None,
             backup,
             dump_hold,
+            confirmed_writes: Default::default(),
             is_abandoned,
             ended_by,
         }

@@ -91,6 +91,18 @@ pub fn suspected_servers(task: &Task) -> String {
     task.spec.container().iter().flat_map(|container| &container.mounts).filter_map(suspect).collect()
 }
 
+/// Returns the server and the share of a volume on a file server, whichever name the volume has.
+pub fn export(mount: &Mount) -> Option<String> {
+    let MountKind::Volume(volume) = &mount.kind else { return None };
+    let options = &volume.driver.as_ref()?.options;
+    let device = options.get("device")?;
+    let share = match device.strip_prefix("//") {
+        Some(rest) => rest.rsplit('@').next()?.split_once('/')?.1,
+        None => device.split_once(":/")?.1,
+    };
+    Some(format!("{}:/{share}", server(options)?))
+}
+
 /// Returns the host of an NFS or SMB server, from the options of the `local` driver. A login is stripped, because
 /// everybody who may list tasks can read the result.
 fn server(options: &BTreeMap<String, String>) -> Option<&str> {

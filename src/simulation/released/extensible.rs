@@ -21,8 +21,8 @@ use skep_base::types::workload::spare;
 use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
 use skep_base::types::workload::{
-    backup, checkup, defaults, disk, failover, https, left_stopped, network, node_list, outdated, path_test, protected,
-    pushed, readiness, restart, revision, stream, survey, trend, variables, volumes,
+    backup, checkup, defaults, disk, failover, harm, https, left_stopped, network, node_list, outdated, path_test,
+    protected, pushed, readiness, restart, revision, stream, survey, trend, variables, volumes,
 };
 use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, founding, lag, preview, receiver, user};
 use skep_deploy::command::remote::Context;
@@ -82,6 +82,7 @@ fn formats() -> Vec<Format> {
         record::<flaps::Flaps>(),
         record::<founding::Founding>(),
         record::<founding::Vacancy>(),
+        record::<harm::SharedData>(),
         record::<https::HttpsSettings>(),
         record::<https::maintenance::Pause>(),
         record::<lag::LagReport>(),

@@ -12,6 +12,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Call, Filter};
 use skep_base::types::finding::Judgement;
 use skep_base::types::object::{Sensitive, ServiceSpec, TaskState};
+use skep_base::types::workload::harm::{self, GUARD_LEVEL, Harm, ServiceWrite};
 use skep_base::types::workload::readiness::Readiness;
 use skep_base::types::workload::wire::{
     Page, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
@@ -38,6 +39,42 @@ impl Client {
     ) -> Result<Written, ClientError> {
         let write = WorkloadWrite::UpdateService { service: service.to_owned(), spec: Box::new(spec), if_version };
         self.write_workload(write, None, timeout)
+    }
+
+    /// Works like [`Self::update_service`], and also accepts that the service leaves its pinned data behind. That is what
+    /// `skep service update --yes` does.
+    pub fn update_service_confirmed(
+        &mut self,
+        service: &str,
+        spec: ServiceSpec,
+        if_version: Option<Revision>,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        let write = WorkloadWrite::UpdateConfirmed { service: service.to_owned(), spec: Box::new(spec), if_version };
+        self.write_workload(write, None, timeout)
+    }
+
+    /// Works like [`Self::rollback_service`] if the service still has `version`, and also accepts the risks to its data.
+    /// That is what `skep service rollback --yes` does.
+    pub fn rollback_service_confirmed(
+        &mut self,
+        service: &str,
+        version: Revision,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        self.write_workload(WorkloadWrite::RollbackConfirmed { service: service.to_owned(), version }, None, timeout)
+    }
+
+    /// Asks the manager's guard what these writes, taken together, would put at risk.
+    #[doc(hidden)]
+    pub fn harms(&mut self, writes: Vec<ServiceWrite>, timeout: Duration) -> Result<Vec<Harm>, ClientError> {
+        if self.hello().feature_level < GUARD_LEVEL {
+            return Err(ClientError::Refused(harm::lacks_guard()));
+        }
+        match self.read_workload(WorkloadRead::Harms(writes), false, timeout)? {
+            WorkloadAnswer::Harms(json) => serde_json::from_slice(json.as_bytes()).map_err(|_| self.unexpected()),
+            _ => Err(self.unexpected()),
+        }
     }
 
     /// Sets the replicas of a replicated service, or the completions of a replicated job, which then runs again.

@@ -56,7 +56,8 @@ pub const fn route(call: Call) -> Route {
     const CSR: usize = MAX_UNAUTHENTICATED_FRAME_BYTES - 4 * KIB;
     #[rustfmt::skip]
     let (served, body_limit, seconds, forwardable, before_joining, repeatable) = match call {
-        Call::Query             => (Here,   64 * KIB,  10, false, true,  true),
+        // A query may ask the guard about all services of a deploy.
+        Call::Query             => (Here,   512 * KIB, 10, false, true,  true),
         Call::Write             => (Leader, WRITE,     10, true,  false, true),
         Call::Watch             => (Here,   64 * KIB,  10, false, false, true),
         Call::Admin             => (Here,   KIB,       30, true,  false, false),

@@ -74,7 +74,8 @@ pub fn normalized(name: &str) -> &str {
     name.strip_suffix(":latest").unwrap_or(name)
 }
 
-fn repository(name: &str) -> &str {
+/// Returns the name without its tag, and without the parts that have their default.
+pub fn repository(name: &str) -> &str {
     match name.rsplit_once(':') {
         Some((repository, _)) if has_tag(name) => normalized(repository),
         _ => normalized(name),

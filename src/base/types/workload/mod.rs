@@ -29,6 +29,7 @@ mod extensible;
 pub mod facts;
 pub mod failover;
 pub mod handover;
+pub mod harm;
 pub mod host_ports;
 pub mod https;
 pub mod image;

@@ -158,6 +158,9 @@ pub struct StackLease {
     /// Keeps the stack's dumps away from the deploy's jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dump_hold: Option<DumpHold>,
+    /// The fingerprints of the writes that the guard has accepted as one plan. It is empty in the answer to a read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub confirmed_writes: BTreeSet<u64>,
 }
 
 /// The fields of an abandoned [`StackLease`] that the leader needs to go on with it.

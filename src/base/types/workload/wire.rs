@@ -15,6 +15,7 @@ use std::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use super::difference::{BackendChange, EndpointChange};
+use super::harm::ServiceWrite;
 use super::network::Overlay;
 use super::overview::{Overview, RaftSample};
 use super::pushed::{ImageSummary, Version};
@@ -134,6 +135,23 @@ pub enum WorkloadWrite {
         step: String,
     },
     Map(crate::types::map::MapWrite),
+    /// As [`Self::UpdateService`], after the user has confirmed what it does to the service's data.
+    UpdateConfirmed {
+        service: String,
+        spec: Box<ServiceSpec>,
+        if_version: Option<Revision>,
+    },
+    /// As [`Self::RollbackVersion`], after the user has confirmed its harms.
+    RollbackConfirmed {
+        service: String,
+        version: Revision,
+    },
+    /// Has the guard judge all writes of the command that holds this lease, after the user has confirmed them.
+    AcceptPlan {
+        stack: String,
+        lease: u64,
+        writes: Vec<ServiceWrite>,
+    },
 }
 
 /// What is `None` stays as it is.
@@ -222,6 +240,8 @@ pub enum WorkloadRead {
         map: String,
         key: String,
     },
+    /// What these writes, taken together, would put at risk.
+    Harms(Vec<ServiceWrite>),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -254,6 +274,8 @@ pub enum WorkloadAnswer {
     /// The JSON of a [`Judgement`](crate::types::finding::Judgement).
     Findings(String),
     MapEntry(Option<Versioned<Sensitive>>),
+    /// The JSON of a list of [`Harm`](super::harm::Harm).
+    Harms(String),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.

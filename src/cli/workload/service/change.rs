@@ -10,8 +10,9 @@ use super::{data, sites};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
 use skep_base::types::labels::FIREWALL;
-use skep_base::types::object::ServiceSpec;
+use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::workload::ServiceSummary;
+use skep_base::types::workload::harm::{self, Harm, Remedy, ServiceWrite, outline};
 use skep_base::types::workload::https::route::{self, protection};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, ObjectId, Revision};
@@ -26,12 +27,12 @@ use skep_deploy::command::pinned;
 use skep_deploy::command::port_warnings::{PortChange, warn_of_ports};
 use skep_deploy::command::protections::{self, Consent};
 use skep_deploy::images::pin;
-use skep_deploy::queries::swarm;
 use skep_deploy::sites::SiteCheck;
-use skep_deploy::stack::{Loss, LossKind, NAMESPACE_LABEL};
+use skep_deploy::stack::{Loss, NAMESPACE_LABEL};
 use skep_deploy::wait::{Goal, Target, Waiter};
 use skep_manager::control::workload::login;
 use skep_manager::settings::gaps::Gaps;
+use skep_manager::volumes::stacks::written_mounts;
 use skep_transport::client::Written;
 
 /// Completes `spec` from the swarm and from its image, creates the service, and waits for its tasks. `warnings` are
@@ -142,20 +143,27 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
         let read = service.spec.clone();
         let warnings = edit_spec(context, args, edit, &read, &mut service.spec)?;
-        let of_data = swarm(context).losses_of_mounts(&read, &service.spec)?;
+        let changes_data = written_mounts(&read) != written_mounts(&service.spec);
+        let harms =
+            if changes_data { harms_of(context, ServiceWrite::Put(outline(&service.spec)))? } else { Vec::new() };
+        if let Some(refusal) = harm::refusal(harms.iter().filter(|harm| harm.remedy() != Remedy::Confirmation)) {
+            return Err(refusal.into());
+        }
         let replaces_route = !args.flags.removals.route_rm.is_empty() && !args.flags.additions.route.is_empty();
-        let consent = if replaces_route { Consent::Implied } else { Consent::Missing { hint: "" } };
-        confirm(context, [&read, &service.spec], of_data, args.yes, consent)?;
+        let consent = if replaces_route && harms.is_empty() { Consent::Implied } else { Consent::Missing { hint: "" } };
+        confirm(context, [&read, &service.spec], &harms, args.yes, consent)?;
 
         let is_firewall_changed =
             FIREWALL.of(&read.annotations.labels) != FIREWALL.of(&service.spec.annotations.labels);
         let has_new_port = !args.flags.additions.publish.is_empty() || is_firewall_changed;
         let published = has_new_port.then(|| service.spec.clone());
         let is_routed = route::is_routed(&service.spec.annotations.labels);
-        let write = WorkloadWrite::UpdateService {
-            service: service.id.to_string(),
-            spec: Box::new(service.spec),
-            if_version: args.version.if_version.or(Some(service.meta.version)),
+        let if_version = args.version.if_version.or(Some(service.meta.version));
+        let spec = Box::new(service.spec);
+        let write = if harms.is_empty() {
+            WorkloadWrite::UpdateService { service: service.id.to_string(), spec, if_version }
+        } else {
+            WorkloadWrite::UpdateConfirmed { service: service.id.to_string(), spec, if_version }
         };
         let may_repeat = args.version.if_version.is_none() && monotonic() < deadline;
         let written = match context.write_workload(&args.change.write, write) {
@@ -226,8 +234,8 @@ pub fn rollback(
     args: &ChangeArgs,
     assumes_yes: bool,
 ) -> Result<(), CommandError> {
-    confirm_rollback(context, service, assumes_yes).map_err(cannot("roll back service", service))?;
-    let writes = vec![(service, WorkloadWrite::RollbackService { service: service.to_owned() })];
+    let write = confirm_rollback(context, service, assumes_yes).map_err(cannot("roll back service", service))?;
+    let writes = vec![(service, write)];
     let logins = begin_login_check(context, service, args)?;
     write_and_wait(context, "roll back service", writes, &Goal::Update, args)?;
     if let Some(logins) = logins {
@@ -245,25 +253,37 @@ pub fn rollback(
     Ok(())
 }
 
-/// Has it confirmed if the previous spec takes something away.
-fn confirm_rollback(context: &mut CommandContext, service: &str, assumes_yes: bool) -> Result<(), Failure> {
-    let service = context.client.service(service, false, context.timeout)?.service;
-    let Some(previous) = service.previous_spec.as_deref() else { return Ok(()) };
-    let of_data = swarm(context).losses_of_rollback(&service.spec, previous)?;
+/// Has it confirmed if the previous spec takes something away, and returns the write that rolls back.
+fn confirm_rollback(context: &mut CommandContext, name: &str, assumes_yes: bool) -> Result<WorkloadWrite, Failure> {
+    let Service { spec, previous_spec, meta, .. } = context.client.service(name, false, context.timeout)?.service;
+    let service = name.to_owned();
+    let Some(previous) = previous_spec.as_deref() else { return Ok(WorkloadWrite::RollbackService { service }) };
+    let has_data = [&spec, previous].into_iter().any(|spec| !written_mounts(spec).is_empty());
+    let harms = if has_data { harms_of(context, ServiceWrite::Restore(outline(previous)))? } else { Vec::new() };
+    if let Some(refusal) = harm::refusal(harms.iter().filter(|harm| harm.remedy() == Remedy::Never)) {
+        return Err(refusal.into());
+    }
     let hint = "`skep service update` undoes single changes; to roll back all the same, add --yes";
-    confirm(context, [&service.spec, previous], of_data, assumes_yes, Consent::Missing { hint })
+    confirm(context, [&spec, previous], &harms, assumes_yes, Consent::Missing { hint })?;
+    if harms.is_empty() {
+        return Ok(WorkloadWrite::RollbackService { service });
+    }
+    Ok(WorkloadWrite::RollbackConfirmed { service, version: meta.version })
 }
 
-/// Has it confirmed if the spec `new` takes something away from `old`. `of_data` lists what happens to pinned data.
+fn harms_of(context: &mut CommandContext, write: ServiceWrite) -> Result<Vec<Harm>, Failure> {
+    Ok(context.client.harms(vec![write], context.timeout)?)
+}
+
+/// Has it confirmed if the spec `new` takes something away from `old`. `harms` is the guard's answer about that change.
 fn confirm(
     context: &mut CommandContext,
     [old, new]: [&ServiceSpec; 2],
-    of_data: Vec<Loss>,
+    harms: &[Harm],
     assumes_yes: bool,
     consent: Consent<'_>,
 ) -> Result<(), Failure> {
-    // Scripts change mounts with these commands, so outside a protected stack they are only warned.
-    let mut losses: Vec<Loss> = of_data.into_iter().map(|loss| Loss { kind: LossKind::DataAtRisk, ..loss }).collect();
+    let mut losses: Vec<Loss> = harms.iter().map(Loss::from).collect();
     losses.extend(protection::losses(&[old], &[new]).iter().map(Loss::from));
     if losses.is_empty() {
         return Ok(());
@@ -349,7 +369,12 @@ fn write_and_wait(
     args.wait.check(args.detach)?;
     let mut waiter = Waiter::new(context, args.wait.options());
     let sets_spec = |write: &WorkloadWrite| {
-        matches!(write, WorkloadWrite::CreateService(_) | WorkloadWrite::RollbackService { .. })
+        matches!(
+            write,
+            WorkloadWrite::CreateService(_)
+                | WorkloadWrite::RollbackService { .. }
+                | WorkloadWrite::RollbackConfirmed { .. }
+        )
     };
     if writes.iter().any(|(_, write)| sets_spec(write)) {
         waiter = waiter.judging_sites();

@@ -9,6 +9,7 @@ use skep_base::types::object::{Object, Service, ServiceMode, Task};
 use skep_base::types::record::StoredRecord;
 use skep_base::types::workload::change::{TaskChange, TaskEdit};
 use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::harm::SharedData;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::volumes::Claim;
@@ -212,9 +213,9 @@ fn only_removes(operations: &[Operation]) -> bool {
     let goes_along = |operation: &Operation| match operation {
         // A node that is removed has its certificate revoked.
         Operation::Require { .. } | Operation::RequireNone { .. } | Operation::Revoke { .. } => true,
-        // A volume that is released leaves a note of its last place.
+        // A volume that is released leaves a note of its last place, and a service that is removed one of its sharing.
         Operation::Create(object) | Operation::Update(object) => {
-            StoredRecord::of(object).is_some_and(StoredRecord::is::<Claim>)
+            StoredRecord::of(object).is_some_and(|record| record.is::<Claim>() || record.is::<SharedData>())
         }
         _ => false,
     };

@@ -14,7 +14,7 @@ use skep_base::types::object::{self as stored, PublishMode, Runtime, Sensitive, 
 use skep_base::types::workload::https::{HttpsSettings, route};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
-use skep_deploy::stack::{Loss, LossKind, Swarm, keep_digest};
+use skep_deploy::stack::{Swarm, keep_digest};
 use skep_manager::constraint;
 use skep_manager::control::redact::values;
 use skep_manager::control::workload::login;
@@ -74,13 +74,6 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let version = sequence::check(call, &current)?;
     let mut warnings = Vec::new();
     let rollback = call.query.get("rollback").unwrap_or_default().to_owned();
-    if rollback == "previous"
-        && !was_left_unchanged(&current)
-        && let Some(previous) = current.previous_spec.as_deref()
-    {
-        let losses = Swarm { client: call.manager()?, timeout: TIMEOUT }.losses_of_rollback(&current.spec, previous)?;
-        check_losses(losses, "`skep service rollback`", &mut warnings)?;
-    }
     match rollback.as_str() {
         // `PreviousSpec` shows the present spec, and a client expects to get what it was shown.
         "previous" if was_left_unchanged(&current) => {
@@ -109,8 +102,11 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             keep_digest(&current.spec, &mut spec);
             warnings.extend(login::warning(&current.spec, &spec));
             let mut swarm = Swarm { client: call.manager()?, timeout: TIMEOUT };
-            let losses = swarm.losses_of_update(&current.spec, &spec, &mut warnings)?;
-            check_losses(losses, "`skep stack deploy` or `skep service update`", &mut warnings)?;
+            // Docker's clients cannot confirm a loss.
+            if let Some(loss) = swarm.losses_of_image(&current.spec, &spec, &mut warnings)?.first() {
+                let hint = "if that is what you want, use `skep stack deploy` or `skep service update`";
+                return Err(ApiError::invalid(format!("this would leave pinned data behind: {loss}\nhint: {hint}")));
+            }
             sequence::write(call, &id, version, |version| WorkloadWrite::UpdateService {
                 service: id.clone(),
                 spec: spec.clone().into(),
@@ -120,18 +116,6 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
     };
     Ok(Reply::json(200, &json!({ "Warnings": (!warnings.is_empty()).then_some(warnings) })))
-}
-
-/// Refuses to leave pinned data behind, because Docker's clients cannot confirm that. Other losses become warnings.
-fn check_losses(losses: Vec<Loss>, own_command: &str, warnings: &mut Vec<String>) -> Result<()> {
-    for Loss { kind, text } in losses {
-        if kind == LossKind::Data {
-            let hint = format!("if that is what you want, use {own_command}");
-            return Err(ApiError::invalid(format!("this would leave pinned data behind: {text}\nhint: {hint}")));
-        }
-        warnings.push(text);
-    }
-    Ok(())
 }
 
 pub fn remove(call: &mut Call<'_>) -> Result<Reply> {

@@ -497,13 +497,12 @@ impl StoragePlanner<'_> {
         self.facts.tasks.iter().any(|task| names(task).contains(&source.name))
     }
 
-    /// Refuses a volume or path to which someone else writes on `node`.
+    /// Refuses a volume or path to which a container outside the swarm writes on `node`.
     fn check_other_writers(&self, source: &DataSource, node: NodeId) -> Result<(), Status> {
         let name = &source.name;
         let hostname = self.facts.hostname(node);
         let belongs_to_stack = self.facts.claim(name).is_some() || self.is_used_by_task(source);
 
-        // Look for a container that writes to the data.
         if let Some(copy) = self.facts.found(node, source.sought())
             && let Some(writer) = conflicting_writer(copy, belongs_to_stack, Some(&self.stack.name))
         {
@@ -512,18 +511,6 @@ impl StoragePlanner<'_> {
             if writer.project.as_ref() != Some(&self.stack.name) {
                 hint += &format!("; if both may write at once, run `skep volume claim {name} {hostname}`");
             }
-            return Err(self.refuse(source, why, hint));
-        }
-
-        // Look for a service of another stack that writes to the path.
-        if let Some(path) = &source.path
-            && !belongs_to_stack
-            && let Some(other) = self.foreign_service(path, node)
-        {
-            let why = format!("the service {} of another stack writes to {}", other.annotations.name, describe(source));
-            let hint = format!(
-                "remove that stack first; if both may write at once, run `skep volume claim {name} {hostname}`"
-            );
             return Err(self.refuse(source, why, hint));
         }
         Ok(())

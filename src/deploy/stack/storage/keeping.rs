@@ -113,6 +113,7 @@ impl KeptData {
         plan.losses = losses::losses(stack, &self.past, &self.places, &self.facts);
         plan.losses.extend(losses::of_anonymous_volumes(stack, facts));
         plan.is_notable |= !plan.losses.is_empty();
+        plan.moved_paths = self.places.moves.into_keys().collect();
         plan.record = self.places.record;
 
         // Vanished data is a refusal if the service gets new tasks, and otherwise only a warning.

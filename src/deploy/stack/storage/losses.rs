@@ -1,17 +1,20 @@
 //! Lists the pinned data that a deploy would leave behind, so that the user can confirm it first.
+//!
+//! Not here: the mounts of a service that exists, which the manager's guard judges. Only the client knows that a path has
+//! moved with the checkout, or that a new service takes the place of another in the files.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::Facts;
-use super::past::{EarlierDeploys, joined};
+use super::past::EarlierDeploys;
 use super::places::Places;
-use crate::stack::images::volumes::{self as images, has_given_name};
+use crate::stack::images::volumes::has_given_name;
 use crate::stack::{Loss, LossKind, ServiceDefinition, Stack};
-use skep_base::types::labels::DISPOSABLE_VOLUMES;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::volumes::path_of;
 use skep_base::types::workload::volumes::paths::DataMount;
+use skep_manager::guard::leaving::{describe, harm_to, is_code};
 use skep_manager::volumes::stacks::{data_mounts, written_mounts};
 
 /// Describes each pinned volume or path whose data the deploy would leave behind. Call it only after the last change to
@@ -24,11 +27,10 @@ pub(super) fn losses(stack: &Stack, past: &EarlierDeploys, places: &Places, fact
     let new_mounts = stack.services.iter().flat_map(|service| written_mounts(&service.spec));
     let written_sources: BTreeSet<String> = new_mounts.map(|mount| mount.name).collect();
     for service in &stack.services {
-        losses.extend(of_service(service, stack, past, places, &written_sources, facts));
-        // A service that is not deployed might have been deployed and removed earlier.
-        let is_deployed = past.services.contains(&service.spec.annotations.name);
-        if !is_deployed && let Some(loss) = of_removed_service(&service.spec, past, facts) {
-            losses.push(of_data(loss));
+        // A service that is not deployed might have been deployed and removed earlier, or have had another name.
+        if !past.services.contains(&service.spec.annotations.name) {
+            losses.extend(of_service(service, stack, past, places, &written_sources, facts));
+            losses.extend(of_removed_service(&service.spec, past, facts).map(of_data));
         }
     }
     let has_no_known_past = past.services.is_empty() && past.mounts.is_empty();
@@ -51,7 +53,6 @@ fn of_service(
 ) -> Vec<Loss> {
     let name = &service.spec.annotations.name;
     let mounts = data_mounts(&service.spec, |_| true);
-    let image_paths = images::declared(&stack.known_images, &service.spec).unwrap_or_default();
 
     let mut losses = Vec::new();
     for old in &past.mounts {
@@ -60,51 +61,10 @@ fn of_service(
         // `places` already reports a path that has moved.
         let has_moved = old.path.as_ref().is_some_and(|path| places.moves.keys().any(|moved| path.starts_with(moved)));
         if is_own && !has_moved {
-            losses.extend(loss_of_mount(old, facts.hostname(claim.node), &service.spec, image_paths, written));
+            losses.extend(harm_to(old, facts.hostname(claim.node), &service.spec, written).as_ref().map(Loss::from));
         }
     }
     losses
-}
-
-/// Describes how a service with the new `spec` loses its earlier mount `old`, whose data is on the node `hostname`.
-/// `image_paths` has the `VOLUME`s of the new image, and `still_used` the volumes and paths that other services keep.
-pub fn loss_of_mount(
-    old: &DataMount,
-    hostname: &str,
-    spec: &ServiceSpec,
-    image_paths: &[String],
-    still_used: &BTreeSet<String>,
-) -> Option<Loss> {
-    let mounts = data_mounts(spec, |_| true);
-    let disposable = DISPOSABLE_VOLUMES.of(&spec.annotations.labels);
-    let is_given_up = disposable.iter().any(|entry| *entry == old.name || Path::new(entry) == old.target);
-    if is_given_up || is_code(old) || is_still_reached(old, &mounts) {
-        return None;
-    }
-
-    let name = &spec.annotations.name;
-    let data = format!("{} on {hostname}", describe(old));
-    let target = old.target.display();
-    if let Some(new) = mounts.iter().find(|new| new.target == old.target) {
-        return Some(of_data(format!(
-            "{name} gets {} at {target}, and its data stays behind in {data}",
-            describe(new)
-        )));
-    }
-    if let Some(new) = mounts.iter().find(|new| new.name == old.name) {
-        let text = format!("{name} gets {data} at {}, and no longer at {target}", new.target.display());
-        if let Some(variable) = images::variable_within(spec, &old.target) {
-            return Some(of_data(format!("{text}, where {variable:.80} points")));
-        }
-        // A mount that follows the image's `VOLUME` is usually right. Any other target could be a typing error.
-        let is_at_image_path = |mount: &DataMount| image_paths.iter().any(|path| Path::new(path) == mount.target);
-        let follows_image = is_at_image_path(new) && !is_at_image_path(old);
-        return Some(Loss { kind: if follows_image { LossKind::DataAtRisk } else { LossKind::Data }, text });
-    }
-    if still_used.contains(&old.name) {
-        return None;
-    }
-    Some(of_data(format!("{name} no longer mounts {target}, and its data stays behind in {data}")))
 }
 
 const fn of_data(text: String) -> Loss {
@@ -221,40 +181,4 @@ fn may_be_renamed(stack: &Stack, past: &EarlierDeploys, service: &str) -> bool {
     let is_still_deployed = past.services.contains(service);
     let was_stack_removed = past.services.is_empty();
     is_still_deployed || was_stack_removed
-}
-
-/// Returns whether the mount is the project's own directory. That directory holds code, so each deploy mounts the copy
-/// of the project from which it runs.
-fn is_code(mount: &DataMount) -> bool {
-    mount.path.is_some() && mount.path == mount.directory
-}
-
-/// Returns whether the new `mounts` put the same files at `old.target` as the mount `old` did. For example, a mount of
-/// `/srv/data` at `/data` can replace a mount of `/srv/data/db` at `/data/db`.
-fn is_still_reached(old: &DataMount, mounts: &[DataMount]) -> bool {
-    // Of the mounts that cover the old target, the deepest one is visible there.
-    let mut covering_mounts = Vec::new();
-    for new in mounts {
-        if let Ok(path_inside) = old.target.strip_prefix(&new.target) {
-            covering_mounts.push((new, path_inside));
-        }
-    }
-    let deepest = covering_mounts.into_iter().min_by_key(|(_, path_inside)| path_inside.components().count());
-    let Some((new, path_inside)) = deepest else { return false };
-    joined(&mounted_location(new), path_inside) == mounted_location(old)
-}
-
-/// Returns what a mount shows at its target: its path on the node or its volume's name, followed by its subpath.
-fn mounted_location(mount: &DataMount) -> PathBuf {
-    let source = mount.path.as_deref().unwrap_or(Path::new(&mount.name));
-    joined(source, Path::new(&mount.subpath))
-}
-
-/// Names the source of a mount in a message.
-fn describe(mount: &DataMount) -> String {
-    match path_of(&mount.name) {
-        Some(path) => path.to_owned(),
-        None if mount.subpath.is_empty() => format!("volume {}", mount.name),
-        None => format!("{} of volume {}", mount.subpath, mount.name),
-    }
 }

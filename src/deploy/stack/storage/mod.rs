@@ -16,7 +16,7 @@
 //! | `facts` | reads the claims, and asks the nodes which data they have |
 //! | `past` | collects what earlier deploys have mounted |
 //! | `places` | decides where each relative path lies on the node |
-//! | `losses` | lists the pinned data that a deploy would leave behind |
+//! | `losses` | lists the pinned data of removed and renamed services that a deploy would leave behind |
 //! | `keeping` | runs `past`, `places` and `losses` for a deploy |
 //! | `sources` | finds the mounts that pin a service to a node, and groups the services that must run together |
 //! | `unnamed` | names an image's volumes, and finds the anonymous volumes whose data must be taken over |
@@ -40,7 +40,6 @@ mod versions;
 
 pub(super) use facts::Facts;
 pub(super) use keeping::{KeptData, Origin};
-pub(super) use losses::loss_of_mount;
 pub(super) use owners::DIRECTORY_LABEL;
 pub use rows::{MountRow, MountState};
 pub(super) use unnamed::{ImageFindings, name_image_volumes, name_volume};
@@ -67,6 +66,8 @@ pub struct StoragePlan {
     pub refusals: Vec<Status>,
     /// The pinned data that services would no longer get.
     pub losses: Vec<Loss>,
+    /// The paths on the nodes that the stack gives up, because its relative paths have moved with the checkout.
+    pub(super) moved_paths: Vec<std::path::PathBuf>,
     /// The stack's record of its paths, if it must be written.
     pub(super) record: Option<StackData>,
     /// The services as they were before this deploy. This is set only if the volumes of some new image are unknown.

@@ -67,32 +67,6 @@ impl StoragePlanner<'_> {
         None
     }
 
-    /// Returns a service of another stack that writes to `path` on `node`. That happens if this project was deployed
-    /// under another name before.
-    ///
-    /// Only paths inside the project count. Paths outside it, such as a library of films, are often shared on purpose.
-    pub(super) fn foreign_service(&self, path: &str, node: NodeId) -> Option<&ServiceSpec> {
-        let project_directory = self.stack.directory.as_ref()?;
-        if !Path::new(path).starts_with(project_directory) {
-            return None;
-        }
-        for service in self.services {
-            let spec = &service.spec;
-            let Some(stack) = spec.annotations.labels.get(STACK_LABEL) else { continue };
-            if *stack == self.stack.name {
-                continue;
-            }
-            // Without a claim on the path, the service could run on any node.
-            let is_elsewhere = self.facts.claim(&path_name(stack, path)).is_some_and(|claim| claim.node != node);
-            let writes_to_path =
-                mounts(spec).any(|mount| !mount.read_only && Path::new(&mount.source) == Path::new(path));
-            if writes_to_path && !is_elsewhere {
-                return Some(spec);
-            }
-        }
-        None
-    }
-
     /// Warns of copies that the stack does not use, but that the user could mistake for the data of `source`. One
     /// example is the local copy of a path that has moved to another node. Another is a volume that Compose has filled
     /// while the stack was removed.

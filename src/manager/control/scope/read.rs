@@ -19,6 +19,7 @@ use skep_base::types::workload::backup::repository::GoodCopy;
 use skep_base::types::workload::backup::{BackupState, Standby};
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::workload::harm::Harm;
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::PrivateRoot;
 use skep_base::types::workload::https::entry::EntryReport;
@@ -110,6 +111,16 @@ impl Scope {
             WorkloadRead::Overview => {
                 let overview = workload::overview(state, now_ms, &|labels| self.reads(labels));
                 return Ok(WorkloadAnswer::Overview(Box::new(overview)));
+            }
+            WorkloadRead::Harms(writes) => {
+                self.check_plan(state, writes)?;
+                let mut harms = workload::harms(state, writes)?;
+                for other in harms.iter_mut().filter_map(Harm::other_mut) {
+                    if state.by_name(Kind::Service, other).is_some_and(|stored| !self.owns(stored.object.labels())) {
+                        "a service".clone_into(other);
+                    }
+                }
+                return Ok(WorkloadAnswer::Harms(serde_json::json!(harms).to_string()));
             }
             WorkloadRead::PlanTransfer(_) => return Err(self.for_admins("changing a volume")),
             WorkloadRead::BackupStatus { .. } => return Err(self.for_admins("reading the state of backups")),
@@ -232,6 +243,7 @@ impl Scope {
             | WorkloadAnswer::BackupStatus(_)
             | WorkloadAnswer::RecoveryKey(_)
             | WorkloadAnswer::MapEntry(_)
+            | WorkloadAnswer::Harms(_)
             | WorkloadAnswer::Logs(_)
             | WorkloadAnswer::Raft(_) => {}
         }
@@ -380,6 +392,7 @@ fn remove_values(state: &State, now_ms: u64, what: &WorkloadRead, answer: &mut W
         | WorkloadAnswer::TransferPlan(_)
         | WorkloadAnswer::RecoveryKey(_)
         | WorkloadAnswer::MapEntry(_)
+        | WorkloadAnswer::Harms(_)
         | WorkloadAnswer::BackupStatus(_) => {}
     }
     Ok(())

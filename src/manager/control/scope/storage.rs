@@ -29,6 +29,13 @@ impl Scope {
         }
     }
 
+    /// Returns a predicate for the volumes and paths that belong to the user, who deploys `stack`.
+    pub fn own_data<'a>(&'a self, state: &'a State, stack: &str) -> impl Fn(&str) -> bool + use<'a> {
+        let has_source = self.sources(state);
+        let directory = volumes::paths::managed_directory(stack);
+        move |name| has_source(name) || std::path::Path::new(name).starts_with(&directory)
+    }
+
     /// Returns a predicate for the names of the claims that the user may read.
     ///
     /// These are the claims for [`Self::sources`], and the claims for paths, whose names begin with `STACK:`.

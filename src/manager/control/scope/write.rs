@@ -12,6 +12,7 @@ use crate::{previews, records};
 use skep_base::types::api::Write;
 use skep_base::types::object::{Annotations, Service, ServiceSpec};
 use skep_base::types::record::Record as _;
+use skep_base::types::workload::harm::ServiceWrite;
 use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::one_off::Step;
 use skep_base::types::workload::revision::Purpose;
@@ -63,10 +64,13 @@ impl Scope {
         let user = &self.user;
         match write {
             WorkloadWrite::CreateService(spec) => self.check_spec(state, None, spec),
-            WorkloadWrite::UpdateService { service, spec, .. } => {
+            WorkloadWrite::UpdateService { service, spec, .. }
+            | WorkloadWrite::UpdateConfirmed { service, spec, .. } => {
                 self.with_service(state, service, |old| self.check_spec(state, Some(&old.spec), spec))
             }
-            WorkloadWrite::RollbackService { service } | WorkloadWrite::RollbackVersion { service, .. } => {
+            WorkloadWrite::RollbackService { service }
+            | WorkloadWrite::RollbackVersion { service, .. }
+            | WorkloadWrite::RollbackConfirmed { service, .. } => {
                 self.with_service(state, service, |old| self.check_rollback(state, old))
             }
             WorkloadWrite::ScaleService { service, .. } | WorkloadWrite::RebalanceService { service, .. } => {
@@ -83,6 +87,8 @@ impl Scope {
                 self.with_service(state, service, |service| self.check_exec(&service.spec, rights))
             }
             WorkloadWrite::Deploy { stack, step } => self.check_lease(state, stack, step),
+            WorkloadWrite::AcceptPlan { stack, .. } if !self.has_stack(stack) => Err(self.outside("stack", stack)),
+            WorkloadWrite::AcceptPlan { writes, .. } => self.check_plan(state, writes),
             WorkloadWrite::CreateSecret(spec) => {
                 fields::check_data(state, user, Kind::Secret, None, &spec.annotations).map_err(Status::from)
             }
@@ -118,6 +124,17 @@ impl Scope {
             | WorkloadWrite::SetAddressPool { .. }
             | WorkloadWrite::ChangeEncryption { .. } => Err(self.for_admins("this change")),
         }
+    }
+
+    /// Checks that a plan names no service of another stack. Each of its specs is checked when it is written.
+    pub(super) fn check_plan(&self, state: &State, writes: &[ServiceWrite]) -> Result<(), Status> {
+        for write in writes {
+            let stored = state.by_name(Kind::Service, write.service());
+            if stored.is_some_and(|stored| !self.owns(stored.object.labels())) {
+                return Err(self.outside(Kind::Service, write.service()));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the user may pause or resume a host. A pause covers all routes of the host, so all must be the user's.

@@ -10,6 +10,7 @@ mod devices;
 mod docker_socket;
 mod explain;
 mod gauges;
+mod guarded;
 pub mod login;
 pub(crate) mod lost;
 mod networks;
@@ -23,6 +24,7 @@ mod validate;
 mod write;
 
 pub use gauges::{gauges, judgement_gauges};
+pub(crate) use guarded::harms;
 pub use networks::check_spec as check_network;
 pub(crate) use networks::find as find_network;
 pub(crate) use overview::overview;

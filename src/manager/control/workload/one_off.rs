@@ -2,11 +2,14 @@
 
 use super::super::refusal;
 use super::super::write::{Reject, resolve};
+use super::guarded;
 use crate::backup::standby;
+use crate::guard;
 use crate::orchestrator::one_off;
 use skep_base::codec::envelope;
 use skep_base::types::object::{Service, Task, TaskState};
-use skep_base::types::workload::one_off::{Overrides, Step};
+use skep_base::types::workload::harm::ServiceWrite;
+use skep_base::types::workload::one_off::{Overrides, STANDS_IN_LABEL, Step};
 use skep_base::types::{Code, Kind, NodeId, ObjectId, Operation, Status};
 use skep_consensus::store::State;
 
@@ -54,7 +57,13 @@ fn create(state: &State, service: &Service, overrides: &Overrides, id: ObjectId,
     }
     let node = overrides.node.as_deref().map(|node| resolve(state, Kind::Node, node)).transpose()?;
     let node = node.map(|node| NodeId::from(node.object.id()));
-    one_off::create(state, id, service, overrides, node, now_ms).map_err(Reject::Precondition)
+    let run = ServiceWrite::Run(service.spec.annotations.name.clone(), Box::new(overrides.clone()));
+    guarded::check_run(state, run).map_err(Reject::Precondition)?;
+    let mut task = one_off::create(state, id, service, overrides, node, now_ms).map_err(Reject::Precondition)?;
+    if guard::stands_in(state, service, overrides) {
+        task.annotations.labels.insert(STANDS_IN_LABEL.to_owned(), true.to_string());
+    }
+    Ok(task)
 }
 
 const MAX_COMMAND_KIB: usize = 64;

@@ -80,6 +80,9 @@ pub fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadA
         }
         WorkloadRead::Findings => WorkloadAnswer::Findings(findings::encode(findings::read(state, now_ms))),
         WorkloadRead::MapEntry { map, key } => WorkloadAnswer::MapEntry(crate::maps::read(state, map, key)),
+        WorkloadRead::Harms(writes) => {
+            WorkloadAnswer::Harms(serde_json::json!(super::harms(state, writes)?).to_string())
+        }
         WorkloadRead::RecoveryKey => {
             let settings = backup::settings(state).ok_or_else(backup::not_enabled)?;
             WorkloadAnswer::RecoveryKey(settings.key.0)

@@ -2,10 +2,11 @@
 
 use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
 use super::super::{encode, refusal, validate as validate_data};
-use super::{login, networks, transfers, validate};
+use super::{guarded, login, networks, transfers, validate};
 use crate::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
 use crate::control::scope::Scope;
 use crate::encryption;
+use crate::guard::{self, Consent};
 use crate::https::{claims, maintenance};
 use crate::images::names;
 use crate::orchestrator::record::{Rebalance, Record};
@@ -19,6 +20,7 @@ use skep_base::types::object::{
     Annotations, Cluster, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
 };
 use skep_base::types::record::Record as _;
+use skep_base::types::workload::harm::{ServiceWrite, outline};
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use skep_base::types::workload::{MAX_DESIRED_TASKS, pushed};
@@ -88,10 +90,12 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         WorkloadWrite::Record(write) => record::id(&write.kind, &write.key),
         ClaimVolume { name, .. } => record::id(Claim::KIND, name),
-        Transfer { .. } | Deploy { .. } | Map(_) => ObjectId(0),
+        Transfer { .. } | Deploy { .. } | AcceptPlan { .. } | Map(_) => ObjectId(0),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
         UpdateService { service, .. }
+        | UpdateConfirmed { service, .. }
+        | RollbackConfirmed { service, .. }
         | ScaleService { service, .. }
         | RollbackService { service }
         | RollbackVersion { service, .. } => {
@@ -140,11 +144,16 @@ fn permitted_operations(
     now_ms: u64,
 ) -> Result<Vec<Operation>, Reject> {
     match &request.write {
-        WorkloadWrite::CreateService(spec) => create(state, object_id(request.change, Kind::Service), spec, now_ms),
+        WorkloadWrite::CreateService(spec) => {
+            let consent = guarded::consent_by_lease(state, spec, by);
+            create(state, object_id(request.change, Kind::Service), spec, consent, now_ms)
+        }
         WorkloadWrite::UpdateService { service, spec, if_version } => {
-            let old = find(state, service, *if_version)?;
-            let spec = updated_spec(state, old, spec)?;
-            rewrite(state, old, update::begin(state, old, spec, true, now_ms))
+            let consent = guarded::consent_by_lease(state, spec, by);
+            replace_spec(state, find(state, service, *if_version)?, spec, consent, now_ms)
+        }
+        WorkloadWrite::UpdateConfirmed { service, spec, if_version } => {
+            replace_spec(state, find(state, service, *if_version)?, spec, Consent::Change, now_ms)
         }
         WorkloadWrite::ScaleService { service, replicas } => {
             let old = find(state, service, None)?;
@@ -152,15 +161,19 @@ fn permitted_operations(
                 mode: scaled(old.spec.mode, *replicas).map_err(Reject::Precondition)?,
                 ..old.spec.clone()
             };
-            rewrite(state, old, update::begin(state, old, spec, false, now_ms))
+            rewrite(state, old, update::begin(state, old, spec, false, now_ms), ServiceWrite::Put, Consent::None)
         }
         WorkloadWrite::RollbackService { service } => {
-            let old = find(state, service, None)?;
-            rewrite(state, old, update::roll_back(state, old, now_ms))
+            roll_back(state, find(state, service, None)?, Consent::None, now_ms)
         }
         WorkloadWrite::RollbackVersion { service, version } => {
-            let old = find(state, service, Some(*version))?;
-            rewrite(state, old, update::roll_back(state, old, now_ms))
+            roll_back(state, find(state, service, Some(*version))?, Consent::None, now_ms)
+        }
+        WorkloadWrite::RollbackConfirmed { service, version } => {
+            roll_back(state, find(state, service, Some(*version))?, Consent::Rollback, now_ms)
+        }
+        WorkloadWrite::AcceptPlan { stack, lease, writes } => {
+            guarded::accept_plan(state, stack, *lease, writes, by).map_err(Reject::Precondition)
         }
         WorkloadWrite::RebalanceService { service, tasks } => {
             Ok(mark_to_move(state, find(state, service, None)?, tasks))
@@ -171,7 +184,9 @@ fn permitted_operations(
         }
         WorkloadWrite::RemoveService { service, if_version } => {
             let service = find(state, service, *if_version)?;
-            let mut operations = maintenance::end_with_stack(state, service);
+            let removal = ServiceWrite::Remove(service.spec.annotations.name.clone());
+            let mut operations = guarded::admit(state, removal, Consent::None).map_err(Reject::Precondition)?;
+            operations.extend(maintenance::end_with_stack(state, service));
             operations.push(Operation::Remove { kind: Kind::Service, id: service.id, version: *if_version });
             Ok(operations)
         }
@@ -202,8 +217,12 @@ fn permitted_operations(
         }
         WorkloadWrite::ReleaseVolume { name, node } => {
             let node = node.as_deref().map(|node| resolve(state, Kind::Node, node)).transpose()?;
-            volumes::writes::release(state, name, node.map(|node| node.object.id().into()))
-                .map_err(Reject::Precondition)
+            let node = node.map(|node| node.object.id().into());
+            let mut operations = volumes::writes::release(state, name, node).map_err(Reject::Precondition)?;
+            if node.is_none() {
+                operations.extend(guard::forget_sharing(state, name));
+            }
+            Ok(operations)
         }
         WorkloadWrite::ClaimVolume { name, node, found } => {
             let node = resolve(state, Kind::Node, node)?.object.id().into();
@@ -244,7 +263,13 @@ fn update_cluster(
     Ok(vec![Operation::Update(object)])
 }
 
-fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Result<Vec<Operation>, Reject> {
+fn create(
+    state: &State,
+    id: ObjectId,
+    spec: &ServiceSpec,
+    consent: Consent,
+    now_ms: u64,
+) -> Result<Vec<Operation>, Reject> {
     let spec = checked_spec(state, None, spec)?;
     let last_execution = (!settings::Settings::of(&spec).defers_first_run()).then_some(Timestamp(now_ms));
     let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution });
@@ -256,20 +281,42 @@ fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Resul
     check_fixed_addresses(state, &service).map_err(Reject::Precondition)?;
     operations.extend(allocate_ports(state, &mut service).map_err(Reject::Precondition)?);
     operations.extend(claims::claim(state, None, &mut service).map_err(Reject::Precondition)?);
+    let write = ServiceWrite::Put(outline(&service.spec));
+    operations.extend(guarded::admit(state, write, consent).map_err(Reject::Precondition)?);
     operations.extend(volumes::writes::pin(state, &service).map_err(Reject::Precondition)?);
     operations.push(Operation::Create(service.into()));
     Ok(operations)
 }
 
+fn replace_spec(
+    state: &State,
+    old: &Service,
+    spec: &ServiceSpec,
+    consent: Consent,
+    now_ms: u64,
+) -> Result<Vec<Operation>, Reject> {
+    let spec = updated_spec(state, old, spec)?;
+    rewrite(state, old, update::begin(state, old, spec, true, now_ms), ServiceWrite::Put, consent)
+}
+
+fn roll_back(state: &State, old: &Service, consent: Consent, now_ms: u64) -> Result<Vec<Operation>, Reject> {
+    rewrite(state, old, update::roll_back(state, old, now_ms), ServiceWrite::Restore, consent)
+}
+
+/// Checks the `new` version of a service, and returns the operations that store it. `kind` tells the guard whether this is
+/// a rollback.
 fn rewrite(
     state: &State,
     old: &Service,
     new: Result<(Service, Vec<Operation>), Status>,
+    kind: fn(Box<ServiceSpec>) -> ServiceWrite,
+    consent: Consent,
 ) -> Result<Vec<Operation>, Reject> {
     let (mut service, mut operations) = new.map_err(Reject::Precondition)?;
     revisions::hold_job(state, Some(old), &mut service);
     check_task_limit(state, Some(old), &service)?;
     check_fixed_addresses(state, &service).map_err(Reject::Precondition)?;
+    operations.extend(guarded::admit(state, kind(outline(&service.spec)), consent).map_err(Reject::Precondition)?);
     operations.push(Operation::Update(service.into()));
     Ok(operations)
 }

@@ -73,15 +73,19 @@ impl Recipe {
     /// Returns the mount that has the database's files, if that is saved: the innermost around its directory, or else
     /// the only one.
     pub fn data<'s>(&self, spec: &'s ServiceSpec) -> Option<&'s Mount> {
-        let container = spec.task.container()?;
-        let directory = self.directory(container);
         let saved = written(spec);
-        let around = container.mounts.iter().filter(|mount| directory.starts_with(&mount.target));
-        match (around.max_by_key(|mount| mount.target.len()), saved.as_slice()) {
+        match (self.innermost_mount(spec.task.container()?), saved.as_slice()) {
             (Some(innermost), _) => saved.contains(&innermost).then_some(innermost),
             (None, [only]) => Some(only),
             (None, _) => None,
         }
+    }
+
+    /// Returns the innermost mount around the directory in which the server keeps its data.
+    pub fn innermost_mount<'s>(&self, container: &'s ContainerSpec) -> Option<&'s Mount> {
+        let directory = self.directory(container);
+        let around = container.mounts.iter().filter(|mount| directory.starts_with(&mount.target));
+        around.max_by_key(|mount| mount.target.len())
     }
 
     /// Returns the script that defines the recipe's functions, and then runs `line`.
@@ -113,6 +117,26 @@ impl Recipe {
             || words.any(|word| self.servers.contains(&word.rsplit('/').next().unwrap_or_default()));
         self.images.contains(&name) && runs_server
     }
+}
+
+/// Returns whether this entrypoint and command certainly start the server, in the image of a known database.
+pub fn starts_server(words: &[&str]) -> bool {
+    // The entry scripts give flags and a file of settings to the server.
+    let is_for_default = words.first().is_none_or(|first| first.starts_with('-') || first.ends_with(".conf"));
+    is_for_default && !only_prints(words) || names_server(words)
+}
+
+/// Returns whether the program of this entrypoint and command is the server of a known database, in whichever image.
+pub fn names_server(words: &[&str]) -> bool {
+    // A shell or an entry script may stand before the program.
+    let is_wrapper = |word: &&str| ["", "sh", "bash", "-c", "exec"].contains(word) || word.ends_with("entrypoint.sh");
+    let mut file_names = words.iter().flat_map(|it| it.split_whitespace()).filter_map(|word| word.rsplit('/').next());
+    let Some(program) = file_names.find(|word| !is_wrapper(word)) else { return false };
+    RECIPES.iter().any(|recipe| recipe.servers.contains(&program)) && !only_prints(words)
+}
+
+fn only_prints(words: &[&str]) -> bool {
+    words.iter().any(|word| ["--version", "-V", "--help"].contains(word))
 }
 
 /// Returns the database that a service runs, if it has files of it that can be backed up.

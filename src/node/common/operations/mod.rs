@@ -83,6 +83,7 @@ fn name_of_query(body: &[u8]) -> Option<&'static str> {
         WorkloadRead::BackupStatus { .. } => Some("reading the state of backups"),
         WorkloadRead::RecoveryKey => Some("reading the recovery key"),
         WorkloadRead::SecretEquals { .. } => Some("comparing a secret"),
+        WorkloadRead::Harms(_) => Some("planning a change of services"),
         WorkloadRead::MapEntry { .. } => Some("reading a map"),
         WorkloadRead::Records(_) => Some("reading this part of the swarm's state"),
         _ => None,
@@ -206,6 +207,7 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         | WorkloadRead::Volumes { .. } => (Observe, None),
         // The error of a backup may quote the command that dumps a database.
         WorkloadRead::PlanTransfer(_) | WorkloadRead::BackupStatus { .. } => (Read, None),
+        WorkloadRead::Harms(_) => (Deploy, None),
         WorkloadRead::MapEntry { .. } => (Administer, None),
         WorkloadRead::RecoveryKey => does(ReadKeys, "reads", "the recovery key"),
         WorkloadRead::Records(RecordRead { kind, .. }) => {
@@ -254,15 +256,15 @@ fn write(write: Write) -> Rule {
 fn workload_write(write: WorkloadWrite) -> Rule {
     match write {
         WorkloadWrite::CreateService(spec) => object("creates", Kind::Service, spec.annotations.name),
-        WorkloadWrite::UpdateService { service, spec, .. } => {
+        WorkloadWrite::UpdateService { service, spec, .. } | WorkloadWrite::UpdateConfirmed { service, spec, .. } => {
             // Clients name the service by its id here. The leader refuses a spec with another service's name.
             let action = Action::new("updates", "service").named(spec.annotations.name);
             (Deploy, Some(action.aside(format_args!("({})", quoted(&service)))))
         }
         WorkloadWrite::ScaleService { service, .. } => object("scales", Kind::Service, service),
-        WorkloadWrite::RollbackService { service } | WorkloadWrite::RollbackVersion { service, .. } => {
-            object("rolls back", Kind::Service, service)
-        }
+        WorkloadWrite::RollbackService { service }
+        | WorkloadWrite::RollbackVersion { service, .. }
+        | WorkloadWrite::RollbackConfirmed { service, .. } => object("rolls back", Kind::Service, service),
         WorkloadWrite::RebalanceService { service, .. } => object("rebalances", Kind::Service, service),
         WorkloadWrite::RemoveService { service, .. } => object("removes", Kind::Service, service),
         WorkloadWrite::CreateSecret(spec) => object("creates", Kind::Secret, spec.annotations.name),
@@ -286,6 +288,7 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::Map(write) => named(Administer, "writes to", "map", write.map),
         WorkloadWrite::Transfer { step, .. } => transfer_step(step),
         WorkloadWrite::Deploy { stack, step } => deploy_step(stack, &step),
+        WorkloadWrite::AcceptPlan { .. } => (Deploy, None),
         WorkloadWrite::Record(RecordWrite { kind, edit, .. }) if kind == HttpsSettings::KIND => match edit {
             Edit::Put(_) => does(write_permission(&kind), "enables", "HTTPS"),
             Edit::Update { .. } => does(write_permission(&kind), "updates", "the settings of HTTPS"),

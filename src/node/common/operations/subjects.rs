@@ -94,7 +94,8 @@ pub(super) fn of_workload_write(write: &WorkloadWrite) -> Subject {
         WorkloadWrite::CreateService(spec) => {
             Subject { service: spec.annotations.name.clone(), ..created(Kind::Service, &spec.annotations.labels) }
         }
-        WorkloadWrite::UpdateService { service: name, spec, .. } => {
+        WorkloadWrite::UpdateService { service: name, spec, .. }
+        | WorkloadWrite::UpdateConfirmed { service: name, spec, .. } => {
             let stack = stack_of(&spec.annotations.labels);
             Subject { stack, service: spec.annotations.name.clone(), ..service(name) }
         }
@@ -103,6 +104,7 @@ pub(super) fn of_workload_write(write: &WorkloadWrite) -> Subject {
         }
         WorkloadWrite::RollbackService { service: name }
         | WorkloadWrite::RollbackVersion { service: name, .. }
+        | WorkloadWrite::RollbackConfirmed { service: name, .. }
         | WorkloadWrite::RebalanceService { service: name, .. }
         | WorkloadWrite::RemoveService { service: name, .. } => service(name),
         WorkloadWrite::OneOff { service, .. } => Subject::at(Kind::Exec, Target::OneOff(service.clone())),
@@ -116,6 +118,7 @@ pub(super) fn of_workload_write(write: &WorkloadWrite) -> Subject {
             let first = rebound.keys().next().cloned().unwrap_or_default();
             Subject { node: Some(*to), ..volume(&first) }
         }
+        WorkloadWrite::AcceptPlan { stack, .. } => Subject { stack: stack.clone(), ..Subject::of(Kind::Stack) },
         WorkloadWrite::Map(_) => Subject::of(Kind::Swarm),
         WorkloadWrite::Transfer { .. } => Subject::of(Kind::Volume),
         WorkloadWrite::Deploy { stack, step } => {

@@ -4,7 +4,6 @@ use super::super::losses::losses;
 use super::super::past::EarlierDeploys;
 use super::super::places::Placer;
 use super::*;
-use crate::stack::LossKind;
 use skep_manager::volumes::mounts::host_path;
 use skep_manager::volumes::stacks::written_mounts;
 
@@ -126,7 +125,7 @@ fn a_path_into_another_project_leads_to_the_place_of_that_stack() {
 }
 
 #[test]
-fn each_edit_that_leaves_pinned_data_behind_is_named() {
+fn each_edit_that_leaves_the_pinned_data_of_a_removed_or_renamed_service_behind_is_named() {
     let volume = app("'v:/d'");
     for (before, after, loss) in [
         (FILES, app("'./other:/d'"), "gets /srv/skep/s/other at /d, and its data stays behind in /old/data on n2"),
@@ -138,24 +137,13 @@ fn each_edit_that_leaves_pinned_data_behind_is_named() {
         (volume.as_str(), app("{type: volume, source: v, target: /d, volume: {subpath: a}}"), "gets a of volume s_v"),
         (volume.as_str(), "renamed: {image: i, volumes: ['w:/d']}".to_owned(), "s_renamed gets volume s_w"),
     ] {
-        for mut deploy in [Deploy::after(before), Deploy::after(before).removed(true)] {
-            let outcome = deploy.check(&after);
-            assert!(outcome.concat().contains(loss), "{after}: {outcome:?}");
-        }
+        let outcome = Deploy::after(before).removed(true).check(&after);
+        assert!(outcome.concat().contains(loss), "{after}: {outcome:?}");
     }
+    assert!(Deploy::after(&volume).check("renamed: {image: i, volumes: ['w:/d']}")[0].contains("s_renamed gets"));
     assert!(Deploy::after(FILES).removed(false).check(&volume)[0].contains("s:/old/data on n2 stays behind"));
     for harmless in [app("'v:/d', 'v:/e'"), format!("{volume}, b: {{image: i, volumes: ['w:/d']}}")] {
-        assert_eq!(Deploy::after(&volume).check(&harmless), [""; 0], "{harmless}");
-    }
-}
-
-#[test]
-fn a_mount_that_follows_its_image_loses_the_data_if_a_variable_keeps_the_old_path() {
-    let old = written_mounts(&stack(&app("'v:/db/data'")).services[0].spec).remove(0);
-    for (path, kind) in [("/db/data", LossKind::Data), ("/db/18", LossKind::DataAtRisk)] {
-        let new = stack(&format!("app: {{image: i, volumes: ['v:/db'], environment: [PGDATA={path}]}}"));
-        let loss = loss_of_mount(&old, "n2", &new.services[0].spec, &["/db".to_owned()], &[].into());
-        assert_eq!(loss.map(|loss| loss.kind), Some(kind));
+        assert_eq!(Deploy::after(&volume).removed(true).check(&harmless), [""; 0], "{harmless}");
     }
 }
 

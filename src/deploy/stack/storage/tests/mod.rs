@@ -287,16 +287,6 @@ fn two_stacks_do_not_arrive_at_one_volume_unasked() {
 }
 
 #[test]
-fn a_project_is_not_deployed_twice_under_two_names() {
-    let mut swarm = Swarm::new().has(1, DATA).running(FILES, &[]);
-    let other = &mut swarm.services[0].spec.annotations;
-    other.name = "old_app".to_owned();
-    other.labels.insert(crate::stack::NAMESPACE_LABEL.to_owned(), "old".to_owned());
-    swarm.check_refused(FILES, "the service old_app of another stack writes to /srv/app/data");
-    swarm.claimed(2, "old:/srv/app/data").check(FILES, &["s:/srv/app/data@1"]);
-}
-
-#[test]
 fn a_deploy_from_another_directory_is_shown() {
     let mut swarm = Swarm::new().claimed(1, "s_v").running(DB, &[1]);
     for (directory, is_other) in [("/srv/app", false), ("/home/me/app", true)] {

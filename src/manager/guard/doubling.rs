@@ -1,0 +1,324 @@
+//! Finds the writes that give a second writer to data which one task has had to itself.
+//!
+//! Data is guarded unless it is new, or known to be shared. It is known to be shared if the stored services share it, or if
+//! a [`SharedData`] record says that they once did. A write stores that record before it can end the evidence, so a swarm
+//! that was upgraded needs no migration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::writer::{Use, Writer};
+use super::{has_mounts, stored_service};
+use crate::records::{self, Limit, Rules, Series};
+use crate::settings::recipes;
+use crate::volumes;
+use skep_base::types::access::Permission;
+use skep_base::types::labels::{CONCURRENT_VOLUMES, STOPPED};
+use skep_base::types::object::{Service, Task};
+use skep_base::types::workload::harm::{GUARD_LEVEL, Harm, Newcomer, ServiceWrite, SharedData, Sharing};
+use skep_base::types::workload::one_off::Overrides;
+use skep_base::types::workload::volumes::path_of;
+use skep_base::types::{Operation, Selector};
+use skep_consensus::store::State;
+
+impl Rules for SharedData {
+    const NOUN: &'static str = "shared volume";
+    const LEVEL: u32 = GUARD_LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 16 << 10, hint: "use a shorter path" };
+    const READ: Permission = Permission::Administer;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { name: _, sharing: _ } = &self;
+        self
+    }
+
+    /// Keeps only the newest records, because nothing tells when a path or an export has gone.
+    fn series(&self) -> Option<Series> {
+        Some(Series { name: "shared".to_owned(), length: 4000 })
+    }
+}
+
+/// Returns the operations that record which data of these writes is shared. `is_own` selects the new data about which
+/// their author may decide.
+pub fn remember_sharing(state: &State, writes: &[ServiceWrite], is_own: &dyn Fn(&str) -> bool) -> Vec<Operation> {
+    if !writes.iter().any(|write| has_mounts(state, write)) {
+        return Vec::new();
+    }
+    let mut writers = Writers::stored(state);
+    let mut names = BTreeSet::new();
+    for write in writes {
+        names.extend(writers.data_of(write.service()));
+        writers.apply(write);
+        names.extend(writers.data_of(write.service()));
+    }
+
+    let mut operations = Vec::new();
+    let mut records = records::Writer::new(state);
+    for name in names {
+        let sharing =
+            if writers.is_new(&name) && is_own(&name) { writers.sharing(&writers.present, &name) } else { None };
+        let Some(sharing) = sharing.max(writers.sharing(&writers.stored, &name)) else { continue };
+        if recorded_sharing(state, &name) < Some(sharing) {
+            // Without the record the guard only refuses more, so a name that is too long for one fails no write.
+            operations.extend(records.put(&SharedData { name, sharing }).unwrap_or_default());
+        }
+    }
+    operations
+}
+
+/// Returns the operation that forgets the sharing of a claim's data, which is being deleted or given up.
+pub fn forget_sharing(state: &State, claim: &str) -> Option<Operation> {
+    let name = path_of(claim).unwrap_or(claim);
+    records::remove::<SharedData>(state, name)
+}
+
+/// Returns whether a one-off task would be a second writer if its service ran. The service's tasks must then wait for it.
+pub fn stands_in(state: &State, service: &Service, overrides: &Overrides) -> bool {
+    let Some(writer) = Writer::of(&service.spec) else { return false };
+    !Writers::stored(state).harms_of_run(&writer, overrides).is_empty()
+}
+
+/// Returns the second servers that known databases already have, as an upgraded swarm may. Each comes with the name of
+/// its service.
+pub fn doubled_databases(state: &State) -> Vec<(&str, Harm)> {
+    let writers = Writers::stored(state);
+    let is_running = |writer: &Writer<'_>| writer.replicas() > 0 && !STOPPED.of(&writer.spec.annotations.labels);
+    let mut harms = Vec::new();
+    for writer in writers.stored.values().filter(|writer| is_running(writer)) {
+        for own in writer.uses.iter().filter(|own| own.is_database) {
+            for (rival, clash) in clashes(state, &writers.stored, writer, own) {
+                if clash == Clash::Server && is_running(rival) && rival.name() <= writer.name() {
+                    harms.push((writer.name(), writers.harm(writer, own, rival, clash, &[])));
+                }
+            }
+        }
+    }
+    harms
+}
+
+/// The services that write to data, while a list of writes is applied.
+pub(super) struct Writers<'a> {
+    state: &'a State,
+    /// The writers before the first write.
+    stored: ByName<'a>,
+    /// The writers after the writes so far.
+    present: ByName<'a>,
+}
+
+type ByName<'a> = BTreeMap<&'a str, Rc<Writer<'a>>>;
+
+/// Why two tasks should not write to the same data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Clash {
+    /// Both are servers of a known database.
+    Server,
+    /// Both run the same program.
+    Program,
+    /// They belong to different stacks.
+    Stack,
+}
+
+impl<'a> Writers<'a> {
+    pub fn stored(state: &'a State) -> Self {
+        let writers = state.services().filter_map(|service| Writer::of(&service.spec));
+        let stored: ByName<'a> = writers.map(|writer| (writer.name(), writer.into())).collect();
+        Self { state, present: stored.clone(), stored }
+    }
+
+    /// Applies one write, and returns the harms that it adds.
+    pub fn apply(&mut self, write: &'a ServiceWrite) -> Vec<Harm> {
+        if let ServiceWrite::Run(name, overrides) = write {
+            let writer = self.present.get(name.as_str()).filter(|_| self.is_at_work(name));
+            return writer.map_or(Vec::new(), |writer| self.harms_of_run(writer, overrides));
+        }
+        self.present.remove(write.service());
+        let Some(writer) = write.spec().and_then(Writer::of) else { return Vec::new() };
+        let harms = self.harms_of_writer(&writer);
+        self.present.insert(writer.name(), writer.into());
+        harms
+    }
+
+    fn harms_of_writer(&self, writer: &Writer<'a>) -> Vec<Harm> {
+        let mut found = Vec::new();
+        for own in &writer.uses {
+            let mut added = clashes(self.state, &self.present, writer, own);
+            added.retain(|(rival, clash)| {
+                !self.is_stored(writer, own, rival, *clash) && !self.bears(own, rival, *clash)
+            });
+            // One harm is enough for a mount. A second server comes first, because no label allows it.
+            let worst = added.into_iter().min_by_key(|(_, clash)| *clash != Clash::Server);
+            found.extend(worst.map(|(rival, clash)| (own, rival, clash)));
+        }
+        let mounts: Vec<&Use<'_>> = found.iter().map(|(own, ..)| *own).collect();
+        found.into_iter().map(|(own, rival, clash)| self.harm(writer, own, rival, clash, &mounts)).collect()
+    }
+
+    /// Returns the harms of a one-off task beside a running task of its service.
+    fn harms_of_run(&self, writer: &Writer<'a>, overrides: &Overrides) -> Vec<Harm> {
+        let container = writer.container;
+        let entrypoint = overrides.entrypoint.as_ref().unwrap_or(&container.command);
+        let args = if overrides.keeps_command() { &container.args } else { &overrides.command.argv };
+        let words: Vec<&str> = entrypoint.iter().chain(args).map(String::as_str).collect();
+        // The manager does not know the image's own command, so it also recognises a server by its name.
+        let is_same_program =
+            (entrypoint, args) == (&container.command, &container.args) || recipes::names_server(&words);
+
+        let mut mounts = Vec::new();
+        for own in &writer.uses {
+            if own.is_database && recipes::starts_server(&words) {
+                return vec![self.harm(writer, own, writer, Clash::Server, &[])];
+            }
+            if is_same_program && !self.bears(own, writer, Clash::Program) {
+                mounts.push(own);
+            }
+        }
+        let harm = |own: &&Use<'_>| Harm::SecondRun { newcomer: self.newcomer(writer, &mounts), data: own.describe() };
+        mounts.iter().map(harm).collect()
+    }
+
+    /// Returns whether a task of the stored service runs, or is about to.
+    fn is_at_work(&self, name: &str) -> bool {
+        let Some(service) = stored_service(self.state, name) else { return false };
+        let is_live = |task: &Task| !task.status.state.is_terminal();
+        let is_wanted = !STOPPED.of(&service.spec.annotations.labels) && !volumes::slots(service).is_empty();
+        (is_wanted && !service.spec.mode.is_job()) || self.state.tasks(Selector::Service(service.id)).any(is_live)
+    }
+
+    /// Returns whether the stored services already have this clash.
+    fn is_stored(&self, writer: &Writer<'_>, own: &Use<'_>, rival: &Writer<'_>, clash: Clash) -> bool {
+        let Some(old) = self.stored.get(writer.name()) else { return false };
+        let Some(old_use) = old.use_of(&own.data) else { return false };
+        if rival.name() == writer.name() {
+            return old.replicas_can_meet(old_use) && self.usual_replicas(old) >= writer.replicas();
+        }
+        let old_clashes = clashes(self.state, &self.stored, old, old_use);
+        old_clashes.iter().any(|(old_rival, old_clash)| old_rival.name() == rival.name() && *old_clash == clash)
+    }
+
+    /// Returns whether the data can bear both writers.
+    fn bears(&self, own: &Use<'_>, rival: &Writer<'_>, clash: Clash) -> bool {
+        let needed = match clash {
+            Clash::Server => return false,
+            Clash::Program => Sharing::Copies,
+            Clash::Stack => Sharing::Stacks,
+        };
+        let has_label = own.is_concurrent || rival.use_of(&own.data).is_some_and(|others| others.is_concurrent);
+        has_label
+            || recorded_sharing(self.state, &own.data) >= Some(needed)
+            || self.sharing(&self.stored, &own.data) >= Some(needed)
+            || self.is_new(&own.data)
+    }
+
+    /// Returns whether no task has had the data so far.
+    fn is_new(&self, data: &str) -> bool {
+        let mut stored = self.stored.values().filter(|writer| writer.use_of(data).is_some());
+        let mut uses = self.present.values().filter_map(|writer| writer.use_of(data));
+        let exists = |claim: &str| volumes::history(self.state, claim).is_some_and(|claim| claim.exists);
+        !stored.any(|writer| self.usual_replicas(writer) > 0) && !exists(data) && !uses.any(|own| exists(&own.claim))
+    }
+
+    /// Returns the replicas of a service. For one that is scaled to zero, it returns those that it had before.
+    fn usual_replicas(&self, writer: &Writer<'_>) -> u64 {
+        if writer.replicas() > 0 {
+            return writer.replicas();
+        }
+        let previous = stored_service(self.state, writer.name()).and_then(|service| service.previous_spec.as_deref());
+        previous.and_then(Writer::of).map_or(0, |previous| previous.replicas())
+    }
+
+    /// Returns how `writers` share some data. What a label allows is no evidence, so it ends with that label.
+    fn sharing(&self, writers: &ByName<'a>, data: &str) -> Option<Sharing> {
+        let mut users = Vec::new();
+        for writer in writers.values() {
+            if let Some(own) = writer.use_of(data).filter(|own| !own.is_concurrent) {
+                users.push((writer, own));
+            }
+        }
+        let mut sharing = None;
+        for (index, (writer, own)) in users.iter().enumerate() {
+            if self.usual_replicas(writer) > 1 && writer.replicas_can_meet(own) {
+                return Some(Sharing::Copies);
+            }
+            for (other, others) in &users[..index] {
+                if !writer.can_meet(self.state, own, other, others) {
+                    continue;
+                }
+                // A site and its worker have their uploads at one path. A job, or a tool that has the data elsewhere, does
+                // not show that the program bears a copy of itself.
+                let are_servers = !writer.spec.mode.is_job() && !other.spec.mode.is_job();
+                let work_together = are_servers && own.mount.target == others.mount.target;
+                if work_together || writer.runs_same_program(other) {
+                    return Some(Sharing::Copies);
+                }
+                if writer.is_of_other_stack(other) {
+                    sharing = Some(Sharing::Stacks);
+                }
+            }
+        }
+        sharing
+    }
+
+    fn data_of(&self, service: &str) -> Vec<String> {
+        self.present.get(service).iter().flat_map(|writer| &writer.uses).map(|own| own.data.clone()).collect()
+    }
+
+    /// `mounts` has all mounts of the writer that its label must name.
+    fn harm(&self, writer: &Writer<'_>, own: &Use<'_>, rival: &Writer<'_>, clash: Clash, mounts: &[&Use<'_>]) -> Harm {
+        let data = own.describe();
+        let other = (rival.name() != writer.name()).then(|| rival.name().to_owned());
+        if clash == Clash::Server {
+            return Harm::SecondServer { service: writer.name().to_owned(), data, other };
+        }
+        let newcomer = self.newcomer(writer, mounts);
+        match other {
+            None => Harm::SecondReplica { newcomer, data },
+            Some(other) if writer.is_of_other_stack(rival) => Harm::OtherStack { newcomer, data, other },
+            Some(other) => Harm::SecondCopy { newcomer, data, other },
+        }
+    }
+
+    fn newcomer(&self, writer: &Writer<'_>, mounts: &[&Use<'_>]) -> Newcomer {
+        let mut items: Vec<String> = CONCURRENT_VOLUMES.of(&writer.spec.annotations.labels).into_iter().collect();
+        items.extend(mounts.iter().map(|own| own.label_item().to_owned()));
+        Newcomer {
+            service: writer.name().to_owned(),
+            concurrent: items.join(","),
+            is_stored: stored_service(self.state, writer.name()).is_some(),
+            is_in_stack: writer.stack().is_some(),
+        }
+    }
+}
+
+/// Returns the writers with which `writer` clashes on one of its mounts. It clashes with itself if its replicas do.
+fn clashes<'w, 'a>(
+    state: &State,
+    writers: &'w ByName<'a>,
+    writer: &'w Writer<'a>,
+    own: &Use<'_>,
+) -> Vec<(&'w Writer<'a>, Clash)> {
+    let mut clashes = Vec::new();
+    if writer.replicas() > 1 && writer.replicas_can_meet(own) {
+        clashes.push((writer, if own.is_database { Clash::Server } else { Clash::Program }));
+    }
+    for other in writers.values().filter(|other| other.name() != writer.name()) {
+        let Some(others) = other.use_of(&own.data) else { continue };
+        let clash = if own.is_database && others.is_database {
+            Clash::Server
+        } else if writer.runs_same_program(other) {
+            Clash::Program
+        } else if writer.is_of_other_stack(other) {
+            Clash::Stack
+        } else {
+            continue;
+        };
+        if writer.can_meet(state, own, other, others) {
+            clashes.push((&**other, clash));
+        }
+    }
+    clashes
+}
+
+fn recorded_sharing(state: &State, data: &str) -> Option<Sharing> {
+    records::get::<SharedData>(state, data).map(|record| record.sharing)
+}
