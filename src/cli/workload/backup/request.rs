@@ -95,7 +95,7 @@ fn check_complete(status: &BackupStatus) -> Result<(), Failure> {
             (format!("{all:.300}"), "`skep backup ls` says for each how to save or exclude it")
         }
     };
-    Err(Failure::refused(Code::Unavailable, format!("the backup leaves out {why}")).with_hint(hint))
+    Err(Failure::refused(Code::FailedPrecondition, format!("the backup leaves out {why}")).with_hint(hint))
 }
 
 /// Writes a request for each part that the arguments name. Returns the status that those parts had before the requests
