@@ -132,6 +132,8 @@ pub enum FindingKey {
     Receiver(ObjectId),
     /// All services whose tasks wait for a volume that is not pinned.
     UnpinnedVolumes,
+    /// All known databases that have two servers on their files.
+    DoubledDatabases,
     /// All services whose image no second node can keep.
     SpareImages,
     /// All services whose tag names a newer image.
@@ -252,6 +254,8 @@ pub enum Cause {
     UnusedRecipe,
     /// Some services have a local volume that is not pinned, and would wait for its node.
     UnpinnedVolume,
+    /// Two servers of a known database write to the same files.
+    SecondServer,
     /// No second node has the image of some services, so their failover depends on a registry.
     NoSpareImage,
     /// The weekly check cannot find out whether some services have the newest image of their tag.
@@ -400,6 +404,7 @@ impl FindingKey {
                 Self::Maps,
                 Self::UserKeys,
                 Self::UnpinnedVolumes,
+                Self::DoubledDatabases,
                 Self::SpareImages,
                 Self::OutdatedImages,
                 Self::UncheckedImages,
@@ -480,6 +485,7 @@ impl fmt::Display for FindingKey {
             Self::Repository => f.write_str("repository"),
             Self::Receiver(receiver) => write!(f, "receiver/{receiver}"),
             Self::UnpinnedVolumes => f.write_str("unpinned-volumes"),
+            Self::DoubledDatabases => f.write_str("doubled-databases"),
             Self::SpareImages => f.write_str("spare-images"),
             Self::OutdatedImages => f.write_str("outdated-images"),
             Self::UncheckedImages => f.write_str("unchecked-images"),
@@ -532,6 +538,7 @@ impl Cause {
             Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => {
                 AlertKind::Backup
             }
+            Self::SecondServer => AlertKind::Backup,
             Self::Certificate | Self::LegoUnfit => AlertKind::Certificate,
             Self::ReceiverFails => AlertKind::Receiver,
             Self::NoSpareImage | Self::UncheckedImages | Self::OutdatedImages => AlertKind::Images,
@@ -642,6 +649,7 @@ mod tests {
             (FindingKey::Flaps(Cause::SiteFlaps, id), "site-flaps/ID"),
             (FindingKey::Flaps(Cause::MemoryKills, id), "memory-kills/ID"),
             (FindingKey::UnpinnedVolumes, "unpinned-volumes"),
+            (FindingKey::DoubledDatabases, "doubled-databases"),
             (FindingKey::SpareImages, "spare-images"),
             (FindingKey::OutdatedImages, "outdated-images"),
             (FindingKey::UncheckedImages, "unchecked-images"),

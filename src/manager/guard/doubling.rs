@@ -10,7 +10,7 @@ use std::rc::Rc;
 use super::writer::{Use, Writer};
 use super::{has_mounts, stored_service};
 use crate::records::{self, Limit, Rules, Series};
-use crate::settings::recipes;
+use crate::settings::recipes::{self, Recipe};
 use crate::volumes;
 use skep_base::types::access::Permission;
 use skep_base::types::labels::{CONCURRENT_VOLUMES, STOPPED};
@@ -79,22 +79,27 @@ pub fn stands_in(state: &State, service: &Service, overrides: &Overrides) -> boo
     !Writers::stored(state).harms_of_run(&writer, overrides).is_empty()
 }
 
-/// Returns the second servers that known databases already have, as an upgraded swarm may. Each comes with the name of
-/// its service.
-pub fn doubled_databases(state: &State) -> Vec<(&str, Harm)> {
-    let writers = Writers::stored(state);
-    let is_running = |writer: &Writer<'_>| writer.replicas() > 0 && !STOPPED.of(&writer.spec.annotations.labels);
-    let mut harms = Vec::new();
-    for writer in writers.stored.values().filter(|writer| is_running(writer)) {
-        for own in writer.uses.iter().filter(|own| own.is_database) {
-            for (rival, clash) in clashes(state, &writers.stored, writer, own) {
-                if clash == Clash::Server && is_running(rival) && rival.name() <= writer.name() {
-                    harms.push((writer.name(), writers.harm(writer, own, rival, clash, &[])));
-                }
+/// Returns the running services that are a second server of a known database, as an upgraded swarm may have. Each comes
+/// with a description of its data.
+pub fn doubled_databases(state: &State) -> Vec<(&str, String)> {
+    let mut servers = ByName::new();
+    for Service { spec, .. } in state.services() {
+        if Recipe::of_service(spec).is_some()
+            && !STOPPED.of(&spec.annotations.labels)
+            && let Some(writer) = Writer::of(spec).filter(|writer| writer.replicas() > 0)
+        {
+            servers.insert(writer.name(), writer.into());
+        }
+    }
+    let mut doubled = Vec::new();
+    for server in servers.values() {
+        for own in server.uses.iter().filter(|own| own.is_database) {
+            if clashes(state, &servers, server, own).iter().any(|(_, clash)| *clash == Clash::Server) {
+                doubled.push((server.name(), own.describe()));
             }
         }
     }
-    harms
+    doubled
 }
 
 /// The services that write to data, while a list of writes is applied.

@@ -381,6 +381,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::SlowBackup => format!("slow backups no longer limit {name} to daily backups"),
         Cause::UntriedBackup => format!("no trial of the backup of {name} is overdue any more"),
         Cause::UnusedRecipe => format!("the database in {name} has the label skep.backup.database"),
+        Cause::SecondServer => "no database has two servers any more".to_owned(),
         Cause::UnpinnedVolume => "no service would wait for a volume that is not pinned any more".to_owned(),
         Cause::LeftStopped => format!("{name} is no longer stopped by an unfinished command"),
         Cause::Certificate => format!("{name} has a good certificate"),

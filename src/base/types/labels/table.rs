@@ -344,7 +344,7 @@ table! {
         syntax: "NAME|TARGET,...",
         example: "/app/uploads",
         default: "an old and a new task never write to pinned data at the same time",
-        help: "Lists pinned volumes and paths that two tasks may write to at the same time. An update can then start the new task before it stops the old task.",
+        help: "Lists pinned volumes and paths that two tasks may write to at the same time. The manager then accepts a second writer, and an update can start the new task before it stops the old task.",
         set_by: None,
         page: Some("reference/deploying.md#starting-first-with-a-volume"),
     };

@@ -27,6 +27,7 @@ mod checkups;
 mod dependencies;
 mod deploys;
 mod dns;
+mod doubled;
 mod flapping;
 mod grace;
 mod images;
@@ -70,6 +71,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     left_stopped::judge(round);
     losses::judge(round);
     unpinned::judge(round);
+    doubled::judge(round);
     certificates::judge(round);
     mounted::judge(round);
     dns::judge(round);
