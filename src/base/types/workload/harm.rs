@@ -1,6 +1,6 @@
 //! Defines what the manager's guard judges, and the harms that it finds. The guard itself is `manager::guard`.
 //!
-//! Each [`Harm`] knows its words and the way to mean it. The table in `docs/reference/volumes.md` is generated from them.
+//! Each [`Harm`] knows its words and the way to mean it. The table in `docs/reference/guard.md` is generated from them.
 
 use std::fmt;
 
@@ -343,6 +343,24 @@ mod tests {
         let name = |harm: &Harm| serde_json::json!(harm).as_object().unwrap().keys().next().unwrap().clone();
         let examples: Vec<String> = Harm::examples().iter().map(name).collect();
         assert_eq!(examples, variants);
+    }
+
+    #[test]
+    fn the_table_of_the_manual_has_each_harm() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/guard.md");
+        let page = std::fs::read_to_string(path).unwrap();
+        let (before, rest) = page.split_once("|---|---|\n").unwrap();
+        let after = rest.split_inclusive('\n').skip_while(|line| line.starts_with('|')).collect::<String>();
+        let mut expected = format!("{before}|---|---|\n");
+        for harm in Harm::examples() {
+            expected += &format!("| {harm} | {} |\n", harm.remedy().describe());
+        }
+        expected += &after;
+        if std::env::var_os("SKEP_BLESS").is_some() {
+            std::fs::write(path, &expected).unwrap();
+        } else {
+            assert!(page == expected, "docs/reference/guard.md is stale; run with SKEP_BLESS=1");
+        }
     }
 
     #[test]
