@@ -212,15 +212,20 @@ impl<'a> Writers<'a> {
         has_label
             || recorded_sharing(self.state, &own.data) >= Some(needed)
             || self.sharing(&self.stored, &own.data) >= Some(needed)
-            || self.is_new(&own.data)
+            || self.is_new(&own.data) && !self.has_existed(&own.claim)
     }
 
     /// Returns whether no task has had the data so far.
     fn is_new(&self, data: &str) -> bool {
         let mut stored = self.stored.values().filter(|writer| writer.use_of(data).is_some());
         let mut uses = self.present.values().filter_map(|writer| writer.use_of(data));
-        let exists = |claim: &str| volumes::history(self.state, claim).is_some_and(|claim| claim.exists);
-        !stored.any(|writer| self.usual_replicas(writer) > 0) && !exists(data) && !uses.any(|own| exists(&own.claim))
+        !stored.any(|writer| self.usual_replicas(writer) > 0)
+            && !self.has_existed(data)
+            && !uses.any(|own| self.has_existed(&own.claim))
+    }
+
+    fn has_existed(&self, claim: &str) -> bool {
+        volumes::history(self.state, claim).is_some_and(|claim| claim.exists)
     }
 
     /// Returns the replicas of a service. For one that is scaled to zero, it returns those that it had before.
@@ -272,14 +277,15 @@ impl<'a> Writers<'a> {
     fn harm(&self, writer: &Writer<'_>, own: &Use<'_>, rival: &Writer<'_>, clash: Clash, mounts: &[&Use<'_>]) -> Harm {
         let data = own.describe();
         let other = (rival.name() != writer.name()).then(|| rival.name().to_owned());
+        let may_be_renamed = other.is_some() && writer.stack().is_some() && writer.stack() == rival.stack();
         if clash == Clash::Server {
-            return Harm::SecondServer { service: writer.name().to_owned(), data, other };
+            return Harm::SecondServer { service: writer.name().to_owned(), data, other, may_be_renamed };
         }
         let newcomer = self.newcomer(writer, mounts);
         match other {
             None => Harm::SecondReplica { newcomer, data },
             Some(other) if writer.is_of_other_stack(rival) => Harm::OtherStack { newcomer, data, other },
-            Some(other) => Harm::SecondCopy { newcomer, data, other },
+            Some(other) => Harm::SecondCopy { newcomer, data, other, may_be_renamed },
         }
     }
 

@@ -63,18 +63,18 @@ pub fn outline(spec: &ServiceSpec) -> Box<ServiceSpec> {
     Box::new(ServiceSpec { annotations: spec.annotations.clone(), mode: spec.mode, task, ..ServiceSpec::default() })
 }
 
-/// What a write would put at risk. `data` names a volume or a path.
+/// What a write would put at risk. `data` names a volume or a path. With `may_be_renamed`, `other` is of the same stack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Harm {
     /// A database that skep knows gets a second server on its files. `other` is `None` for one of the service's own.
-    SecondServer { service: String, data: String, other: Option<String> },
+    SecondServer { service: String, data: String, other: Option<String>, may_be_renamed: bool },
     /// A service gets several replicas on data that one task has had to itself.
     SecondReplica { newcomer: Newcomer, data: String },
     /// A one-off task runs the service's own program on such data.
     SecondRun { newcomer: Newcomer, data: String },
     /// A second service runs the same program on such data.
-    SecondCopy { newcomer: Newcomer, data: String, other: String },
+    SecondCopy { newcomer: Newcomer, data: String, other: String, may_be_renamed: bool },
     /// A service of another stack writes to such data.
     OtherStack { newcomer: Newcomer, data: String, other: String },
     /// A service no longer mounts its pinned data. `replacement` is what it gets at `target` instead.
@@ -145,19 +145,24 @@ impl Harm {
             format!("if you have renamed {other}, add --prune, which removes it first and keeps the data")
         };
         match self {
-            Self::SecondServer { other: Some(other), .. } => {
-                format!("two servers destroy each other's files, so give it data of its own; {}", renamed(other))
+            Self::SecondServer { other: Some(other), may_be_renamed: true, .. } => {
+                format!("{}; otherwise give it data of its own", renamed(other))
+            }
+            Self::SecondServer { other: Some(_), .. } => {
+                "two servers destroy each other's files, so give it a volume or path of its own".to_owned()
             }
             Self::SecondServer { other: None, .. } => {
                 "two servers destroy each other's files; a client such as psql may run beside the server, and each replica \
                  needs a volume of its own, such as data-{{.Task.Slot}}"
                     .to_owned()
             }
-            Self::SecondReplica { newcomer, .. } => newcomer.way_to_share(),
+            Self::SecondReplica { newcomer, .. } | Self::SecondCopy { newcomer, may_be_renamed: false, .. } => newcomer.way_to_share(),
             Self::SecondRun { newcomer, .. } => {
                 format!("name another command, or stop the service first; {}", newcomer.way_to_share())
             }
-            Self::SecondCopy { newcomer, other, .. } => format!("{}; {}", renamed(other), newcomer.way_to_share()),
+            Self::SecondCopy { newcomer, other, may_be_renamed: true, .. } => {
+ format!("{}; {}", renamed(other), newcomer.way_to_share())
+ }
             Self::OtherStack { newcomer, .. } => {
                 format!("give this stack a volume or path of its own; {}", newcomer.way_to_share())
             }
@@ -180,10 +185,10 @@ impl Harm {
         let service = || text("shop_db");
         let pinned = || PinnedData { description: data(), path: None, hostname: text("node1") };
         vec![
-            Self::SecondServer { service: service(), data: data(), other: None },
+            Self::SecondServer { service: service(), data: data(), other: None, may_be_renamed: false },
             Self::SecondReplica { newcomer: newcomer("shop_db"), data: data() },
             Self::SecondRun { newcomer: newcomer("shop_db"), data: data() },
-            Self::SecondCopy { newcomer: newcomer("shop_store"), data: data(), other: service() },
+            Self::SecondCopy { newcomer: newcomer("shop_store"), data: data(), other: service(), may_be_renamed: true },
             Self::OtherStack { newcomer: newcomer("staging_db"), data: data(), other: service() },
             Self::LeavesData { service: service(), data: pinned(), target: text("/data"), replacement: None },
             Self::MovesData {
@@ -202,10 +207,10 @@ impl Harm {
 impl fmt::Display for Harm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SecondServer { service, data, other: Some(other) } => {
+            Self::SecondServer { service, data, other: Some(other), .. } => {
                 write!(f, "{service} would be a second database server on {data}, beside {other}")
             }
-            Self::SecondServer { service, data, other: None } => {
+            Self::SecondServer { service, data, other: None, .. } => {
                 write!(f, "{service} would run a second database server on {data}")
             }
             Self::SecondReplica { newcomer, data } => {
@@ -218,7 +223,7 @@ impl fmt::Display for Harm {
             Self::SecondRun { newcomer, data } => {
                 write!(f, "this would start the program of {} a second time on {data}", newcomer.service)
             }
-            Self::SecondCopy { newcomer, data, other } => {
+            Self::SecondCopy { newcomer, data, other, .. } => {
                 write!(f, "{} would run the same program as {other} on {data}", newcomer.service)
             }
             Self::OtherStack { newcomer, data, other } => {
