@@ -223,7 +223,7 @@ fn double(spec: &mut ServiceSpec) {
 }
 
 fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
-    let Runtime::Container(container) = &mut spec.task.runtime else { panic!("{spec:?}") };
+    let Runtime::Container(container) = &mut spec.task.runtime else { panic!("the service has no container") };
     container
 }
 
