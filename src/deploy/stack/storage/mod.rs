@@ -22,7 +22,7 @@
 //! | `unnamed` | names an image's volumes, and finds the anonymous volumes whose data must be taken over |
 //! | `versions` | keeps the images with which Compose has run the data |
 //! | `home` | chooses the node of one group |
-//! | `owners` | detects another stack's volume, a renamed volume, and another project of the same name |
+//! | `owners` | detects another stack's volume, a renamed volume, and a deploy from another checkout |
 //! | `rows` | tells the user what each mount will find |
 
 mod facts;

@@ -119,7 +119,7 @@ impl StoragePlanner<'_> {
     /// Returns whether the user should see the table of mounts. That is so if a mount is new or has changed, or if the
     /// stack was last deployed from another directory.
     pub(super) fn warn_of_changes(&self, warnings: &mut Warnings) -> bool {
-        let mut is_notable = self.warn_of_other_project(warnings);
+        let mut is_notable = self.is_from_other_directory();
         for service in &self.stack.services {
             is_notable |= self.warn_of_changed_mounts(service, warnings);
         }
@@ -185,11 +185,9 @@ impl StoragePlanner<'_> {
         has_claim && !mount.read_only && !is_project
     }
 
-    /// Warns if the stack was last deployed from another directory, because that directory might hold another project.
-    /// Returns whether it has added the warning.
-    fn warn_of_other_project(&self, warnings: &mut Warnings) -> bool {
-        // A user with the deployer role gets no warning. The user's key was made for this stack, and each CI run can
-        // have another directory.
+    /// Returns whether the stack was last deployed from another directory.
+    fn is_from_other_directory(&self) -> bool {
+        // Each run of a deployer's CI job can have another directory.
         if self.facts.is_of_deployer {
             return false;
         }
@@ -203,15 +201,7 @@ impl StoragePlanner<'_> {
                 former_directories.insert(former_directory);
             }
         }
-        if former_directories.contains(directory) {
-            return false;
-        }
-        let Some(other) = former_directories.first() else { return false };
-        warnings.push(format!(
-            "the stack {name} was deployed from {other:.200}; if {directory} is another project, give it another name, or \
-             the two share their volumes and paths"
-        ));
-        true
+        !former_directories.is_empty() && !former_directories.contains(directory)
     }
 }
 

@@ -292,7 +292,6 @@ fn a_deploy_from_another_directory_is_shown() {
     for (directory, is_other) in [("/srv/app", false), ("/home/me/app", true)] {
         swarm.services[0].spec.annotations.labels.insert(DIRECTORY_LABEL.to_owned(), directory.to_owned());
         assert_eq!(swarm.check(DB, &[]).is_notable, is_other);
-        assert_eq!(swarm.warnings.contains("the stack s was deployed from /home/me/app"), is_other);
     }
 }
 
