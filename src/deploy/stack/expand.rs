@@ -253,7 +253,9 @@ impl Expander<'_, '_> {
         if text == written {
             return Ok(node.with_text(text));
         }
-        self.warnings.remark(&node.location, "YAML reads a number here and changes its spelling; put it in quotes");
+        let what =
+            "YAML reads a number here and changes its spelling; put it in quotes, unless the changed value is in use";
+        self.warnings.remark(&node.location, what);
         Ok(node.with_text(text).misread_as(Misreading::Number { written: written.to_owned() }))
     }
 
