@@ -118,9 +118,12 @@ enum Confirmer {
 
 const fn who_confirms(kind: LossKind) -> Confirmer {
     match kind {
-        LossKind::Data | LossKind::Login | LossKind::MissingEnvFile | LossKind::OtherEnvFile | LossKind::Variable => {
-            Confirmer::Everybody
-        }
+        LossKind::Data
+        | LossKind::Login
+        | LossKind::MissingEnvFile
+        | LossKind::OtherEnvFile
+        | LossKind::Variable
+        | LossKind::Secret => Confirmer::Everybody,
         LossKind::Protection => Confirmer::Person,
         LossKind::Setting => Confirmer::EverybodyIfProtected,
         LossKind::Route => Confirmer::Nobody,
@@ -168,6 +171,9 @@ const fn hint_for(kind: LossKind) -> &'static str {
         LossKind::Variable => {
             "set it again, or keep it with `skep env set`; if it is optional, write `${NAME:-}`; to go without it, add --yes"
         }
+        LossKind::Secret => {
+            "give the project the secret's present data, or declare it with `external: true` and its `name`; to replace it, add --yes"
+        }
         LossKind::OtherEnvFile => {
             "if you mean another stack, name it, as in `skep up STACK`; to change this one, add --yes"
         }
@@ -188,6 +194,7 @@ mod tests {
             (LossKind::MissingEnvFile, [true, true, true]),
             (LossKind::OtherEnvFile, [true, true, true]),
             (LossKind::Variable, [true, true, true]),
+            (LossKind::Secret, [true, true, true]),
             (LossKind::Protection, [false, true, true]),
             (LossKind::Setting, [false, false, true]),
             (LossKind::Route, [false, false, false]),

@@ -35,6 +35,8 @@ pub enum LossKind {
     MissingEnvFile,
     /// A variable loses its value, although the Compose files still ask for it and do not mark it as optional.
     Variable,
+    /// A secret becomes empty, or returns from an update by hand to older data.
+    Secret,
     /// A host is lost while another env file is read, as when staging's settings reach production.
     OtherEnvFile,
     /// A host or an optional variable is lost, other files are read, the shell replaces the swarm's value, or the commit is older.
@@ -59,6 +61,7 @@ impl DeployPlan {
     pub fn losses(&self, stack: &Stack, former: Option<&DeployInputs>) -> Vec<Loss> {
         let mut losses = self.storage.losses.clone();
         losses.extend(self.lost_protections.iter().map(Loss::from));
+        losses.extend(self.lost_secrets.iter().cloned());
         if !self.has_changes() {
             return losses;
         }

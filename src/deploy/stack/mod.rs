@@ -52,6 +52,7 @@ mod ranges;
 mod role;
 mod rollback_plan;
 mod rollback_read;
+mod secret_losses;
 mod selection;
 mod service_losses;
 mod short_forms;

@@ -46,6 +46,8 @@ pub struct DeployPlan {
     pub storage: StoragePlan,
     /// The protections that routes lose by these steps.
     pub(crate) lost_protections: Vec<Loss>,
+    /// The secrets whose data running services lose by these steps.
+    pub(super) lost_secrets: Vec<super::Loss>,
     /// The specs that the stack's services have before the steps, by name.
     pub(super) former_specs: BTreeMap<String, ServiceSpec>,
     /// Whether the plan is that of a deployer, who may not read the state of backups.
@@ -78,6 +80,7 @@ impl DeployPlan {
         pruning::postpone_removals(&mut planner.plan.steps, stack, &existing.services);
         planner.old_versions();
         planner.plan.lost_protections = super::guards::losses(&planner.plan.steps, &existing.services);
+        planner.plan.lost_secrets = super::secret_losses::find(stack, existing);
         for Service { spec, .. } in &existing.services {
             if planner.is_own(&spec.annotations) {
                 planner.plan.former_specs.insert(spec.annotations.name.clone(), spec.clone());

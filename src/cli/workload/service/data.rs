@@ -44,7 +44,7 @@ pub fn update(
     if !original.is_followed()
         && let Some(stack) = original.stack()
     {
-        let advice = "change the data there too, or the next deploy brings the file's data back";
+        let advice = "change the data there too, or the next deploy will want to bring the file's data back";
         warn(context.out.json, &format!("the file of stack {stack} may define {}: {advice}", original.name()));
     }
     let (targets, updated) = update_services(context, &family).map_err(|failure| {

@@ -13,6 +13,7 @@ mod unused;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use compose_options::{ComposeOptions, FixedAddress};
+pub(super) use objects::EMPTY_TEMPLATE;
 
 use super::fields::{self, Fields};
 use super::node::{Location, Node, Warnings};

@@ -262,5 +262,5 @@ fn ipam(fields: &mut Fields) -> Result<Ipam, Status> {
     })
 }
 
-const EMPTY_TEMPLATE: &str = r#"{{""}}"#;
+pub const EMPTY_TEMPLATE: &str = r#"{{""}}"#;
 const MAX_DATA_BYTES: usize = 256 << 20;
