@@ -4,7 +4,7 @@ use super::apply::{self, Blame, PlanRun, RunError};
 use super::backups::KnownGaps;
 use super::images::{credentials, resolve};
 use super::lease::{Lease, Origin};
-use super::observer::{Observer, with_warnings};
+use super::observer::Observer;
 use super::options::RolloutOptions;
 use super::planning::make_plan;
 use super::project::LoadedProject;
@@ -219,8 +219,7 @@ fn carry_out(
 /// pulled those images by now. The parameter `before` holds the services as they were before the deploy.
 fn check_pulled_images(context: &mut CommandContext, stack: &mut Stack, before: &[Service]) -> Result<(), RunError> {
     let json = context.out.json;
-    let checked = with_warnings(json, |warnings| swarm(context).check_pulled_images(stack, before, warnings));
-    match checked {
+    match swarm(context).check_pulled_images(stack, before) {
         Ok(None) => Ok(()),
         Ok(Some(refusal)) => Err(RunError::new(cannot_deploy(&stack.name, refusal.into()), Blame::Spec)),
         // A check that could not be made does not fail a deploy whose tasks already run.

@@ -12,7 +12,7 @@ use skep_base::types::workload::details::{TaskCause, TaskDetails, TaskError};
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::workload::pull::PullState;
 use skep_base::types::workload::status::DetailedStatus;
-use skep_base::types::workload::survey::{Found, Survey};
+use skep_base::types::workload::survey::{AnonymousVolume, Found, SlotToName, Survey};
 use skep_base::types::workload::wire::{Assignment, StatusBatch};
 use skep_base::types::workload::wording::sentences;
 use skep_base::types::workload::{DOCKER_EXECUTOR, IngressPort, PROCESS_EXECUTOR};
@@ -60,6 +60,8 @@ pub struct SimNode {
     pub dialect: ReportFormat,
     /// The volumes that it had before any task ran.
     pub volumes: BTreeMap<String, Found>,
+    /// The anonymous volumes of its running tasks.
+    pub anonymous_volumes: Vec<AnonymousVolume>,
     /// Whether the executors of its next daemon restart tasks in place.
     pub can_restart: bool,
     /// What its shim keeps for the next daemon.
@@ -158,6 +160,7 @@ impl SimNode {
             clock_error_ms: 0,
             dialect: ReportFormat::Present,
             volumes: BTreeMap::new(),
+            anonymous_volumes: Vec::new(),
             can_restart: true,
             memo: None,
             restarted: Vec::new(),
@@ -193,9 +196,11 @@ impl SimNode {
         self.heard_running.contains(&task)
     }
 
-    pub fn survey(&self, sources: &BTreeSet<String>) -> Survey {
+    pub fn survey(&self, sources: &BTreeSet<String>, slots_to_name: &BTreeSet<SlotToName>) -> Survey {
         let found = self.volumes.clone().into_iter().filter(|(name, _)| sources.contains(name));
-        Survey { found: found.collect(), ..Survey::default() }
+        let is_asked = |volume: &&AnonymousVolume| slots_to_name.iter().any(|slot| slot.service == volume.service);
+        let named = Some(self.anonymous_volumes.iter().filter(is_asked).cloned().collect());
+        Survey { found: found.collect(), named, ..Survey::default() }
     }
 
     /// Whether assignments reach it without delay.

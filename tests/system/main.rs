@@ -47,6 +47,8 @@ mod flapping;
 mod floating_ip;
 mod flushed_firewall;
 mod freezing;
+mod given_volumes;
+mod guard;
 mod guests;
 mod history;
 mod https;

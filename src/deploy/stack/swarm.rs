@@ -10,7 +10,7 @@ use super::plan::{DeployPlan, Existing, StoredData};
 use super::step::{Operation, Step};
 use super::storage::{self, Facts, ImageFindings, KeptData, NewClaim, Origin, StoragePlan};
 use super::travel_advice::{self, Unsent};
-use super::{DataSpec, NAMESPACE_LABEL, ServiceDefinition, Stack, jobs, misplaced_labels, role, travel, up_defaults};
+use super::{DataSpec, NAMESPACE_LABEL, Stack, jobs, misplaced_labels, role, travel, up_defaults};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Filter, Write};
@@ -219,21 +219,8 @@ impl Swarm<'_> {
         &mut self,
         stack: &mut Stack,
         former_services: &[Service],
-        warnings: &mut Warnings,
     ) -> Result<Option<Status>, ClientError> {
-        let count_mounts =
-            |service: &ServiceDefinition| service.spec.task.container().map_or(0, |container| container.mounts.len());
-        let deployed_counts: Vec<usize> = stack.services.iter().map(count_mounts).collect();
         let (facts, findings) = self.read_and_name_image_volumes(stack, former_services, &mut Warnings::default())?;
-        for (service, deployed_count) in stack.services.iter().zip(deployed_counts) {
-            if count_mounts(service) > deployed_count {
-                warnings.push(format!(
-                    "{} keeps data in a VOLUME of its image, which could not be read before; deploy once more, because \
-                     until then a restart loses that data",
-                    service.spec.annotations.name
-                ));
-            }
-        }
         Ok(findings.check(&facts).err())
     }
 

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::settings;
+use crate::volumes::given;
 use skep_base::types::object::{Endpoint, NodeState, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
 use skep_base::types::{Code, Kind, Operation, Selector, Status};
 use skep_consensus::store::State;
@@ -55,6 +56,8 @@ pub fn allocate_ports(state: &State, service: &mut Service) -> Result<Vec<Operat
         indices.insert(index_name(port), mode_name(port.publish_mode).to_owned());
     }
     service.spec.annotations.indices = indices;
+    // Every write of a spec renews its indices here.
+    given::keep_note(state, service);
     let spec = service.spec.endpoint.clone().or_else(|| (!virtual_ips.is_empty()).then(Default::default));
     service.endpoint = spec.map(|spec| Endpoint { spec, ports, virtual_ips });
     Ok((!any_of.is_empty()).then_some(Operation::RequireNone { kind: Kind::Service, any_of }).into_iter().collect())

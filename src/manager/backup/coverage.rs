@@ -14,7 +14,7 @@ use crate::previews;
 use crate::records::{self, Rules as _};
 use crate::settings::backup as labels;
 use crate::volumes::tied::overlap;
-use crate::volumes::{mounts, per_node, sample, slots, stacks};
+use crate::volumes::{given, mounts, per_node, sample, slots, stacks};
 use skep_base::types::labels::{BACKUP_EXCLUDE, BACKUP_KEEP, BACKUP_MAX_PAUSE, BACKUP_PATHS, BACKUP_SCHEDULE};
 use skep_base::types::object::{Mount, MountKind, Service};
 use skep_base::types::workload::backup::coverage::{
@@ -25,6 +25,7 @@ use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::{
     BackupSettings, BackupState, DEFAULT_PAUSE_MS, DEFAULT_STOP_MS, Method, Retention,
 };
+use skep_base::types::workload::volumes::given::is_given;
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, path_of, system};
 use skep_consensus::store::State;
@@ -287,6 +288,9 @@ impl<'a> Data<'a> {
     /// Explains why the volume that `usage` mounts has no claim, and therefore no backup.
     fn unclaimed_volume(&self, state: &State, usage: &Use<'_>) -> Gap {
         let spec = &usage.service.spec;
+        if is_given(&usage.mount) {
+            return not_created();
+        }
         let is_anonymous = usage.mount.source.is_empty();
         let is_local = match spec.task.container() {
             Some(container) => container.local_volumes().any(|volume| volume.target == usage.mount.target),
@@ -468,7 +472,8 @@ fn uses(state: &State) -> Uses<'_> {
 
 fn add_uses<'a>(uses: &mut Uses<'a>, service: &'a Service) {
     let Some(container) = service.spec.task.container() else { return };
-    if container.mounts.is_empty() {
+    let has_given_volumes = given::has_any(&service.spec);
+    if container.mounts.is_empty() && !has_given_volumes {
         return;
     }
 
@@ -476,7 +481,7 @@ fn add_uses<'a>(uses: &mut Uses<'a>, service: &'a Service) {
     let (first_slot, last_slot) = slots(service).into_inner();
     let service_slots = first_slot..=last_slot.max(first_slot);
     // Only a source with a template can differ from slot to slot. Without a template, one slot stands for all.
-    let differs_by_slot = container.mounts.iter().any(|mount| mount.source.contains("{{"));
+    let differs_by_slot = has_given_volumes || container.mounts.iter().any(|mount| mount.source.contains("{{"));
     let max_slots = if differs_by_slot { Claim::LIMIT.count } else { 1 };
 
     for slot in service_slots.take(max_slots) {

@@ -80,7 +80,7 @@ impl<'p, 'a> Plan<'p, 'a> {
         }
         let must_wait = must_wait || record.delay_ms > 0 || record.boot_wait.is_some() || self.has_stopping_task(slot);
         let endpoint = routes::task_endpoint(&service.spec);
-        let spec = model.map_or(&service.spec.task, |model| &model.spec);
+        let spec = &volumes::given::task_spec(&service.spec, model.map_or(&service.spec.task, |model| &model.spec));
         if node_id.is_none() && spec.container().is_some_and(ContainerSpec::has_local_volume) {
             record.data_node = data_node(slot);
             if record.preferred_node.is_none() && record.data_node.is_some() && stays(slot, &record) {

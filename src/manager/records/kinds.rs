@@ -108,6 +108,7 @@ impl Rules for Claim {
             loss: _,
             may_shrink: _,
             is_per_node: _,
+            target: _,
         } = &self;
         self
     }

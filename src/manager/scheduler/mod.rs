@@ -19,7 +19,7 @@ use crate::records;
 use crate::traffic;
 use crate::volumes::presence::{self, MountPoints};
 use crate::volumes::search::Search;
-use crate::volumes::{self, Inquiries, Surveys, Ties, affinity};
+use crate::volumes::{self, Inquiries, Learner, Surveys, Ties, affinity};
 use skep_base::types::object::{
     Availability, ContainerSpec, GenericResource, NodeState, Service, Task, TaskState, TaskStatus,
 };
@@ -68,6 +68,7 @@ pub struct Scheduler {
     retry_all: bool,
     inquiries: Inquiries,
     mount_points: MountPoints,
+    learner: Learner,
     standby: Option<Standby>,
 }
 
@@ -101,14 +102,23 @@ impl Controller for Scheduler {
             }
             Changed::Node { old, new } => {
                 self.retry_all = true;
+                if let Some((old, new)) = old.zip(new) {
+                    self.learner.node_changed(old, new);
+                }
                 if let Some(node) = new.or(old) {
                     self.loads.list(node.id, new.is_some());
                 }
             }
             Changed::Record { old, new } => {
                 self.retry_all |= new.or(old).is_some_and(|it| it.is::<Claim>() || it.is::<ServiceDefaults>());
+                if new.or(old).is_some_and(|it| it.is::<ServiceDefaults>()) {
+                    self.learner.swarm_changed(state);
+                }
             }
-            Changed::Cluster => self.retry_all = true,
+            Changed::Cluster => {
+                self.retry_all = true;
+                self.learner.swarm_changed(state);
+            }
             Changed::Service { old, new } => {
                 self.retry_all |= old.is_some_and(|old| self.held.service_changed(old, new));
                 self.retry_all |= old.into_iter().chain(new).any(has_local_volume);
@@ -127,7 +137,9 @@ impl Controller for Scheduler {
             self.dirty.extend(self.tried.iter().map(|(group, _)| *group));
             self.untried.extend(std::mem::take(&mut self.tried));
         }
-        for task in self.inquiries.take_due(now_ms).into_iter().filter_map(|id| state.task(id)) {
+        for id in self.inquiries.take_due(now_ms) {
+            self.learner.wake(id);
+            let Some(task) = state.task(id) else { continue };
             let key = ((task.service_id, task.spec_version), task.id);
             self.mount_points.wake(task.id);
             self.dirty.mark(key.0);
@@ -135,6 +147,9 @@ impl Controller for Scheduler {
         }
         for task in std::mem::take(&mut self.failed).into_iter().filter_map(|id| state.task(id)) {
             self.loads.add_failure(task, clock.entered_ms(task));
+        }
+        if self.learner.learn(now_ms, state, &mut self.inquiries, batch) {
+            return;
         }
         let mut round = Round {
             now_ms,
@@ -182,7 +197,7 @@ impl Controller for Scheduler {
 
     fn next_deadline(&self) -> Option<u64> {
         let is_due = self.retry_all && !self.tried.is_empty() || self.mount_points.is_due(self.retry_all);
-        let own = if is_due { Some(0) } else { self.dirty.next_deadline() };
+        let own = if is_due || self.learner.is_due() { Some(0) } else { self.dirty.next_deadline() };
         own.into_iter().chain(self.inquiries.next_deadline()).min()
     }
 }
@@ -215,6 +230,7 @@ impl Scheduler {
         let Some(new) = new else { return };
         self.loads.count(new, 1);
         self.mount_points.task_changed(old, new);
+        self.learner.task_changed(old, new);
         if turn(new).is_some() && old.and_then(turn) != turn(new) {
             self.untried.insert((group(new), new.id));
             self.dirty.mark(group(new));

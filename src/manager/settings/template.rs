@@ -7,6 +7,7 @@ use super::{ports, proxy_protocol, restart_policy, routes, update_config};
 use skep_base::types::labels::{self, Label};
 use skep_base::types::object::{ContainerSpec, PortConfig, PublishMode, Runtime, Service, ServiceSpec, Task, TaskSpec};
 use skep_base::types::workload::image;
+use skep_base::types::workload::volumes::given;
 
 /// Whether two specs differ at most in order, in defaults that are spelled out, and in registry credentials.
 pub fn has_same_effect(left: &ServiceSpec, right: &ServiceSpec) -> bool {
@@ -67,6 +68,7 @@ impl TaskTemplate {
             for list in [&mut container.groups, &mut container.capability_add, &mut container.capability_drop] {
                 list.sort();
             }
+            given::unmount(container);
             container.mounts.sort_by(|a, b| a.target.cmp(&b.target));
             container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
             container.secrets.sort_by_cached_key(|it| it.target.as_ref().map(|target| target.name.clone()));

@@ -470,7 +470,8 @@ fn may_keep_starting(task: &Task, readiness: &Readiness) -> bool {
 /// command wrote the service. A task of an earlier spec does not count, because the command may be the fix for it.
 fn is_own_failure(service: &Service, after: Revision, task: &Task) -> bool {
     let has_failed_after_write = task.meta.version > after;
-    let has_present_spec = task.spec_version == service.spec_version || task.spec == service.spec.task;
+    let has_present_spec = task.spec_version == service.spec_version
+        || task.spec == crate::volumes::given::task_spec(&service.spec, &service.spec.task);
     let is_being_removed = task.desired_state == TaskState::Remove;
     has_failed_after_write && has_present_spec && !is_being_removed && !task.was_lost_with_node()
 }

@@ -8,6 +8,8 @@
 //! A new service gets that label by default (`settings::defaults`), but the default leaves some names as Swarm has them
 //! (`per_node`). The task of a service without the label gets no claim, and waits for its data all the same (`unpinned`).
 //!
+//! The `VOLUME`s of an image and anonymous mounts get their names from the node, and then claims too (`given`, `learner`).
+//!
 //! Before the scheduler makes a volume's first claim, it asks the nodes which of them has the volume. `surveys` carries
 //! the questions, and `search` judges the answers.
 //!
@@ -26,9 +28,11 @@
 pub mod affinity;
 pub mod disks;
 mod emptied;
+pub mod given;
 pub mod holds;
 pub mod hostnames;
 mod keeper;
+mod learner;
 pub mod mounts;
 pub mod overlap;
 pub mod per_node;
@@ -48,6 +52,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 pub use keeper::ClaimKeeper;
+pub use learner::Learner;
 pub use mounts::suspected_servers;
 pub use places::{history, place_for};
 pub use surveys::{Inquiries, Surveys};
@@ -58,7 +63,7 @@ use skep_base::sys::order::Order as _;
 use skep_base::template::{Context, NodeFields};
 use skep_base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskSpec, TaskState};
 use skep_base::types::workload::one_off::STANDS_IN_LABEL;
-use skep_base::types::workload::volumes::paths::{EXPECTED_LABEL, ExpectedPaths};
+use skep_base::types::workload::volumes::paths::EXPECTED_LABEL;
 use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
 use skep_base::types::{NodeId, ObjectId, Selector};
 use skep_consensus::store::State;
@@ -168,16 +173,11 @@ pub fn labelled(state: &State, mut task: Task) -> Task {
         task.annotations.labels.insert(volumes::EXISTING_LABEL.to_owned(), existing.join(","));
     }
 
-    let mut expected = ExpectedPaths::new();
-    for claim in presence::expected(state, &task) {
-        if Some(claim.node) == task.node_id {
-            expected.insert(claim.name, claim.mount_point);
-        }
-    }
+    let expected = presence::expected_on_node(state, &task);
     if !expected.is_empty() {
         task.annotations.labels.insert(EXPECTED_LABEL.to_owned(), serde_json::json!(expected).to_string());
     }
-    task
+    given::labelled(state, task)
 }
 
 /// The claims, volumes and services that decide on which node a task with local volumes can run.
@@ -372,7 +372,8 @@ pub fn live_on(state: &State, node: NodeId) -> Vec<VolumeSummary> {
 
 /// Returns whether the service has volumes that can have claims.
 fn has_volumes(service: &Service) -> bool {
-    !service.spec.mode.is_global() && service.spec.task.container().is_some_and(ContainerSpec::has_local_volume)
+    let has_named_volume = service.spec.task.container().is_some_and(ContainerSpec::has_local_volume);
+    !service.spec.mode.is_global() && (has_named_volume || given::has_any(&service.spec))
 }
 
 /// Returns whether the service has volumes or bind mounts that can have claims.
@@ -381,7 +382,7 @@ fn has_sources(service: &Service) -> bool {
         return false;
     }
     let Some(container) = service.spec.task.container() else { return false };
-    container.has_local_volume() || container.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind(_)))
+    has_volumes(service) || container.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind(_)))
 }
 
 /// Returns the claim names of the volumes and paths in all slots of a service. A service with no replicas still has the
@@ -416,7 +417,7 @@ pub fn slots(service: &Service) -> std::ops::RangeInclusive<u64> {
 /// Builds a sample task for one slot of a service, so that a caller can see what the slot mounts. The service must not
 /// be global.
 pub fn sample(service: &Service, slot: u64) -> Task {
-    let spec = service.spec.task.clone();
+    let spec = given::task_spec(&service.spec, &service.spec.task);
     let service_annotations = service.spec.annotations.clone();
     let job_iteration = service.spec.mode.is_job().then_some(0);
     Task { spec, slot, service_id: Some(service.id), service_annotations, job_iteration, ..Task::default() }

@@ -6,6 +6,7 @@ use super::expanded_name;
 use super::tied::overlap;
 use skep_base::template::NodeFields;
 use skep_base::types::object::{Annotations, Driver, Mount, MountKind, Task};
+pub use skep_base::types::workload::volumes::system::{device_of, host_path};
 use skep_base::types::workload::volumes::{STACK_LABEL, path_name};
 
 /// Returns each volume and bind mount of a task, with the name that its claim would have. The name of an anonymous
@@ -25,19 +26,6 @@ pub fn of(task: &Task) -> impl Iterator<Item = (String, &Mount)> {
         };
         Some((name, mount))
     })
-}
-
-/// Returns the source of a bind mount, or the directory that a volume binds.
-pub fn host_path(mount: &Mount) -> Option<&String> {
-    if matches!(mount.kind, MountKind::Bind(_)) { Some(&mount.source) } else { device_of(mount) }
-}
-
-/// Returns the directory that a volume binds with the driver options `o=bind` and `device=/PATH`.
-pub fn device_of(mount: &Mount) -> Option<&String> {
-    let MountKind::Volume(volume) = &mount.kind else { return None };
-    let options = &volume.driver.as_ref()?.options;
-    let is_bind = options.get("o")?.split(',').any(|word| ["bind", "rbind"].contains(&word));
-    options.get("device").filter(|device| is_bind && device.starts_with('/'))
 }
 
 /// Returns whether a task on the claim's node can change the claim's data, also through a path above or below it.

@@ -1,18 +1,20 @@
-//! Keeps a task from starting on a claimed path that no longer leads to its data.
+//! Keeps a task from starting on a claimed directory that no longer leads to its data: it is missing, its disk is not
+//! mounted, or it was emptied. The directory is the source of a bind mount, or the one that a volume binds. The node alone
+//! checks a plain volume (`worker::oci::emptied`).
 //!
 //! The scheduler asks the node before each assignment, so that the task waits without using up its restarts. The node
 //! checks the path again when it starts the task, because the scheduler also assigns a task whose node has not
 //! answered.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::surveys::{Answers, Question};
-use super::{Inquiries, claims, find, paths as bind_mounts};
+use super::{Inquiries, claims, find, mounts, names};
 use skep_base::types::ObjectId;
 use skep_base::types::object::{NodeState, Task, TaskState};
 use skep_base::types::workload::details::{TaskCause, TaskError};
 use skep_base::types::workload::survey;
-use skep_base::types::workload::volumes::paths::Absence;
+use skep_base::types::workload::volumes::paths::{Absence, ExpectedPaths};
 use skep_base::types::workload::volumes::{self, Claim};
 use skep_consensus::store::State;
 
@@ -29,9 +31,9 @@ pub struct MountPoints {
 }
 
 impl MountPoints {
-    /// Begins to watch a task with bind mounts when it starts to run.
+    /// Begins to watch a task that mounts a directory of its node when it starts to run.
     pub fn task_changed(&mut self, old: Option<&Task>, new: &Task) {
-        if is_running(new) && !old.is_some_and(is_running) && bind_mounts(new).next().is_some() {
+        if is_running(new) && !old.is_some_and(is_running) && !directories(new).is_empty() {
             self.tasks.insert(new.id);
             self.due.insert(new.id);
         }
@@ -70,21 +72,47 @@ impl MountPoints {
     }
 }
 
-/// Returns the claims of the paths that must exist before the task starts.
+/// Returns the claims of the directories that must exist before the task starts.
 pub fn expected(state: &State, task: &Task) -> Vec<Claim> {
-    let labels = &task.service_annotations.labels;
-    let kept = bind_mounts(task).filter(|(_, mount)| !volumes::is_disposable(labels, mount));
-    let names: BTreeSet<String> = kept.map(|(name, _)| name).collect();
-    names.iter().filter_map(|name| find(state, name)).filter(|claim| claim.exists && claim.hold.is_none()).collect()
+    let claims = directories(task).into_keys().filter_map(|name| find(state, &name));
+    claims.filter(|claim| claim.exists && claim.hold.is_none()).collect()
+}
+
+/// Returns what the task's node must check before it starts the task.
+pub fn expected_on_node(state: &State, task: &Task) -> ExpectedPaths {
+    let directories = directories(task);
+    let mut paths = ExpectedPaths::new();
+    for claim in expected(state, task).into_iter().filter(|claim| Some(claim.node) == task.node_id) {
+        let key = if volumes::path_of(&claim.name).is_some() { &claim.name } else { directories[&claim.name] };
+        paths.insert(key.clone(), claim.mount_point);
+    }
+    paths
+}
+
+/// Returns the directories of its node in which a task keeps data, each under the name that its claim would have.
+fn directories(task: &Task) -> BTreeMap<String, &String> {
+    let mut directories = BTreeMap::new();
+    for (name, mount) in mounts::of(task) {
+        if !volumes::is_disposable(&task.service_annotations.labels, mount) {
+            directories.extend(mounts::host_path(mount).map(|path| (name, path)));
+        }
+    }
+    if !directories.is_empty() {
+        let claimable = names(task);
+        directories.retain(|name, _| claimable.contains(name));
+    }
+    directories
 }
 
 /// Checks the task's paths against the nodes' answers. Returns the claims whose mount point has changed, or the reason
 /// why the task must wait.
 pub fn judge(state: &State, task: &Task, answers: &Answers) -> Result<Vec<Claim>, TaskError> {
     let expected = expected(state, task);
+    let directories = directories(task);
     for claim in &expected {
         let Some(Some(survey)) = answers.get(&claim.node) else { continue };
-        if let Some(absence) = Absence::of(survey.found.get(&claim.name), claim.mount_point.as_deref()) {
+        let found = survey.found.get(&claim.name);
+        if let Some(absence) = Absence::for_task(task, directories[&claim.name], found, claim.mount_point.as_deref()) {
             let hostname = state.node(claim.node).map_or(&claim.hostname, |node| &node.description.hostname);
             return Err(TaskCause::PathVanished.with_error(absence.explain(&claim.name, hostname)));
         }
@@ -95,11 +123,10 @@ pub fn judge(state: &State, task: &Task, answers: &Answers) -> Result<Vec<Claim>
 /// Asks a task's node for the mount points that the task's claims lack, and returns the claims with those filled in.
 /// Returns an empty list if there is nothing to learn. Returns `None` if the node must be asked again later.
 fn ask(now_ms: u64, state: &State, id: ObjectId, inquiries: &mut Inquiries) -> Option<Vec<Claim>> {
-    let mut unknown = match state.task(id) {
-        Some(task) if is_running(task) => claims(state, task),
-        _ => Vec::new(),
-    };
-    unknown.retain(|claim| volumes::path_of(&claim.name).is_some() && claim.mount_point.is_none());
+    let Some(task) = state.task(id).filter(|task| is_running(task)) else { return Some(Vec::new()) };
+    let directories = directories(task);
+    let mut unknown = claims(state, task);
+    unknown.retain(|claim| directories.contains_key(&claim.name) && claim.mount_point.is_none());
     let Some(node) = unknown.first().map(|claim| claim.node) else { return Some(Vec::new()) };
     if state.node(node)?.status.state != NodeState::Ready {
         return None;

@@ -4,8 +4,6 @@
 //! their node is asked, and only a known danger makes the task wait. A database must restart even if its node does not
 //! answer.
 
-use std::collections::BTreeSet;
-
 use super::surveys::{Answers, Question};
 use super::{Ties, find, new_claim, per_node, presence};
 use crate::constraint::Constraint;
@@ -111,9 +109,9 @@ impl Search<'_> {
         let expected_paths = presence::expected(self.state, self.task);
         let mut question = Question {
             sources: self.ties.sought.clone(),
-            nodes: BTreeSet::new(),
             is_for_process: self.task.spec.executor() == PROCESS_EXECUTOR,
             expected: expected_paths.into_iter().map(|claim| (claim.name, claim.generation)).collect(),
+            ..Question::default()
         };
         // A volume without a claim may be on any node.
         if !self.ties.sought.is_empty() {

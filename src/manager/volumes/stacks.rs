@@ -72,8 +72,9 @@ pub fn written_mounts(spec: &ServiceSpec) -> Vec<DataMount> {
 }
 
 /// Describes the volumes and bind mounts of a service's first slot. `is_wanted` selects the mounts to describe.
+/// Only the spec's own mounts count, so that a stored spec can be compared with one that a client has written.
 pub fn data_mounts(spec: &ServiceSpec, is_wanted: impl Fn(&Mount) -> bool) -> Vec<DataMount> {
-    let service = Service { spec: spec.clone(), ..Service::default() };
+    let service = Service { spec: super::given::without_note(spec), ..Service::default() };
     let task = sample(&service, *slots(&service).start());
     let describe = |(name, mount): (String, &Mount)| DataMount {
         service: spec.annotations.name.clone(),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use skep_base::sys::mutex::lock;
-use skep_base::types::workload::survey::Survey;
+use skep_base::types::workload::survey::{SlotToName, Survey};
 use skep_base::types::{NodeId, ObjectId};
 
 /// The queues between the scheduler and the threads that ask the nodes. Clones share the queues, which hold at most one
@@ -29,6 +29,8 @@ pub struct Request {
     pub sources: BTreeSet<String>,
     /// The `sources` that are mounted by processes rather than containers.
     pub process_volumes: BTreeSet<String>,
+    /// The slots whose anonymous volumes the node must name.
+    pub slots_to_name: BTreeSet<SlotToName>,
     /// The tasks that wait for the reply, each with the number of its inquiry.
     tasks: BTreeMap<ObjectId, u64>,
 }
@@ -44,6 +46,8 @@ pub struct Question {
     /// The claimed paths that must exist, each with its generation. When a path is created or restored, this set
     /// changes, and so the scheduler does not reuse an older answer.
     pub expected: BTreeSet<(String, u64)>,
+    /// The slots whose anonymous volumes the node must name. Only `learner` asks that.
+    pub slots_to_name: BTreeSet<SlotToName>,
 }
 
 /// The survey of each node that was asked, or `None` for a node that has not answered.
@@ -105,6 +109,7 @@ impl Surveys {
         for node in &question.nodes {
             let request = queues.requests.entry(*node).or_default();
             request.sources.extend(question.sources.iter().cloned());
+            request.slots_to_name.extend(question.slots_to_name.iter().cloned());
             if question.is_for_process {
                 request.process_volumes.extend(question.sources.iter().cloned());
             }
@@ -155,6 +160,7 @@ impl Inquiry {
     fn serves(&self, question: &Question, now_ms: u64) -> bool {
         question.sources.is_subset(&self.question.sources)
             && question.expected.is_subset(&self.question.expected)
+            && question.slots_to_name.is_subset(&self.question.slots_to_name)
             && question.nodes.is_subset(&self.question.nodes)
             && self.ended_ms.is_none_or(|ended_ms| now_ms < ended_ms + FRESH_MS)
     }

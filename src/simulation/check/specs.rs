@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::world::World;
 use skep_base::types::object::{Runtime, Task, TaskSpec};
+use skep_base::types::workload::volumes::given;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, ObjectId, Revision};
 use skep_consensus::store::State;
@@ -40,7 +41,12 @@ impl Specs {
             {
                 container.hostname.push_str(hostnames::of(task).unwrap_or_default());
             }
-            assert_eq!(without_ids(&task.spec), asked, "promise 10: {} differs from its spec", task.full_name());
+            // The volumes of its image come in addition.
+            let mut launched = without_ids(&task.spec);
+            if let Runtime::Container(container) = &mut launched.runtime {
+                given::unmount(container);
+            }
+            assert_eq!(launched, asked, "promise 10: {} differs from its spec", task.full_name());
         }
     }
 }

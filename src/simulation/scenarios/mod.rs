@@ -26,6 +26,7 @@ mod events;
 mod existing_data;
 mod failed_updates;
 mod gaps;
+mod given_volumes;
 mod hostnames;
 mod jobs;
 mod loading;

@@ -451,7 +451,7 @@ impl World {
         }
         while let Some((id, request)) = self.surveys.take_request() {
             let node = self.nodes.iter().find(|node| node.id == id && node.is_connected() && !node.is_frozen);
-            let survey = node.map(|node| node.survey(&request.sources));
+            let survey = node.map(|node| node.survey(&request.sources, &request.slots_to_name));
             self.surveys.reply(id, request, survey);
         }
         let now = self.clocks();

@@ -15,8 +15,8 @@ use crate::executor::ignored::Ignored;
 use crate::executor::spec::FileSpec;
 use crate::executor::stop::{OVERLAY_DRAIN, SHORTEST_DRAIN};
 use crate::executor::stores::check_other_store;
-use crate::executor::volumes::STACK_LABEL;
-use crate::executor::{Launch, read_only_socket};
+use crate::executor::volumes::is_own_label;
+use crate::executor::{Launch, given_volumes, read_only_socket};
 use crate::oci::bundle::Plan;
 use crate::oci::emptied;
 use crate::oci::job::Job;
@@ -85,7 +85,8 @@ fn prepare(
 ) -> Result<shim::ContainerSpec, String> {
     let task = &launch.task;
     let node = &shared.node;
-    let spec = check(&launch.task)?;
+    let (spec, given_volumes) = given_volumes::name(launch, check(task)?, &image.config.volumes);
+    let spec = &*spec;
     let runtime = runtime(shared)?;
     let health_check = HealthCheck::new(&image.config.health_config(spec))?;
     let health_check = health_check.map(|check| defaults::paced(check, spec));
@@ -145,7 +146,7 @@ fn prepare(
     };
     ignored.0.extend(warning.clone());
     let digests = noted_digests(&spec.image, image.names.iter().map(String::as_str));
-    let notes = Notes { digests, warnings: ignored.0.join("; "), ..Notes::default() };
+    let notes = Notes { digests, warnings: ignored.0.join("; "), given_volumes, ..Notes::default() };
     let warnings = sentences::write_notes(&notes).into_iter().flatten().collect();
     let drain_ms = drain.as_millis() as u64;
     let drain_limit_ms = DRAIN.of(&task.service_annotations.labels);
@@ -211,7 +212,7 @@ fn inspect_volumes(
         ignored.add(is_tmpfs, &format!("the name of volume {name}"), "built-in containers do not share a tmpfs");
         if let Some(found) = found {
             let has_new_label =
-                wanted.labels.iter().any(|(key, value)| key != STACK_LABEL && found.labels.get(key) != Some(value));
+                wanted.labels.iter().any(|(key, value)| !is_own_label(key) && found.labels.get(key) != Some(value));
             ignored.add(
                 has_new_label,
                 &format!("volume-label of {name}"),

@@ -4,7 +4,7 @@
 //! data is overwritten. For a task, skep renames the anonymous volume's own directory. The task's mount follows the
 //! directory, so its last writes arrive too. For a Compose container, skep renames a copy and leaves the original.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -22,8 +22,10 @@ use crate::shim::layout::Layout;
 use crate::shim::{self, Record};
 use skep_base::sys::files::{RealDisk, replace};
 use skep_base::sys::tree;
-use skep_base::types::object::MountKind;
-use skep_base::types::workload::survey::{Adoption, AnonymousVolume};
+use skep_base::types::labels::DISPOSABLE_VOLUMES;
+use skep_base::types::object::{Annotations, MountKind};
+use skep_base::types::workload::survey::{Adoption, AnonymousVolume, SlotToName};
+use skep_base::types::workload::volumes::given;
 use skep_base::types::workload::volumes::transfer::Settings;
 
 /// An anonymous volume on this node.
@@ -85,6 +87,42 @@ pub fn list(stores: &Stores) -> Vec<Anonymous<'_>> {
 pub fn anonymous_data(stores: &Stores) -> Vec<AnonymousVolume> {
     let all = list(stores).into_iter();
     all.filter(|found| found.volume.is_task && has_data(&found.source)).map(|found| found.volume).collect()
+}
+
+/// Gives names to the anonymous volumes of the tasks that run in `slots`. Returns the volumes that have one now.
+pub fn name_all(stores: &Stores, slots: &BTreeSet<SlotToName>) -> Vec<AnonymousVolume> {
+    let mut named = Vec::new();
+    for Anonymous { mut volume, source, .. } in list(stores) {
+        let is_own = |slot: &&SlotToName| volume.is_task && slot.service == volume.service && slot.slot == volume.slot;
+        let Some(slot) = slots.iter().find(is_own) else { continue };
+        let labels = slot.disposable.iter().map(|list| (DISPOSABLE_VOLUMES.key.to_owned(), list.clone())).collect();
+        let service = Annotations { name: slot.service.clone(), labels, ..Annotations::default() };
+        if !given::holds_data(&service, &volume.target) {
+            continue;
+        }
+        let name = given::name_in_slot(&slot.service, slot.slot, &volume.target);
+        match adopt(stores, &Adoption { volume: volume.clone(), name, labels: BTreeMap::new() }) {
+            Ok(()) => {
+                // The volume must stay in the list, so that a repeated request gets the same answer.
+                if let Storage::Directory(dir) = source
+                    && let Err(error) = fs::create_dir_all(&dir)
+                {
+                    warn!("cannot create {}: {error}", dir.display());
+                }
+                volume.target.truncate(volume.target.trim_end_matches('/').len());
+                named.push(volume);
+            }
+            Err(why) => warn!("the data of {} at {} will end with its task: {why}", slot.service, volume.target),
+        }
+    }
+    named
+}
+
+/// Returns whether [`name_all`] has given the data of a task's volume to a named one. The task still lists the volume.
+pub fn is_named(stores: &Stores, volume: &AnonymousVolume) -> bool {
+    let name = given::name_in_slot(&volume.service, volume.slot, &volume.target);
+    let Ok(Some(named)) = stores.of_tasks(false).find(&name) else { return false };
+    volume.is_task && directory(&named).is_ok_and(|dir| has_adopted(dir, volume))
 }
 
 fn has_data(source: &Storage<'_>) -> bool {

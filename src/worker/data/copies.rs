@@ -42,6 +42,7 @@ use skep_base::types::workload::volumes::transfer::{COPIES_AS_VOLUME, Replaced};
 
 /// Locked access to the copies of one name. No other process changes these copies while this value exists.
 pub struct Copies {
+    data_dir: PathBuf,
     dir: PathBuf,
     name: String,
     _lock: File,
@@ -91,7 +92,7 @@ impl Copies {
         let lock = File::create(file_of(&dir, name, "lock"))?;
         loop {
             match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) => return Ok(Self { dir, name: name.to_owned(), _lock: lock }),
+                Ok(()) => return Ok(Self { data_dir: data_dir.to_owned(), dir, name: name.to_owned(), _lock: lock }),
                 Err(Errno::WOULDBLOCK) if monotonic() < deadline => std::thread::sleep(LOCK_PAUSE),
                 Err(Errno::WOULDBLOCK) => {
                     return Err(io::Error::other("another move, import or restore is writing to it"));
@@ -123,6 +124,15 @@ impl Copies {
         Ok(records.len())
     }
 
+    /// Forgets that `contents` had files, so that no task waits for what skep has replaced on purpose.
+    fn forget_files(&self, contents: &Path) -> io::Result<()> {
+        // `contents` has no links, and the path that a task mounts may have some.
+        for path in path_of(&self.name).map(Path::new).into_iter().chain([contents]) {
+            super::emptied::forget(&self.data_dir, path)?;
+        }
+        emptied::forget(contents)
+    }
+
     /// Creates an empty directory for new data.
     pub fn stage(&self, area: &Area) -> io::Result<Staged<'_>> {
         let staged = Staged { copies: self, record: self.begin(area)? };
@@ -133,7 +143,7 @@ impl Copies {
     /// Moves `contents` into `area`, and records it as a replaced copy. Returns the copy's path, or `None` if
     /// `contents` was an empty directory.
     pub fn set_aside(&self, contents: &Path, area: &Area) -> io::Result<Option<PathBuf>> {
-        emptied::forget(contents)?;
+        self.forget_files(contents)?;
         let record = self.begin(area)?;
         let moved = fs::rename(contents, record.dir.join(OLD)).and_then(|()| sync_parent(contents));
         // Call `settle` even if the rename has failed. It then finds no data, and deletes the record.
@@ -153,6 +163,7 @@ impl Copies {
             Err(Errno::INVAL | Errno::XDEV | Errno::BUSY) => return Ok(false),
             Err(errno) => return Err(errno.into()),
         }
+        self.forget_files(contents)?;
         emptied::note(contents);
         record.at_ms = wall_ms();
         record.save()?;
@@ -227,7 +238,7 @@ impl Staged<'_> {
     /// at which the former contents are kept, or `None` if there were none.
     pub fn install(mut self, contents: &Path, generation: u64) -> io::Result<Option<PathBuf>> {
         self.label_as(contents)?;
-        emptied::forget(contents)?;
+        self.copies.forget_files(contents)?;
         let new = self.path();
         let old = self.record.dir.join(OLD);
         let generation_file = file_of(&self.copies.dir, &self.copies.name, GENERATION);

@@ -16,6 +16,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `paths` | follows a path without touching a network file system |
+//! | `emptied` | notices that a mounted directory has lost its files while no task was using it |
 //! | `read_only` | finds the file systems that have stopped taking writes |
 //! | `disks` | measures the file systems that the node depends on; it also runs in the daemon |
 //! | `capacity` | the machine's free memory and disk space, for the status page; it runs in the daemon |
@@ -35,6 +36,7 @@ pub mod capacity;
 mod containers;
 mod copies;
 pub mod disks;
+pub mod emptied;
 mod local_data;
 mod mount_point;
 mod paths;

@@ -87,6 +87,12 @@ impl MountTable {
         has_parent_step(path)
     }
 
+    /// Returns the mount point of the file system that has `path`, or that would have it if it existed.
+    pub fn point_of(&self, path: &Path) -> Result<Option<String>, String> {
+        let resolved = self.follow(path)?;
+        Ok(self.mount_at(resolved.path().unwrap_or(path)).map(|(point, _)| point.display().to_string()))
+    }
+
     pub fn points(&self) -> impl Iterator<Item = &Path> {
         self.0.iter().map(|(point, _)| point.as_path())
     }

@@ -123,9 +123,15 @@ impl Stores {
         if let (StoreKind::Engine(_), Backing::Directory(dir)) = (&copy.store.kind, &copy.backing) {
             remember_root(&self.data_dir, dir);
         }
+        let (is_emptied, mount_point) = match &copy.backing {
+            Backing::Directory(dir) => (emptied::is_emptied(dir), None),
+            Backing::Bound(dir) => (super::emptied::is_emptied(&self.data_dir, dir), self.mounts.point_of(dir)?),
+            Backing::Mounted | Backing::Remote => (false, None),
+        };
         Ok(Some(Found {
             is_in_other_store: !std::ptr::eq(copy.store, self.of_tasks(is_process)),
-            is_emptied: matches!(&copy.backing, Backing::Directory(dir) if emptied::is_emptied(dir)),
+            is_emptied,
+            mount_point,
             writers: self.writers_of_volume(&copy),
             project: [PROJECT_LABEL, STACK_LABEL].iter().find_map(|key| copy.labels.get(*key).cloned()),
             ..self.describe(&copy)?
@@ -136,7 +142,7 @@ impl Stores {
     pub fn survey_path(&self, path: &Path) -> Result<Option<Found>, String> {
         let Some(found) = self.mounts.survey(path)? else { return Ok(None) };
         let writers = self.writers_of_path(found.real_path.as_deref().map_or(path, Path::new));
-        Ok(Some(Found { writers, ..found }))
+        Ok(Some(Found { writers, is_emptied: super::emptied::is_emptied(&self.data_dir, path), ..found }))
     }
 
     /// Returns the running containers, other than tasks, that can write to a volume by its name or by a path.

@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::containers::PROJECT_LABEL;
 use super::paths::MountTable;
 use super::stores::{Backing, Stores};
-use super::{anonymous, copies, unlisted};
+use super::{anonymous, copies, emptied, unlisted};
 use crate::executor::stores::StoreSetup;
 use crate::oci::paths::cannot;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
-use skep_base::types::workload::survey::{Query, Survey};
+use skep_base::types::workload::survey::{Found, Query, Survey};
 use skep_base::types::workload::volumes::path_of;
 
 /// Answers a query within a fixed time. A thread that hangs is left behind, so the calling process must exit
@@ -23,7 +23,7 @@ pub fn survey(data_dir: &Path, setup: StoreSetup, query: Query) -> Result<Survey
     let data_dir = data_dir.to_owned();
     let run = move || {
         let survey = if query.skips_stores {
-            answer_for_paths(&query)
+            answer_for_paths(&data_dir, &query)
         } else {
             Stores::open(&data_dir, &setup).and_then(|stores| answer(&stores, &query))
         };
@@ -40,6 +40,9 @@ pub fn survey(data_dir: &Path, setup: StoreSetup, query: Query) -> Result<Survey
 /// Answers a query from the node's stores.
 pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
     let mut survey = Survey::default();
+    if !query.slots_to_name.is_empty() {
+        survey.named = Some(anonymous::name_all(stores, &query.slots_to_name));
+    }
     let unlisted = if query.sources.is_empty() { Vec::new() } else { unlisted::scan(stores) };
     for source in &query.sources {
         let is_process = query.process_volumes.contains(source);
@@ -64,7 +67,7 @@ pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
     if query.project.is_some() || query.stack.is_some() {
         for found in anonymous::list(stores) {
             let asked_owner = if found.volume.is_task { &query.stack } else { &query.project };
-            if asked_owner.as_ref() == Some(&found.owner) {
+            if asked_owner.as_ref() == Some(&found.owner) && !anonymous::is_named(stores, &found.volume) {
                 survey.anonymous.push(found.volume);
             }
         }
@@ -73,14 +76,15 @@ pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
 }
 
 /// Answers a query that asks only where its paths lead. No engine is contacted.
-fn answer_for_paths(query: &Query) -> Result<Survey, String> {
+fn answer_for_paths(data_dir: &Path, query: &Query) -> Result<Survey, String> {
     let mounts = MountTable::load();
     let mut survey = Survey::default();
     for source in &query.sources {
         if let Some(path) = path_of(source)
             && let Some(found) = mounts.survey(Path::new(path))?
         {
-            survey.found.insert(source.clone(), found);
+            let is_emptied = emptied::is_emptied(data_dir, Path::new(path));
+            survey.found.insert(source.clone(), Found { is_emptied, ..found });
         }
     }
     Ok(survey)

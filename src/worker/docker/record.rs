@@ -78,7 +78,7 @@ pub struct Record {
     pub signalled_ms: Option<u64>,
     /// The same moment in milliseconds since the boot.
     pub signalled_uptime_ms: Option<u64>,
-    /// The directories of its pinned volumes, until the node has noted whether the task has left files in them.
+    /// The directories of its pinned volumes and bind mounts, until the node has noted whether the task has left files in them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_dirs: Vec<PathBuf>,
     /// The shim may hold something for the task.

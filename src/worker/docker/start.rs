@@ -19,7 +19,7 @@ use crate::executor::choice::ContainerKind;
 use crate::executor::container::{self, is_docker_socket};
 use crate::executor::spec::FileSpec;
 use crate::executor::stop::{DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN};
-use crate::executor::{Launch, NodeInfo, read_only_socket};
+use crate::executor::{Launch, NodeInfo, given_volumes, read_only_socket};
 use crate::shim::{self, Answer, ApiTarget, Call, Needs, Reservation};
 use skep_base::http::encode_path;
 use skep_base::sys::error::describe;
@@ -135,7 +135,9 @@ impl Task {
             }
             None => self.note_image(&spec.image, &image),
         }
-        let spec = &*with_read_only_socket(step, launch, spec)?;
+        let declared = image["Config"]["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys());
+        let (spec, given_volumes) = given_volumes::name(launch, spec, declared);
+        let spec = &*with_read_only_socket(step, launch, &spec)?;
         self.record.health_check =
             spec::health_check(spec, &image_config(&step.engine, image)?).map_err(Obstacle::Reject)?;
         self.record.stop_grace_ms = spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS);
@@ -171,7 +173,7 @@ impl Task {
         let setting = Setting { node, engine, plan: &plan, reservation: &reservation, seccomp_file };
         warnings.extend(warnings::of_spec(&launch.task, spec, &setting, self.record.health_check.is_some()));
         let name = launch.task.full_name();
-        let mut notes = Notes { warnings: warnings.join("; "), ..self.record.notes() };
+        let mut notes = Notes { warnings: warnings.join("; "), given_volumes, ..self.record.notes() };
         let created = create::container(step, &name, spec::body(launch, spec, &setting), &mut notes);
         step.shared.records.delete_seccomp(self.id);
         // A container with that name is not this task's, and must not be removed with it.

@@ -11,16 +11,17 @@ use super::engine::{Engine, EngineError, if_found, text};
 use super::start::Obstacle;
 use super::table::Shared;
 use super::task::Step;
+use crate::data;
 use crate::executor::NodeInfo;
 use crate::executor::container::DATA_DIR_LABEL;
 use crate::executor::stores::{check_other_store, remember_root};
-use crate::executor::volumes::{STACK_LABEL, difference};
+use crate::executor::volumes::{difference, is_own_label};
 use crate::oci::emptied;
 use crate::oci::job::Job;
 use crate::oci::volumes::Volumes;
 use skep_base::http::{Query, encode_path};
 use skep_base::types::object::{ContainerSpec, Driver, MountKind, Task, VolumeOptions};
-use skep_base::types::workload::volumes::{check_not_vanished, existing_names, is_pinned};
+use skep_base::types::workload::volumes::{check_not_vanished, existing_names, given, is_pinned};
 
 /// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
 pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> Result<Vec<String>, Obstacle> {
@@ -45,13 +46,13 @@ pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeIn
 }
 
 /// Fails if a pinned volume has lost its files while no task was using it. Returns the directories of the task's pinned
-/// volumes, for [`note_files`].
+/// volumes and of its bind mounts, for [`note_files`].
 pub fn check_not_emptied(step: &Step<'_>, task: &Task, spec: &ContainerSpec) -> Result<Vec<PathBuf>, Obstacle> {
-    let mut dirs = Vec::new();
+    let mut dirs = data::emptied::written_paths(&spec.mounts);
     for mount in spec.local_volumes() {
         let name = mount.source.as_str();
         let was_used = existing_names(task).any(|existing| existing == name);
-        if !was_used && !is_pinned(&task.service_annotations.labels) {
+        if !was_used && !given::is_given(mount) && !is_pinned(&task.service_annotations.labels) {
             continue;
         }
         let Some(volume) = find(&step.engine, name)? else { continue };
@@ -136,7 +137,7 @@ fn compare(engine: &Engine, name: &str, wanted: &VolumeOptions, found: &Value) -
         let (has, wants) = difference(&options, &driver.options);
         return refuse(has, wants);
     }
-    let is_missing = |(key, value): (&String, &String)| key != STACK_LABEL && found["Labels"][key] != *value;
+    let is_missing = |(key, value): (&String, &String)| !is_own_label(key) && found["Labels"][key] != *value;
     Ok(wanted.labels.iter().any(is_missing).then(|| format!("volume {name} exists, and keeps its old labels")))
 }
 

@@ -30,6 +30,7 @@ pub(crate) mod access;
 pub mod choice;
 pub mod container;
 mod exposure;
+pub(crate) mod given_volumes;
 mod guarded;
 pub mod health;
 pub(crate) mod ignored;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_base::types::workload::volumes::given::ORIGIN_LABEL;
 use skep_base::types::workload::volumes::system::is_bind;
 
 /// A node has no directory that a relative device could mean.
@@ -35,6 +36,11 @@ fn redact(option: &str) -> String {
         Some(end) => format!("{}***", &option[..end]),
         None => option.to_owned(),
     }
+}
+
+/// Whether skep has added this label to a volume, so that nobody misses it on a volume that exists.
+pub fn is_own_label(key: &str) -> bool {
+    [STACK_LABEL, ORIGIN_LABEL].contains(&key)
 }
 
 /// `stack deploy` adds it by itself.

@@ -135,7 +135,11 @@ fn answer() -> io::Result<()> {
         }
         Job::NoteFiles(dirs) => {
             for dir in &dirs {
-                oci::emptied::note(dir);
+                if dir.ends_with(oci::volumes::DATA) {
+                    oci::emptied::note(dir);
+                } else {
+                    data::emptied::note(Path::new(".."), dir);
+                }
             }
             send(&connection, &Ok::<(), String>(()))
         }

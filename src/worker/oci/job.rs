@@ -46,7 +46,7 @@ pub enum Job {
     /// Not answered in JSON: the connection goes on as a stream.
     Copy(ObjectId, CopyAction),
     DeleteDiscardedVolumes,
-    /// Notes whether these directories of volumes have files, after their task has ended.
+    /// Notes whether these directories of volumes and bind mounts have files, after their task has ended.
     NoteFiles(Vec<PathBuf>),
     /// Answered with whether this directory of a volume has lost all its files since that note.
     IsEmptied(PathBuf),

@@ -24,6 +24,7 @@ use crate::image::layer_dir;
 use crate::linux::procfs::kernel_version;
 use crate::linux::{spawn, user};
 use skep_base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
+use skep_base::types::workload::volumes::given;
 use skep_base::types::workload::volumes::paths::split_managed;
 
 /// Enters a new mount namespace, mounts [`ROOTFS`] there, and returns the runtime's form of `mounts`.
@@ -69,11 +70,20 @@ pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, Stri
     };
     // The image's volumes come last. Through a link, one would cover another mount, or copy the same files again.
     let mut taken = BTreeSet::new();
-    let distinct = mounts.iter().enumerate().filter(|(_, mount)| {
+    let mut converted = Vec::new();
+    for (index, mount) in mounts.iter().enumerate() {
+        let is_distinct = taken.insert(targets::resolve(Path::new(ROOTFS), &[], Path::new(&mount.target)));
         let is_anonymous = mount.source.is_empty() && matches!(mount.kind, MountKind::Volume(_));
-        taken.insert(targets::resolve(Path::new(ROOTFS), &[], Path::new(&mount.target))) || !is_anonymous
-    });
-    distinct.map(|(index, mount)| convert(index, mount).map_err(|why| failed(mount, why))).collect()
+        match &mount.kind {
+            // It is not mounted, but it must exist, because it gets a claim.
+            MountKind::Volume(options) if !is_distinct && given::is_of_image(mount) => {
+                Volumes::of(Path::new(DATA_DIR)).open(&mount.source, options).map_err(|why| failed(mount, why))?;
+            }
+            _ if !is_distinct && is_anonymous => {}
+            _ => converted.push(convert(index, mount).map_err(|why| failed(mount, why))?),
+        }
+    }
+    Ok(converted)
 }
 
 /// A bind mount propagates no further than the container's root does.

@@ -255,7 +255,7 @@ const FLAGS: [(&str, MountFlags); 12] = [
 
 /// Whether a tree has anything but directories. Some databases keep their files in a subdirectory of the volume. A tree
 /// that is too large for a quick look, or that cannot be read, counts as having files.
-pub(super) fn has_files(top: &Path) -> bool {
+pub(crate) fn has_files(top: &Path) -> bool {
     let mut pending = vec![top.to_owned()];
     let mut seen = 0;
     while let Some(directory) = pending.pop() {

@@ -114,4 +114,4 @@ pub use manager_access::ManagerAccess;
 pub use record::Record;
 pub use server::{ServeOptions, serve, stop};
 pub use spec::ContainerSpec;
-pub(crate) use volumes::{is_volume_in_use, processes_with_volume};
+pub(crate) use volumes::{is_volume_in_use, paths_in_use, processes_with_volume};

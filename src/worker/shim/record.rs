@@ -413,7 +413,8 @@ mod tests {
     #[test]
     fn the_notes_and_the_cause_survive_a_shim_that_knows_no_details() {
         let warnings = sentences::not_enforced(&["memory"], "no cgroups");
-        let notes = Notes { digests: vec!["sha256:0a".to_owned()], warnings, is_memory_unlimited: true };
+        let notes =
+            Notes { digests: vec!["sha256:0a".to_owned()], warnings, is_memory_unlimited: true, ..Notes::default() };
         let mut record = Record::default();
         record.set_notes(notes.clone());
         record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, TaskCause::Waiting);

@@ -12,6 +12,7 @@ use rustix::mount::MountFlags;
 
 use super::layout::Layout;
 use super::record::Record;
+use crate::data;
 use crate::linux::user::Credentials;
 use crate::oci::bundle::Bundle;
 use crate::oci::emptied;
@@ -113,13 +114,28 @@ pub fn check_not_emptied(name: &str) -> Result<(), String> {
     emptied::check(name, || emptied::look_before_start(&contents), || is_volume_in_use(data_dir, name))
 }
 
-/// Notes which volumes of a task have files, once its processes have ended. The working directory is the shim's.
+/// Notes which volumes and paths of a task have files, once its processes have ended. The working directory is the shim's.
 pub fn note_files(record: &Record, task_dir: &Path) {
     for name in volume_names(record, task_dir) {
         if let Some(contents) = Volumes::of(Path::new("..")).contents(&name) {
             emptied::note(&contents);
         }
     }
+    for path in written_paths(task_dir) {
+        data::emptied::note(Path::new(".."), &path);
+    }
+}
+
+/// Returns the directories of a node to which its built-in containers can write now.
+pub fn paths_in_use(data_dir: &Path) -> Vec<PathBuf> {
+    let layout = Layout::of(data_dir);
+    let dirs = layout.task_ids().unwrap_or_default().into_iter().map(|id| layout.task(id));
+    let live = dirs.filter(|dir| Record::load(dir).is_some_and(|record| !record.status.state.is_terminal()));
+    live.flat_map(|dir| written_paths(&dir)).collect()
+}
+
+fn written_paths(task_dir: &Path) -> Vec<PathBuf> {
+    Bundle(task_dir).plan().map(|plan| data::emptied::written_paths(&plan.description.mounts)).unwrap_or_default()
 }
 
 /// Returns the named volumes of a process or a built-in container.

@@ -19,7 +19,8 @@ fn the_real_copy_outlives_a_fresh_volume_an_emptied_inbox_and_new_ids() {
     assert_eq!(m.skep("--json backup ls").json()["schedule"], "0 * * * *");
     m.skep("backup enable --schedule @weekly").ok();
 
-    m.sh("skep stack rm --detach=false shop; skep volume rm --yes shop_data; rm /srv/shop/inbox/a").ok();
+    m.skep("exec shop_app rm /inbox/a").ok();
+    m.sh("skep stack rm --detach=false shop; skep volume rm --yes shop_data").ok();
     let said = up(&m, "shop", project);
     assert!(said.contains("shop_data will be empty, and has a backup"), "{said}");
     m.skep("exec shop_app sh -c 'echo fresh >/data/rows'").ok();

@@ -70,6 +70,9 @@ pub struct Notes {
     pub warnings: String,
     /// The task has a memory limit that has no effect.
     pub is_memory_unlimited: bool,
+    /// The targets of the volumes to which the node has given names. See `volumes::given`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub given_volumes: Vec<String>,
 }
 
 impl Notes {

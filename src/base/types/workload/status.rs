@@ -46,6 +46,10 @@ impl DetailedStatus {
         for digest in &mut notes.digests {
             *digest = printable(digest, image::NOTED_CHARS);
         }
+        notes.given_volumes.truncate(super::volumes::given::MAX_VOLUMES);
+        for target in &mut notes.given_volumes {
+            *target = printable(target, MAX_TEXT_CHARS);
+        }
         for port in &mut status.ports {
             port.name.clear();
         }
@@ -230,7 +234,8 @@ mod tests {
     }
 
     fn notes() -> Notes {
-        Notes { digests: vec!["sha256:0a".to_owned()], warnings: "no limit".to_owned(), is_memory_unlimited: true }
+        let digests = vec!["sha256:0a".to_owned()];
+        Notes { digests, warnings: "no limit".to_owned(), is_memory_unlimited: true, ..Notes::default() }
     }
 
     #[test]

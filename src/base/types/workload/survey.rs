@@ -27,6 +27,19 @@ pub struct Query {
     /// Asks only where the paths lead, so that the node does not need an answer from its engine.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_stores: bool,
+    /// Asks the node to name the anonymous volumes of the tasks that run in these slots. Only the leader asks that.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub slots_to_name: BTreeSet<SlotToName>,
+}
+
+/// A slot whose running task may have anonymous volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlotToName {
+    pub service: String,
+    pub slot: u64,
+    /// The service's label `skep.volumes.disposable`.
+    pub disposable: Option<String>,
 }
 
 impl Query {
@@ -50,6 +63,9 @@ pub struct Survey {
     pub image_volumes: BTreeMap<String, Vec<String>>,
     /// The digests under which the node has pulled each of those images.
     pub image_digests: BTreeMap<String, Vec<String>>,
+    /// The anonymous volumes in `slots_to_name` that have names now. It is `None` if the node was not asked for that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub named: Option<Vec<AnonymousVolume>>,
 }
 
 /// One node's copy of a volume or path.
@@ -59,7 +75,7 @@ pub struct Found {
     pub kind: SourceKind,
     /// Whether the source is a directory without entries. In a path, placeholders such as `.keep` do not count.
     pub is_empty: bool,
-    /// Whether the volume had files when a task last ended, and has none now.
+    /// Whether the volume or the directory had files when a task last ended, and has none now.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_emptied: bool,
     /// Whether the volume is in a store that the node's tasks do not use. For example, Docker has the volume, but the
@@ -71,7 +87,7 @@ pub struct Found {
     pub writers: Vec<WritingContainer>,
     /// The Compose project, or else the stack, that has created the volume.
     pub project: Option<String>,
-    /// The mount point of the file system that has this path.
+    /// The mount point of the file system that has this path, or the directory that this volume binds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mount_point: Option<String>,
     /// The resolved path, if the source contains symbolic links.

@@ -8,6 +8,7 @@ use crate::stack::storage::name_volume;
 use skep_base::types::object::{Mount, MountKind, Runtime, ServiceSpec, VolumeOptions};
 use skep_base::types::workload::image::without_digest;
 use skep_base::types::workload::volumes::{self, system};
+use skep_manager::volumes::given;
 
 /// How the `VOLUME`s of a service's next image differ from those of the image that it runs.
 #[derive(Debug, Default)]
@@ -112,7 +113,12 @@ pub fn variable_within<'a>(spec: &'a ServiceSpec, directory: &Path) -> Option<&'
 /// Returns whether skep protects the data of this service when its image changes. The volumes of any other service
 /// behave as in Docker Swarm.
 pub fn is_guarded(spec: &ServiceSpec) -> bool {
-    spec.is_of_compose() || volumes::is_pinned(&spec.annotations.labels)
+    spec.is_of_compose() || volumes::is_pinned(&spec.annotations.labels) || given::has_any(spec)
+}
+
+/// Returns a stored spec with the mounts that its tasks have, including the volumes to which a node has given names.
+pub fn with_given_names(spec: &ServiceSpec) -> ServiceSpec {
+    ServiceSpec { task: given::task_spec(spec, &spec.task), ..spec.clone() }
 }
 
 /// Returns the `VOLUME` paths of a spec's image, if they are known.

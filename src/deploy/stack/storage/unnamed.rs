@@ -10,8 +10,9 @@ use crate::stack::images::{KnownImages, image_of, keeps_image};
 use crate::stack::{IMAGE_LABEL, ServiceDefinition, Stack};
 use skep_base::types::object::{Mount, MountKind, Service, ServiceMode, ServiceSpec};
 use skep_base::types::workload::survey::{Adoption, AnonymousVolume};
-use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::volumes::{STACK_LABEL, given};
 use skep_base::types::{Code, NodeId, Status};
+use skep_manager::volumes::given as noted;
 
 /// The problems that the `VOLUME` instructions of a stack's images cause for its deploy.
 #[derive(Default)]
@@ -65,19 +66,17 @@ fn claim_names(spec: &ServiceSpec, mount: &Mount) -> Vec<String> {
     same_source.map(|claimable| claimable.name).collect()
 }
 
-/// Gives an anonymous volume a name that differs for each slot. This rule must never change, because existing data is
-/// found by these names.
+/// Gives an anonymous volume a name that differs for each slot.
 pub fn name_volume(mount: &mut Mount, service: &str) {
     if matches!(mount.kind, MountKind::Volume(_)) && mount.source.is_empty() {
-        let hash = xxhash_rust::xxh3::xxh3_64(mount.target.trim_end_matches('/').as_bytes());
-        mount.source = format!("{service}.{{{{.Task.Slot}}}}-{:08x}", hash >> 32);
+        mount.source = given::name(service, &mount.target);
     }
 }
 
 /// Mounts a named, pinned volume at each `VOLUME` of an image, unless the file already mounts something there.
 ///
-/// A deployed service keeps its volume names. If it runs with an anonymous volume, because its image could not be read when
-/// it was deployed, the data moves into the named one.
+/// A deployed service keeps its volume names. If its image could not be read when it was deployed, its node has given
+/// the same names, and the manager mounts those volumes. They are not added, so that an unchanged deploy changes nothing.
 pub fn name_image_volumes(stack: &mut Stack, services: &[Service], facts: &Facts) -> ImageFindings {
     let mut namer = VolumeNamer {
         stack_name: &stack.name,
@@ -122,13 +121,16 @@ impl VolumeNamer<'_> {
         if let Some(old) = old {
             keep_names(service, old);
         }
-        let unmounted_paths = unlisted(service, image_paths);
+        let mut unmounted_paths = unlisted(service, image_paths);
+        let named_by_node = old.map(noted::targets).unwrap_or_default();
+        unmounted_paths.retain(|path| !named_by_node.contains(path));
         volumes::add_named(&mut service.spec, &unmounted_paths);
     }
 
     /// Records a refusal for each mount whose data a new image would leave behind. `old` is the deployed spec.
     fn check_image_change(&mut self, service: &ServiceDefinition, old: &ServiceSpec, image_paths: &[String]) {
         let is_data_guarded = service.is_compose || volumes::is_guarded(old);
+        let old = &volumes::with_given_names(old);
         if keeps_image(old, &service.spec) || !is_data_guarded {
             return;
         }

@@ -1,11 +1,13 @@
 //! Reports services that are backed up, but also keep data in an anonymous volume, which is never saved.
 //!
-//! An image's `VOLUME` instruction creates such a volume. It appears in no spec, so only the nodes can find it. If the
-//! anonymous volume is mounted inside a pinned volume, the backup of the pinned volume succeeds but lacks that data.
+//! Such a volume usually gets a name and a claim (`volumes::given`). It gets none in a job, with `--pin-volumes=false`, or
+//! if its node cannot rename it. It appears in no spec, so only the nodes can find it. If it is mounted inside a pinned
+//! volume, the backup of the pinned volume succeeds but lacks that data.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::volumes::given;
 use skep_base::types::Kind;
 use skep_base::types::labels::{BACKUP_EXCLUDE, DISPOSABLE_VOLUMES};
 use skep_base::types::object::ServiceSpec;
@@ -36,7 +38,8 @@ pub(in crate::backup) fn unsaved_beside<'c>(state: &State, copy: &'c GoodCopy) -
     for (service_name, target) in &copy.anonymous {
         let Some(stored) = state.by_name(Kind::Service, service_name) else { continue };
         let Some(service) = state.service(stored.object.id()) else { continue };
-        let mut mounts = service.spec.task.container().into_iter().flat_map(|container| &container.mounts);
+        let spec = given::task_spec(&service.spec, &service.spec.task);
+        let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
         let is_mounted = mounts.any(|mount| Path::new(&mount.target) == Path::new(target));
         if !is_mounted && !is_given_up(&service.spec, target) {
             unsaved.push((service_name, target));
@@ -58,10 +61,9 @@ pub(in crate::backup) fn is_given_up(spec: &ServiceSpec, target: &str) -> bool {
 /// whose backup the node found the anonymous volume.
 fn row(service: &str, target: &str, saved: &PartStatus) -> PartStatus {
     let name = format!("{service} at {target}");
-    let message = "its image keeps data in an anonymous volume, which ends with the task".to_owned();
+    let message = "the volume has no name, and ends with its task".to_owned();
     let hint = Some(format!(
-        "in a Compose project, list {target} under the service's volumes, and the next deploy brings the data along; else \
-         copy the data out before you mount a pinned volume there; for a cache, set skep.volumes.disposable={target}"
+        "copy the data out, and mount a pinned volume at {target}; for a cache, set skep.volumes.disposable={target}"
     ));
     let text = format!("{name} is not saved: {message}");
     PartStatus {

@@ -136,7 +136,7 @@ impl Scope {
     ///
     /// They are not refused here, so that the deploy goes on to its write, whose refusal names the offending mount.
     fn narrow_survey(&self, state: &State, query: Query) -> Result<Query, Status> {
-        let Query { mut sources, process_volumes, project, stack, mut images, skips_stores } = query;
+        let Query { mut sources, process_volumes, project, stack, mut images, skips_stores, slots_to_name: _ } = query;
         for name in project.iter().chain(&stack) {
             self.check_present_or_future_stack(state, name)?;
         }
@@ -145,7 +145,7 @@ impl Scope {
         sources.retain(|name| has_source(name));
         images.retain(|image| has_image(image) || names::find(state, image).is_none());
         let process_volumes = process_volumes.intersection(&sources).cloned().collect();
-        Ok(Query { process_volumes, sources, project, stack, images, skips_stores })
+        Ok(Query { process_volumes, sources, project, stack, images, skips_stores, ..Query::default() })
     }
 
     /// Checks that a deploy moves the data of an anonymous volume only from the user's own

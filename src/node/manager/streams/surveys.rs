@@ -20,7 +20,9 @@ pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, controllers: Weak<L
             while let Some((node, request)) = surveys.take_request() {
                 let sources = request.sources.clone();
                 let process_volumes = request.process_volumes.clone();
-                let survey = server.survey(node, &Query { sources, process_volumes, ..Query::default() });
+                let slots_to_name = request.slots_to_name.clone();
+                let survey =
+                    server.survey(node, &Query { sources, process_volumes, slots_to_name, ..Query::default() });
                 let survey = survey.inspect_err(|status| debug!("node {node} does not tell its volumes: {status}"));
                 surveys.reply(node, request, survey.ok());
                 controllers.upgrade().inspect(|controllers| controllers.wake());

@@ -1,5 +1,6 @@
 //! Defines claims. A claim binds a local named volume, or a host path that a stack mounts, to one node.
 
+pub mod given;
 pub mod loss;
 pub mod paths;
 pub mod system;
@@ -67,7 +68,7 @@ pub struct Claim {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stack: Option<String>,
     /// The mount point of the file system that has the claimed path. No task starts while that file system is
-    /// unmounted. It is `None` for a volume.
+    /// unmounted. It is `None` for a volume, unless that binds a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mount_point: Option<String>,
     /// For a path that contains a symbolic link, the path to which it resolves on its node.
@@ -82,6 +83,9 @@ pub struct Claim {
     /// In a place, whether the name means a separate volume on each node, as in Swarm. No default pins such a volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_per_node: bool,
+    /// For a volume that no spec names, where its service mounts it. A new service of the same name mounts it there too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
 }
 
 /// A claim as `skep volume ls` gets it, with facts that are not stored in the claim.
@@ -130,6 +134,8 @@ struct ListedClaim {
     may_shrink: bool,
     #[serde(skip)]
     is_per_node: bool,
+    #[serde(skip)]
+    target: Option<String>,
 }
 
 impl Claim {

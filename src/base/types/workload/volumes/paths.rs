@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::sys::file_names::is_finder_file;
+use crate::types::object::Task;
 use crate::types::record::Record;
 use crate::types::workload::survey::Found;
 
@@ -17,7 +18,8 @@ pub const MANAGED_ROOT: &str = "/srv/skep";
 /// when it sends the task, and does not store it.
 pub const EXPECTED_LABEL: &str = "skep.existing-paths";
 
-/// Maps the name of each claim to the mount point of the file system that had its data, if that is known.
+/// Maps the name of each claimed path, and each directory that a claimed volume binds, to the mount point of the file
+/// system that had its data, if that is known.
 pub type ExpectedPaths = BTreeMap<String, Option<String>>;
 
 /// The record of where a stack keeps its data. It outlives the stack, as the data does.
@@ -65,6 +67,8 @@ pub enum Absence {
     Missing,
     /// The path's file system is no longer mounted at this mount point.
     Unmounted(String),
+    /// The directory had files when a task last ended, and has none now.
+    Emptied,
 }
 
 impl Absence {
@@ -79,13 +83,27 @@ impl Absence {
         if is_unmounted { Some(Self::Unmounted(recorded.to_owned())) } else { None }
     }
 
-    /// Says what has happened to the claimed path `name` on the node `hostname`.
+    /// As [`Self::of`], but returns what keeps `task` from starting with `path`, which includes a directory that was emptied.
+    ///
+    /// Only a task that could begin anew in that directory waits. A job does not, because people take its output away.
+    pub fn for_task(task: &Task, path: &str, found: Option<&Found>, mount_point: Option<&str>) -> Option<Self> {
+        let mut mounts = task.spec.container().into_iter().flat_map(|container| &container.mounts);
+        let is_written = mounts.any(|mount| {
+            !mount.read_only && super::system::host_path(mount).is_some_and(|own| Path::new(own) == Path::new(path))
+        });
+        let is_job = task.job_iteration.is_some() && !task.is_one_off();
+        let is_emptied = is_written && !is_job && found.is_some_and(|found| found.is_emptied);
+        Self::of(found, mount_point).or(is_emptied.then_some(Self::Emptied))
+    }
+
+    /// Says what has happened to the claim `name` on the node `hostname`.
     pub fn describe(&self, name: &str, hostname: &str) -> String {
-        let path = super::path_of(name).unwrap_or(name);
+        let data = super::path_of(name).map_or_else(|| format!("volume {name}"), |path| format!("path {path}"));
         match self {
-            Self::Missing => format!("the pinned path {path} has vanished from {hostname}"),
-            Self::Unmounted(point) => {
-                format!("the disk of the pinned path {path} is not mounted at {point} on {hostname}")
+            Self::Missing => format!("the pinned {data} has vanished from {hostname}"),
+            Self::Unmounted(point) => format!("the disk of the pinned {data} is not mounted at {point} on {hostname}"),
+            Self::Emptied => {
+                format!("the pinned {data} on {hostname} is empty, but had files when its last task ended")
             }
         }
     }
@@ -100,7 +118,13 @@ impl Absence {
 
     /// Returns the description and the hint as one text, because the error of a task has no separate hint.
     pub fn explain(&self, name: &str, hostname: &str) -> String {
-        format!("{}; {}", self.describe(name, hostname), Self::hint(name, hostname))
+        let hint = match self {
+            Self::Emptied => {
+                format!("bring its data back, or start without it after `skep volume accept {}`", quoted(name))
+            }
+            Self::Missing | Self::Unmounted(_) => Self::hint(name, hostname),
+        };
+        format!("{}; {hint}", self.describe(name, hostname))
     }
 }
 

@@ -76,6 +76,18 @@ pub fn volume_targets<'a>(declared: impl IntoIterator<Item = &'a String>) -> Vec
     paths.map(|path| path.display().to_string()).collect()
 }
 
+/// Returns the source of a bind mount, or the directory that a volume binds.
+pub fn host_path(mount: &Mount) -> Option<&String> {
+    if matches!(mount.kind, MountKind::Bind(_)) { Some(&mount.source) } else { device_of(mount) }
+}
+
+/// Returns the directory that a volume binds with the driver options `o=bind` and `device=/PATH`.
+pub fn device_of(mount: &Mount) -> Option<&String> {
+    let MountKind::Volume(volume) = &mount.kind else { return None };
+    let options = &volume.driver.as_ref()?.options;
+    options.get("device").filter(|device| is_bind(options) && device.starts_with('/'))
+}
+
 /// Returns whether the options of the `local` driver ask for a bind mount. The option `type` is then ignored.
 pub fn is_bind(options: &BTreeMap<String, String>) -> bool {
     options.get("o").is_some_and(|words| words.split(',').any(|word| ["bind", "rbind"].contains(&word)))

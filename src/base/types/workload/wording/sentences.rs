@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn a_message_gives_back_all_that_was_written_into_it() {
         let digests = vec!["sha256:0a".to_owned(), "sha256:0b".to_owned()];
-        let notes = Notes { digests, warnings: "one; image two".to_owned(), is_memory_unlimited: false };
+        let notes = Notes { digests, warnings: "one; image two".to_owned(), ..Notes::default() };
         let message = format!("{STARTED}; {}", write_notes(&notes).map(Option::unwrap_or_default).join("; "));
         for state in [PullState::Pulling("a: 1 MiB".to_owned()), PullState::Pulled, PullState::Failed("no".to_owned())]
         {

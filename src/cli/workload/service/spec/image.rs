@@ -94,6 +94,7 @@ fn follow_volumes(
     mut known: KnownImages,
 ) -> Result<(), Failure> {
     let next = volumes::declared(&known, spec).unwrap_or_default().to_vec();
+    let old = &volumes::with_given_names(old);
     let unlisted = volumes::unlisted(spec, &next);
     if unlisted.is_empty() {
         return Ok(());
