@@ -6,7 +6,8 @@ use super::view::{Entry, Slot, View};
 use super::{awaited_restart, early, first_start, global, isolation, probes, renewal, restart, returns, update};
 use crate::allocator::networks;
 use crate::volumes::holds;
-use skep_base::types::object::{Task, TaskState};
+use skep_base::types::labels::DISPOSABLE_VOLUMES;
+use skep_base::types::object::{Service, Task, TaskState};
 use skep_base::types::workload::https::entry::ProbeResult;
 use skep_base::types::{Kind, Object};
 
@@ -68,7 +69,8 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline)
 fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Step {
     let view = plan.view;
     let task = entry.task;
-    if holds::must_stop(view.state, task) || isolation::is_outdated(view.state, task) {
+    let is_outdated = isolation::is_outdated(view.state, task) || has_outdated_ties(view.service, task);
+    if holds::must_stop(view.state, task) || is_outdated {
         plan.retire(task);
         plan.set_record(task, &Record { succession: Succession::Stopped, ..entry.record.clone() });
         return Step::Taken;
@@ -85,6 +87,14 @@ fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -
     }
     let has_failed = restart::ended_by_itself(entry) && !record.has_exited_early();
     if view.is_monitored(entry) && has_failed { fail(plan, task, record) } else { Step::Taken }
+}
+
+/// Whether a task that waits for a node was made before its service changed which volumes are disposable. The task's own
+/// labels tie it to its volumes.
+fn has_outdated_ties(service: &Service, task: &Task) -> bool {
+    let key = DISPOSABLE_VOLUMES.key;
+    let is_unplaced = task.node_id.is_none() && !task.status.state.is_terminal();
+    is_unplaced && task.service_annotations.labels.get(key) != service.spec.annotations.labels.get(key)
 }
 
 /// Gives a slot without a wanted task another one, if the restart policy allows it.

@@ -26,10 +26,9 @@ pub struct UnpinnedVolume {
 
 impl UnpinnedVolume {
     /// Returns the ways to let `task` run on another node.
-    pub fn ways_out(&self, state: &State, task: &Task) -> String {
+    pub fn ways_out(&self, task: &Task) -> String {
         let name = &self.name;
-        let service = task.owner_id().and_then(|id| state.service(id));
-        let annotations = service.map_or(&task.service_annotations, |service| &service.spec.annotations);
+        let annotations = &task.service_annotations;
         let mut disposable = DISPOSABLE_VOLUMES.of(&annotations.labels);
         for mount in task.spec.container().into_iter().flat_map(|container| container.local_volumes()) {
             if expanded_name(task, &NodeFields::default(), mount).is_some_and(|it| it == *name) {
@@ -59,9 +58,7 @@ pub fn of_task(state: &State, task: &Task) -> Option<UnpinnedVolume> {
     if is_pinned || !has_volumes(service) || !defaults::of_swarm(state).pin_volumes {
         return None;
     }
-    // The service's labels count, because a task that waits keeps the labels with which it was created.
-    let current = Task { service_annotations: service.spec.annotations.clone(), ..task.clone() };
-    for name in stable_names(&current) {
+    for name in stable_names(task) {
         if find(state, &name).is_some() || per_node::follows_from(service, &name) {
             continue;
         }

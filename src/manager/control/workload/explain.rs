@@ -344,7 +344,7 @@ impl<'a> Explainer<'a> {
                     }
                     _ => format!("which {obstacle}"),
                 };
-                let ways_out = volume.ways_out(self.state, task);
+                let ways_out = volume.ways_out(task);
                 return format!("waits for volume {} on node {}, {cause}; {ways_out}", volume.name, volume.hostname);
             }
             match needs.ties.claims.first() {
