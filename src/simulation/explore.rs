@@ -95,7 +95,7 @@ fn random_write(world: &mut World, specs: &mut BTreeMap<&'static str, Spec>) {
         1 => WorkloadWrite::RollbackService { service },
         2 | 3 => WorkloadWrite::ScaleService { service, replicas: world.random.below(8) },
         4 => return drop(world.rebalance(name)),
-        _ => WorkloadWrite::UpdateService { service, spec: spec.0.clone().into(), if_version: None },
+        _ => WorkloadWrite::UpdateConfirmed { service, spec: spec.0.clone().into(), if_version: None },
     };
     let removes = matches!(write, WorkloadWrite::RemoveService { .. });
     if world.try_write(write).is_ok() {
@@ -309,7 +309,11 @@ fn explore(seed: u64, boots_alone: bool) -> u64 {
         .map(|name| (name, Spec(state.services().find(|it| it.spec.annotations.name == *name).unwrap().spec.clone())));
     let healed: Vec<Spec> = current.map(|(name, spec)| good((name, &spec)).env("A=1").env("B=2")).collect();
     for spec in &healed {
-        world.update(spec);
+        // The healed spec has no volume.
+        let service = spec.0.annotations.name.clone();
+        world
+            .try_write(WorkloadWrite::UpdateConfirmed { service, spec: spec.0.clone().into(), if_version: None })
+            .unwrap();
     }
     world.settle();
     for spec in &healed {

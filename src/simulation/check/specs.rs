@@ -19,7 +19,12 @@ pub struct Specs(BTreeMap<(Option<ObjectId>, Option<Revision>), TaskSpec>);
 impl Specs {
     /// `state` is the result of the write.
     pub fn accepted(&mut self, write: &WorkloadWrite, state: &State) {
-        let (WorkloadWrite::CreateService(spec) | WorkloadWrite::UpdateService { spec, .. }) = write else { return };
+        let (WorkloadWrite::CreateService(spec)
+        | WorkloadWrite::UpdateService { spec, .. }
+        | WorkloadWrite::UpdateConfirmed { spec, .. }) = write
+        else {
+            return;
+        };
         let id = state.by_name(Kind::Service, &spec.annotations.name).unwrap().object.id();
         let mut asked = without_ids(&spec.task);
         if asked.networks.is_empty() {

@@ -72,7 +72,7 @@ pub fn resources() -> Vec<Sample> {
         world.create(&pinned(name, name).constraint("node.hostname==n2"));
     }
     world.create(&pinned("slots", "slot-{{.Task.Slot}}").constraint("node.hostname==n3"));
-    world.create(&mounting("loose", "loose").constraint("node.hostname==n3"));
+    world.create_unpinned(&mounting("loose", "loose").constraint("node.hostname==n3"));
     world.settle();
     for (name, node) in [("moved", Some(NodeId(3).to_string())), ("released", None)] {
         world.scale(name, 0);

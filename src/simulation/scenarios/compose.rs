@@ -67,7 +67,8 @@ fn a_start_continues_a_job_and_its_schedule_but_repeats_nothing() {
         assert_eq!((world.summary("a").completed, world.tasks("a").len(), live(&world)), (completed, tasks, 0));
     }
 
-    let scheduled = Spec::job("a", 1, 1).label("skep.schedule", "* * * * *");
+    let scheduled =
+        Spec::job("a", 1, 1).label("skep.schedule", "* * * * *").label("skep.schedule.run-at-creation", "true");
     let runs = |world: &World| world.summary("a").service.job_status.unwrap().iteration + 1;
     let mut world = World::new(1, 1);
     world.create(&scheduled);

@@ -127,13 +127,20 @@ impl Swarm {
         }
         swarm.admin(data(Kind::Secret, annotations("shop_lookalike", "bank")));
         swarm.admin(create(&of_stack("shop_db_main", "shop_db").0));
-        swarm.admin(create(&of_stack("bank_web", "bank").volume("shop_lent").0));
+        let lender = of_stack("bank_web", "bank").volume("shop_lent").label("skep.volumes.concurrent", "shop_lent");
+        swarm.admin(create(&lender.0));
         swarm
     }
 
     #[track_caller]
     fn admin(&mut self, write: WorkloadWrite) {
-        self.0.try_write(write).unwrap();
+        let confirmed = match write {
+            WorkloadWrite::UpdateService { service, spec, if_version } => {
+                WorkloadWrite::UpdateConfirmed { service, spec, if_version }
+            }
+            other => other,
+        };
+        self.0.try_write(confirmed).unwrap();
     }
 
     fn deployer(&mut self, write: WorkloadWrite) -> Result<(), Status> {

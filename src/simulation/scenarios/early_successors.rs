@@ -174,6 +174,7 @@ fn the_mark_changes_no_placement_of_a_service_with_data() {
     ];
     let [unpinned, _, bind] = with_data();
     for spec in [unpinned, bind] {
+        let spec = spec.label("skep.volumes.concurrent", "/data,/a");
         let doubled = spec.clone().with(|spec| spec.mode = ServiceMode::Replicated { replicas: 2 });
         for (number, action) in actions.iter().enumerate() {
             let outcome = |is_marked: bool| {

@@ -162,11 +162,13 @@ fn the_claim_of_a_path_ties_only_its_own_stack_unless_the_path_is_shared() {
     let mut world = World::new(1, 3);
     put(&mut world, 3, "app:/srv/data", Found::default());
     claim(&mut world, "app:/srv/data", 3).unwrap();
-    world.create(&with_bind(slow("a"), "/srv/data/"));
+    world.create(&with_bind(slow("a"), "/srv/data/").label("skep.volumes.concurrent", "/data"));
     check_runs(&mut world, "a", [0, 0, 1]);
     set_availability(&mut world, 3, Availability::Drain);
     check_waits(&mut world, "a", "app:/srv/data is pinned to node n3, which is drained");
-    world.create(&with_bind(slow("b"), "/srv/data").label(STACK_LABEL, "other"));
+    world.create(
+        &with_bind(slow("b"), "/srv/data").label(STACK_LABEL, "other").label("skep.volumes.concurrent", "/data"),
+    );
     check_runs(&mut world, "b", [1, 0, 0]);
     world.create(&with_bind(slow("c"), "/srv/data").label("skep.volumes.shared", "/srv"));
     check_runs(&mut world, "c", [0, 1, 0]);

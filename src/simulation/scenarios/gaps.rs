@@ -8,21 +8,18 @@ use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::route::Outlook;
 use skep_base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose};
 use skep_base::types::workload::volumes::transfer::Hold;
-use skep_base::types::workload::volumes::{Claim, LABEL, PIN, STACK_LABEL};
+use skep_base::types::workload::volumes::{Claim, STACK_LABEL};
 use skep_manager::records;
 
 const CRASH: Program = Program::Exit { after_ms: 10, code: 1 };
 
 fn pinned(replicas: u64, volume: &str) -> Spec {
     let spec = Spec::replicated("a", replicas).runs(Program::Healthy { after_ms: 2000 });
-    spec.in_container().volume(volume).label(LABEL, PIN).label(STACK_LABEL, "shop")
+    spec.in_container().volume_of_shop(volume).label(STACK_LABEL, "shop")
 }
 
 fn site() -> Spec {
-    // A volume without its stack's label is external, and a task would wait for a node that has it.
-    let labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
-    let declared = MountKind::Volume(VolumeOptions { labels, ..VolumeOptions::default() });
-    pinned(1, "data").container(|container| container.mounts[0].kind = declared).label("skep.route", "a.test:80")
+    pinned(1, "data").label("skep.route", "a.test:80")
 }
 
 fn served() -> World {
@@ -119,7 +116,7 @@ fn a_pinned_service_starts_first_only_if_its_order_and_all_its_volumes_allow_tha
         (concurrent(pinned(1, "data")), StartFirst, 1),
         (concurrent(pinned(1, "shop_data")), StartFirst, 1),
         (concurrent(pinned(1, "data")), StopFirst, 0),
-        (concurrent(pinned(1, "data")).volume("other"), StartFirst, 0),
+        (concurrent(pinned(1, "data")).volume_of_shop("other"), StartFirst, 0),
         (concurrent(pinned(1, "data")).publish(PublishMode::Host, 81), StartFirst, 0),
     ]
     .into_iter()

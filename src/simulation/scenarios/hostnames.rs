@@ -3,7 +3,8 @@
 use super::*;
 
 fn broker(name: &str) -> Spec {
-    Spec::replicated(name, 1).in_container().volume("data").label("skep.volumes", "pin").label("skep.up", "true")
+    let spec = Spec::replicated(name, 1).in_container().volume("data").label("skep.volumes.concurrent", "data");
+    spec.label("skep.volumes", "pin").label("skep.up", "true")
 }
 
 /// Returns the host name that the service's container has on the first node.

@@ -13,7 +13,8 @@ use skep_base::types::{Code, NodeId, Status, Timestamp};
 use skep_manager::records;
 
 fn pinned(name: &str, volume: &str) -> Spec {
-    let spec = Spec::replicated(name, 1).runs(Program::Serve { stop_ms: 3000 }).in_container();
+    let spec =
+        Spec::replicated(name, 1).runs(Program::Serve { stop_ms: 3000 }).container(|it| it.image = name.to_owned());
     spec.volume(volume).label(LABEL, PIN).restart(RestartCondition::None, 60_000, 0)
 }
 

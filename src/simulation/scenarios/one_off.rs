@@ -148,7 +148,7 @@ fn a_client_can_end_only_the_one_off_tasks_of_the_service_that_it_names() {
 
 #[test]
 fn it_runs_beside_the_writer_of_a_claim_and_holds_up_a_move_but_no_update() {
-    let spec = web(1).volume("data").label(LABEL, PIN);
+    let spec = web(1).runs(Program::Serve { stop_ms: 30 }).in_container().volume("data").label(LABEL, PIN);
     let mut world = swarm(&spec);
     let before = world.tasks("a")[0].clone();
     let task = start(&mut world, running(SERVE));
@@ -166,7 +166,9 @@ fn it_runs_beside_the_writer_of_a_claim_and_holds_up_a_move_but_no_update() {
 
 #[test]
 fn it_goes_where_a_volume_without_a_claim_was_last_used() {
-    let mut world = swarm(&web(1).volume("data"));
+    let mut world = World::new(1, 3);
+    world.create_unpinned(&web(1).volume("data"));
+    world.settle();
     let home = world.tasks("a")[0].node_id;
     world.scale("a", 0);
     world.settle();

@@ -37,7 +37,11 @@ fn the_overview_and_the_gauges_count_slots_and_not_history() {
 #[test]
 fn a_task_in_its_restart_delay_is_failing_and_one_on_a_down_node_is_lost() {
     let mut world = settled(2, &Spec::replicated("a", 2).label("skep.disconnect.wait", "never"));
-    world.create(&Spec::replicated("b", 1).runs(CRASH).restart(RestartCondition::Any, 10 * DOWN_AFTER_MS, 0));
+    world.create(&Spec::replicated("b", 1).constraint("node.hostname==n2").runs(CRASH).restart(
+        RestartCondition::Any,
+        10 * DOWN_AFTER_MS,
+        0,
+    ));
     world.run(2000);
     world.cut(1);
     world.run(2 * DOWN_AFTER_MS);

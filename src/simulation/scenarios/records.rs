@@ -203,7 +203,7 @@ fn a_task_with_two_new_volumes_gets_both_places_when_the_places_are_full() {
     let state = world.state();
     let place = |number| records::put_admitted(&state, &new_claim(&state, &format!("~old{number}"), NodeId(1)));
     world.commit((0..2000).flat_map(place).collect());
-    world.create(&Spec::replicated("a", 1).in_container().volume("x").volume("y"));
+    world.create_unpinned(&Spec::replicated("a", 1).in_container().volume("x").volume("y"));
     world.settle();
     let state = world.state();
     assert!(["~x", "~y"].iter().all(|name| records::get::<Claim>(&state, name).is_some()));

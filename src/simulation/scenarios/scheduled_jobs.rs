@@ -4,10 +4,10 @@ use super::*;
 
 const MINUTE_MS: u64 = 60_000;
 
-/// A job whose time does not come during a test.
+/// A job that runs at its creation, and whose time does not come during a test.
 fn rare_job() -> Spec {
     let job = Spec::job("a", 1, 1).restart(RestartCondition::None, 0, 0);
-    job.label("skep.up", "true").label("skep.schedule", "0 6 29 2 *")
+    job.label("skep.up", "true").label("skep.schedule", "0 6 29 2 *").label("skep.schedule.run-at-creation", "true")
 }
 
 /// The clock of a world begins at a full minute. This one stands 5 s after such a minute, and the job has run once.
@@ -17,6 +17,19 @@ fn after_first_run(job: &Spec) -> World {
     world.run(5 * MINUTE_MS + 5000);
     assert_eq!(world.tasks("a").len(), 1);
     world
+}
+
+#[test]
+fn a_new_job_waits_for_its_time_also_after_a_write_without_the_stored_label() {
+    let job = Spec::job("a", 1, 1).label("skep.schedule", "0 * * * *");
+    let mut world = World::new(1, 1);
+    world.create(&job);
+    world.run(5000);
+    world.update(&job.env("V=2"));
+    world.run(5000);
+    assert!(world.tasks("a").is_empty());
+    world.run(60 * MINUTE_MS);
+    assert_eq!(world.summary("a").completed, 1);
 }
 
 #[test]

@@ -44,7 +44,12 @@ fn a_task_with_a_local_volume_waits_until_its_node_is_back_or_down_or_drained() 
     let ends: [fn(&mut World); 3] =
         [|world| world.boot(1), |world| world.cut(1), |world| set_availability(world, 1, Availability::Drain)];
     for end in ends {
-        let mut world = on_first_node(&with_volume("ext4"));
+        // By default the task would go on waiting for its volume.
+        let mut world = World::new(1, 1);
+        world.pin_by_default(false);
+        world.create(&with_volume("ext4"));
+        world.run(2000);
+        world.add_node();
         world.shut_down(1);
         world.run(600_000);
         assert!(world.why("a").concat().contains("waits for node n1"), "{:?}", world.why("a"));

@@ -7,6 +7,7 @@ use super::*;
 use skep_base::types::workload::network::EndpointState;
 use skep_base::types::workload::volumes::transfer::Intent;
 use skep_base::types::workload::volumes::{LABEL, PIN};
+use skep_base::types::workload::wire::WorkloadRead;
 use skep_base::types::{NodeId, ObjectId};
 
 const DOWN_MS: u64 = DOWN_AFTER_MS + 3000;
@@ -83,7 +84,13 @@ fn the_traffic_ends_with_the_task_or_the_machine_and_when_a_person_gives_the_tas
         |world| world.change_node(1, |node| node.spec.availability = Availability::Drain),
         |world| world.remove_node(1),
         |world| world.try_write(WorkloadWrite::ReleaseVolume { name: "data".to_owned(), node: None }).unwrap(),
-        |world| hold(world, Intent::restore("data", NodeId(2), true)),
+        |world| {
+            // A restore is refused for as long as the node is known to be alive.
+            assert!(world.read(&WorkloadRead::PlanTransfer(Intent::restore("data", NodeId(2), true))).is_err());
+            world.node(1).is_shim_heard = false;
+            world.run(2000);
+            hold(world, Intent::restore("data", NodeId(2), true));
+        },
     ];
     for (index, end) in endings.into_iter().enumerate() {
         let (mut world, task) = swarm(database());

@@ -233,20 +233,23 @@ fn a_task_with_init_goes_only_to_a_node_that_has_the_program() {
 
 #[test]
 fn the_new_claims_of_a_stack_go_to_one_node_unless_they_are_meant_to_spread() {
-    let of_stack = |spec: Spec| spec.label("com.docker.stack.namespace", "s");
+    let of_stack = |name, replicas, volume| {
+        let spec = Spec::replicated(name, replicas).runs(SLOW).in_container();
+        spec.volume_of_shop(volume).label("com.docker.stack.namespace", "shop")
+    };
     let mut world = World::new(1, 3);
-    world.create(&of_stack(pinned("db", 1, "rows")));
-    world.create(&of_stack(pinned("web", 1, "files")));
-    world.create(&of_stack(pinned("cache", 1, "cache-{{.Task.Slot}}")));
+    world.create(&of_stack("db", 1, "rows"));
+    world.create(&of_stack("web", 1, "files"));
+    world.create(&of_stack("cache", 1, "cache-{{.Task.Slot}}"));
     world.settle();
-    world.create(&of_stack(pinned("etcd", 3, "etcd-{{.Task.Slot}}")));
-    world.create(&of_stack(pinned("far", 1, "far")).constraint("node.hostname==n3"));
+    world.create(&of_stack("etcd", 3, "etcd-{{.Task.Slot}}"));
+    world.create(&of_stack("far", 1, "far").constraint("node.hostname==n3"));
     world.settle();
-    world.create(&of_stack(pinned("later", 1, "later")));
+    world.create(&of_stack("later", 1, "later"));
     world.create(&pinned("other", 1, "other"));
     world.settle();
     for service in ["db", "web", "cache", "later"] {
-        assert_eq!(world.spread(service), [1, 0, 0], "{service}");
+        assert_eq!(world.spread(service), [1, 0, 0], "{service}: {:?}", world.why(service));
     }
     assert_eq!(world.spread("etcd"), [1, 1, 1]);
     assert_eq!(world.spread("far"), [0, 0, 1]);

@@ -12,7 +12,10 @@ const DAY: u64 = 24 * HOUR;
 
 /// Returns a job that is due every five minutes, and succeeds after `after_ms`.
 fn job(after_ms: u64) -> Spec {
-    Spec::job("j", 1, 1).runs(Program::Exit { after_ms, code: 0 }).label("skep.schedule", "*/5 * * * *")
+    Spec::job("j", 1, 1)
+        .runs(Program::Exit { after_ms, code: 0 })
+        .label("skep.schedule", "*/5 * * * *")
+        .label("skep.schedule.run-at-creation", "true")
 }
 
 fn iteration(world: &World) -> u64 {
