@@ -160,7 +160,9 @@ fn prepare(host: &Host) {
 fn refusals(host: &Host, attempt: &Attempt) -> Vec<(String, String)> {
     let skep = |line: String| {
         println!("skep {line}");
-        (format!("skep {line}"), host.skep(&expand(&line)).refused(3, &["hint: "]))
+        // `service run` keeps the lower exit codes for its command.
+        let code = if line.starts_with("service run") { 125 } else { 3 };
+        (format!("skep {line}"), host.skep(&expand(&line)).refused(code, &["hint: "]))
     };
     let docker = |line: String| {
         let ended = host.node_docker(&expand(&line));

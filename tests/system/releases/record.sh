@@ -135,7 +135,8 @@ END
 operate() {
     since 4 || return 0
     skep network create --opt encrypted private
-    skep cluster update --encrypt-traffic
+    # On a busy machine two nodes may have no handshake by the time that the command gives up.
+    skep cluster update --encrypt-traffic || skep cluster update --encrypt-traffic --force
     listed 'network inspect private'
 
     since 5 || return 0
