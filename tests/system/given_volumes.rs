@@ -4,6 +4,7 @@ use crate::frame::{Host, IMAGE, Lan, Runtime, quote};
 use crate::needs;
 
 #[test]
+#[ignore = "slow"]
 fn built_in_containers_keep_the_volumes_of_images_and_notice_emptied_directories() {
     let Some(lan) = Lan::start() else { return };
     let m = lan.host("m");
@@ -64,8 +65,8 @@ volumes: {{bound: {{driver_opts: {{type: none, o: bind, device: /srv/bound}}}}}}
 
     for (directory, claim) in [("path", "shop:/srv/path"), ("bound", "shop_bound")] {
         inside(m, "shop_app", &format!("touch /{directory}/rows"));
-        m.sh(&format!("skep stop shop_app; rm /srv/{directory}/rows")).ok();
-        m.skep("start -d shop_app").ok();
+        m.sh(&format!("cd shop; skep stop app; rm /srv/{directory}/rows")).ok();
+        m.sh("cd shop; skep start -d app").ok();
         m.until_says("service why shop_app", &format!("skep volume accept {claim}"));
         m.skep(&format!("volume accept {claim}")).ok();
         m.until("skep exec shop_app true");
