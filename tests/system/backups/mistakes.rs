@@ -55,7 +55,7 @@ fn shared_paths_links_mount_points_and_tied_services_come_back_on_a_new_machine(
     let m = manager(&lan, "m");
     m.sh("mkdir -p /srv/shop/files /srv/disk/db; ln -s /srv/disk/db /srv/shop/files/db").ok();
     up(&m, "shop", "volumes: ['./files:/files', './files/db:/db', './newer:/newer']");
-    up(&m, "viewer", "volumes: ['/srv/shop/files:/files']");
+    up(&m, "viewer", "volumes: ['/srv/shop/files:/files'], deploy: {labels: {skep.volumes.concurrent: /files}}");
     up(&m, "local", "ports: ['127.0.0.1:8099:80']");
     m.skep("exec shop_app sh -c 'echo photo >/files/a; echo rows >/db/a; echo old >/newer/a'").ok();
     m.skep(&format!("backup enable --schedule @weekly {}", repository(&lan))).ok();
@@ -89,9 +89,11 @@ fn data_without_a_backup_is_named_and_one_command_restores_a_lost_node() {
     let m = manager(&lan, "m");
     let w = lan.host("w");
     w.join(&m, "worker", "--containers builtin");
+    // Without the default, the image's volume stays anonymous, as in a service of an earlier release.
+    m.skep("cluster update --pin-volumes=false").ok();
     for name in ["one", "two"] {
         m.skep(&format!("volume claim {name} w")).ok();
-        let flags = format!("-l skep.volumes=pin --mount src={name},dst=/data --stop-signal KILL");
+        let flags = format!("--mount src={name},dst=/data --stop-signal KILL");
         m.skep(&format!("service create -q --name {name} {flags} {image} sleep 10000")).ok();
         m.skep(&format!("exec {name} sh -c 'echo {name} >/data/rows'")).ok();
     }

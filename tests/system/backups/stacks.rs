@@ -139,11 +139,12 @@ fn manager(lan: &Lan) -> Host {
     host
 }
 
-/// Returns a service of a Compose file. Its mount at `/scratch` gets no backups.
+/// Returns a service of a Compose file. Other stacks may write to its `/inbox` and `/scratch`, and the latter gets no backups.
 fn service(mounts: &[&str]) -> Value {
+    let labels = json!({"skep.backup.exclude": "/scratch", "skep.volumes.concurrent": "/inbox,/scratch"});
     json!({
         "image": IMAGE, "command": "sleep 10000", "stop_signal": "KILL", "restart": "always", "volumes": mounts,
-        "environment": {"V": "${V:-1}"}, "deploy": {"labels": {"skep.backup.exclude": "/scratch"}},
+        "environment": {"V": "${V:-1}"}, "deploy": {"labels": labels},
     })
 }
 

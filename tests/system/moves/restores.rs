@@ -129,7 +129,7 @@ fn a_restored_manager_leaves_a_living_worker_alone_until_it_is_kept() {
     assert_eq!((m.processes("sleep 1000"), survivor()), (0, before.clone()));
 
     m.skep("backup resume --yes").refused_with_hint(3, &["the former worker w is alive", "--keep w"]);
-    m.skep("volume restore --yes --node m files").refused_with_hint(3, &["the former worker w is alive"]);
+    m.skep("volume restore --yes files").refused_with_hint(3, &["the former worker w is alive"]);
     m.skep("backup resume --dry-run --map w=m").ok();
 
     let away = format!("mv {repository}/volume-data {repository}/away; skep backup resume --yes --keep w");
@@ -141,6 +141,24 @@ fn a_restored_manager_leaves_a_living_worker_alone_until_it_is_kept() {
     assert_eq!(m.rows("node ls").len(), 2);
     m.skep("backup resume").refused_with_hint(3, &["not on standby"]);
     m.skep("backup now").ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_move_to_a_node_that_lacks_the_repository_raises_the_alert() {
+    let Some(lan) = needs::tool("restic").then(Lan::start).flatten() else { return };
+    let m = lan.host("m");
+    let w = lan.host("w");
+    m.start_node("--containers builtin");
+    create(&m, "", "sleep 1000");
+    in_task(&m, "echo rows >/data/rows");
+    m.skep("backup enable --schedule @yearly /srv/repository --key-file key; skep backup now").ok();
+    m.skep("alert update --after 1s").ok();
+    w.join(&m, "worker", "--containers builtin");
+
+    let said = m.skep("volume move data w 2>&1").ok();
+    assert!(said.contains("data will get no backup"), "{said}");
+    m.until_says("status", "backups fail, because the repository cannot be used");
 }
 
 /// Returns when everything has a good copy.
