@@ -22,7 +22,7 @@ fn a_migration_drops_a_column_and_one_command_brings_back_the_code_and_the_rows(
     assert!(shop(&format!("{first} 2>&1")).ok().contains("shop_data has no backup"));
     assert!(!shop(&format!("{first} 2>&1")).ok().contains("has no backup"));
     m.until_says("status", "shop_data has no backup");
-    shop(&format!("{second} --backup")).refused_with_hint(3, &["makes no backups", "--yes"]);
+    shop(&format!("{second} --backup")).refused_with_hint(3, &["makes no backups", "--no-backup"]);
     m.skep("backup enable --schedule @weekly --keep last=1 $PWD/repository --key-file key").ok();
     shop("skep rollback --with-data --yes").refused_with_hint(3, &["no deploy has made a backup"]);
 
