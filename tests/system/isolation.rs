@@ -123,7 +123,7 @@ fn a_process_of_root_can_give_its_volume_to_another_user() {
     let host = node(&lan, Runtime::Crun);
     let as_user = |uid| format!("setpriv --reuid {uid} --regid {uid} --clear-groups");
     let start = |name| {
-        submit(&host, name, "--user root --mount src=db,dst=/db host sleep 1000");
+        submit(&host, name, "--user root -l skep.volumes.concurrent=db --mount src=db,dst=/db host sleep 1000");
         let path = inside(&host, name, "echo $SKEP_VOLUMES_DIR/db");
         let stranger = host.sh(&format!("{} ls {path}", as_user(54321)));
         assert!(stranger.stderr.contains("Permission denied"), "{stranger:?}");
@@ -141,7 +141,8 @@ fn a_process_that_has_waited_starts_once_and_only_with_the_consent_of_the_manage
     host.sh("mkdir -p data/volumes/held").ok();
     host.spawn("lock", "flock -F data/volumes/held sh -c 'touch locked; exec sleep 1000'");
     host.until("test -e locked");
-    let rest = "--user root --mount src=held,dst=/data host sh -c 'echo ran >>/run/ran'";
+    let rest =
+        "--user root -l skep.volumes.concurrent=held --mount src=held,dst=/data host sh -c 'echo ran >>/run/ran'";
     let job = format!("--mode replicated-job {rest}");
     submit(&host, "doubtful", &job);
     await_task(&host, "doubtful", "ready", "waiting for volume held");

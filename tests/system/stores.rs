@@ -66,7 +66,7 @@ fn after_a_change_of_containers_a_task_names_the_volume_in_the_other_store() {
         host.until_says("service why pinned", "`skep volume move pinned m`");
         host.until_says("service why loose", "`skep volume move loose m`");
         host.skep("volume move loose m").ok();
-        host.skep("exec loose ls /data/file").ok();
+        host.until("skep exec loose ls /data/file");
     }
 }
 
