@@ -41,7 +41,10 @@ pub fn compare(manager: &Host, file: &Path, scope: Scope) {
 type Listings = BTreeMap<String, Value>;
 
 fn list(manager: &Host, command: &str) -> Value {
-    let output = manager.skep(&format!("--json --stale {command}")).ok();
+    let ended = manager.skep(&format!("--json --stale {command}"));
+    // Exit code 4 comes with a whole listing that names a problem, such as a certificate that has expired since.
+    assert!(matches!(ended.code, Some(0 | 4)), "{ended:?}");
+    let output = ended.stdout;
     let documents: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&output).into_iter().collect();
     let mut documents = documents.unwrap();
     // `skep events` also reports the managers that it cannot reach.
