@@ -561,7 +561,11 @@ impl Task {
             if std::mem::take(&mut self.record.uses_shim) {
                 shared.shim.notify(Call::Release(self.id));
             }
-            super::volumes::note_files(shared, std::mem::take(&mut self.record.volume_dirs));
+            if !self.record.volume_dirs.is_empty() {
+                super::volumes::note_files(shared, std::mem::take(&mut self.record.volume_dirs));
+                // A survey counts the directories as in use until the record is saved, and the next step is slow.
+                self.save(shared);
+            }
             shared.networks.release(engine, &self.record.member)?;
             self.record.is_released = true;
             self.save(shared);

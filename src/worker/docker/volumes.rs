@@ -72,9 +72,7 @@ pub fn check_not_emptied(step: &Step<'_>, task: &Task, spec: &ContainerSpec) -> 
 
 /// Notes which of these directories of volumes have files, after their task has ended.
 pub fn note_files(shared: &Shared, dirs: Vec<PathBuf>) {
-    if !dirs.is_empty()
-        && let Err(why) = shared.shim.run_job::<()>(&Job::NoteFiles(dirs))
-    {
+    if let Err(why) = shared.shim.run_job::<()>(&Job::NoteFiles(dirs)) {
         debug!("cannot note whether a task has left files in its volumes: {why}");
     }
 }
