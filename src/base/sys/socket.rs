@@ -11,7 +11,7 @@ use socket2::{SockRef, Socket};
 
 /// A socket whose writes never raise SIGPIPE, which would end a program that has not ignored it.
 ///
-/// The standard library writes to a Unix socket with write(2) before Rust 1.90, and rustls writes to any socket with writev(2).
+/// rustls writes to a socket with writev(2), which raises that signal.
 #[derive(Debug)]
 pub struct WithoutSigpipe<S>(pub S);
 

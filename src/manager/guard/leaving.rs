@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::stored_service;
 use crate::volumes::stacks::{data_mounts, written_mounts};
 use crate::volumes::written::image_of;
-use crate::volumes::{self, all_names};
+use crate::volumes::{self, all_names, given};
 use skep_base::types::Selector;
 use skep_base::types::labels::{ASKS_FOR_ROLLBACK, DISPOSABLE_VOLUMES};
 use skep_base::types::object::{Service, ServiceSpec, TaskState};
@@ -29,7 +29,7 @@ pub(super) fn harms(state: &State, writes: &[ServiceWrite]) -> Vec<Harm> {
 
         let new_mounts = written_mounts(new);
         let mut kept = None;
-        for mount in written_mounts(&old.spec) {
+        for mount in written_mounts(&old.spec).into_iter().chain(given::replaced_mounts(&old.spec, new)) {
             let Some(claim) = volumes::find(state, &mount.name).filter(|claim| claim.exists) else { continue };
             if new_mounts.iter().any(|new| new.name == mount.name) {
                 kept.get_or_insert_with(|| describe(&mount));

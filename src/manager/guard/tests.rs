@@ -256,6 +256,9 @@ fn another_stack_is_refused_however_it_reaches_the_data() {
 fn the_same_path_on_another_node_and_a_name_for_each_service_are_other_data() {
     World::deployed(&["shop_db postgres /srv/db:/var/lib/postgresql/data"])
         .accept(&["staging_db postgres /srv/db:/var/lib/postgresql/data @n2"]);
+    let mut world = World::deployed(&["a i apart:/db @n1"]);
+    world.accept(&["b i apart:/db @n2"]);
+    assert_eq!(world.judge(&["b i apart:/db @n1"]), "b would run the same program as a on volume apart");
     World::deployed(&["shop_db i {{.Service.Name}}:/db"]).accept(&["staging_db i {{.Service.Name}}:/db"]);
 }
 

@@ -116,11 +116,14 @@ impl<'a> Writer<'a> {
 
     /// Returns the nodes on which a task of the service could run with this mount.
     fn nodes(&self, state: &State, own: &Use<'_>) -> BTreeSet<NodeId> {
-        if let Some(claim) = volumes::find(state, &own.claim) {
-            return [claim.node].into();
-        }
         let constraints = Constraint::of(&self.spec.task);
-        state.nodes().filter(|node| constraints.iter().all(|it| it.holds(node))).map(|node| node.id).collect()
+        let allowed: BTreeSet<NodeId> =
+            state.nodes().filter(|node| constraints.iter().all(|it| it.holds(node))).map(|node| node.id).collect();
+        // A service whose constraints send it to other nodes gets a volume of its own there, or does not run.
+        match volumes::find(state, &own.claim) {
+            Some(claim) if allowed.is_empty() || allowed.contains(&claim.node) => [claim.node].into(),
+            _ => allowed,
+        }
     }
 }
 

@@ -58,7 +58,7 @@ fn a_service_that_was_created_with_replicas_has_a_volume_on_each_node_even_with_
 #[test]
 fn services_whose_constraints_exclude_each_other_have_a_volume_each() {
     let mut world = settled(3, &on_data("a", 1).constraint("node.hostname==n1"));
-    world.create(&on_data("b", 1).runs(SERVE).in_container().constraint("node.hostname==n2"));
+    world.create(&on_data("b", 1).constraint("node.hostname==n2"));
     world.settle();
     assert_eq!([world.spread("a"), world.spread("b")], [[1, 0, 0], [0, 1, 0]]);
     assert_eq!(find(&world.state(), "data"), None);
