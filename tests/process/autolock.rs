@@ -134,8 +134,8 @@ fn three_managers_lock_change_their_key_and_open_again() {
         (keys.len() == 1 && !former.contains(&keys[0])).then_some(keys)
     });
     swarm.managers[0].skep(&["cluster", "update", "--autolock=false"]).ok();
-    for place in 0..3 {
-        sealed(&swarm.managers[place], false);
+    for manager in &swarm.managers {
+        sealed(manager, false);
     }
     let text = std::fs::read_to_string(swarm.managers[0].dir.join("pki/node.key")).unwrap();
     let Read::Open(opened) = keyfile::read(&text).unwrap() else { panic!("it is in the clear") };
@@ -393,9 +393,9 @@ fn no_secret_is_in_anything_that_a_run_prints_logs_serves_or_writes_down() {
     restarted.listening_since(before);
     swarm.votes(2);
     swarm.managers[0].skep(&["cluster", "update", "--autolock=false"]).ok();
-    for place in 0..3 {
-        sealed(&swarm.managers[place], false);
-        let contents = std::fs::read_to_string(swarm.managers[place].dir.join("pki/node.key")).unwrap();
+    for manager in &swarm.managers {
+        sealed(manager, false);
+        let contents = std::fs::read_to_string(manager.dir.join("pki/node.key")).unwrap();
         let Read::Open(file) = keyfile::read(&contents).unwrap() else { panic!() };
         for key in &file.data_keys {
             secrets.push(key.expose().iter().map(|byte| format!("{byte:02x}")).collect());

@@ -123,8 +123,8 @@ fn a_backup_taken_while_writes_run_begins_the_swarm_again_elsewhere() {
     // The tokens are the same, and admit a newcomer to this swarm.
     let token = |manager: &Manager| manager.skep(&["token", "show", "--role", "manager"]).ok();
     assert_eq!(token(&swarm.managers[0]), token(phoenix));
-    for place in 0..3 {
-        swarm.managers[place].kill();
+    for manager in &mut swarm.managers[..3] {
+        manager.kill();
     }
     let joined = swarm.join(|_| {});
     swarm.managers[joined].create_config("after", b"x");

@@ -20,9 +20,9 @@ fn a_timeout_that_ends_under_a_majority_that_is_slow_tells_what_is_known() {
     }
     let write = manager.skep_with_input(b"x", &["config", "create", "motd", "-", "--timeout", "300ms"]);
     let read = manager.skep(&["config", "ls", "--timeout", "300ms"]);
-    for place in 0..3 {
+    for (place, manager) in swarm.managers.iter().enumerate() {
         if place != leader {
-            swarm.managers[place].signal(Signal::CONT);
+            manager.signal(Signal::CONT);
         }
     }
     // The write was proposed, and may be committed yet; the read certainly was not answered.

@@ -82,9 +82,9 @@ fn a_manager_cut_off_from_the_others_answers_stale_reads_and_refuses_the_rest_at
     let survivor = swarm.followers()[0];
     swarm.managers[survivor].create_config("motd", b"hello");
     swarm.converge();
-    for place in 0..3 {
+    for (place, manager) in swarm.managers.iter_mut().enumerate() {
         if place != survivor {
-            swarm.managers[place].kill();
+            manager.kill();
         }
     }
     let manager = &swarm.managers[survivor];
@@ -112,9 +112,9 @@ fn a_manager_cut_off_from_the_others_answers_stale_reads_and_refuses_the_rest_at
     assert!(rows.as_array().unwrap().iter().all(|row| row["state"] != "unknown"), "{rows}");
 
     // Back again, everything is as before, and the write that was refused never happened.
-    for place in 0..3 {
+    for (place, manager) in swarm.managers.iter_mut().enumerate() {
         if place != survivor {
-            swarm.managers[place].start();
+            manager.start();
         }
     }
     swarm.votes(survivor);

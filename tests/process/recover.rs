@@ -150,8 +150,7 @@ fn a_recovery_on_the_wrong_side_ends_nobody_who_still_has_a_majority() {
     // At the address where the others still call it.
     swarm.managers[2].start();
     swarm.votes(2);
-    for place in 0..2 {
-        let manager = &swarm.managers[place];
+    for manager in &swarm.managers[..2] {
         eventually("it has met the other history", || {
             manager.log_since(0).contains("this node keeps running").then_some(())
         });
@@ -162,9 +161,9 @@ fn a_recovery_on_the_wrong_side_ends_nobody_who_still_has_a_majority() {
         let name = swarm.managers[place].name.clone();
         swarm.managers[2].skep(&["node", "rm", "--force", &name]).ok();
     }
-    for place in 0..2 {
-        swarm.managers[place].create_config(&format!("here{place}"), b"x");
-        let status = swarm.managers[place].status().unwrap();
+    for (place, manager) in swarm.managers[..2].iter().enumerate() {
+        manager.create_config(&format!("here{place}"), b"x");
+        let status = manager.status().unwrap();
         assert!(status["revision"].as_u64().unwrap() < revision + ERA, "{status}");
     }
     // Nor does one of them end while the other is away for a moment.

@@ -31,11 +31,11 @@ fn three_rotations_in_a_row_end_at_the_last_root_while_programs_write() {
     let writers = Writers::start(&swarm, 2);
     let first = digest(&swarm.managers[0]);
     let old_token = swarm.managers[0].skep(&["token", "show", "--role", "manager"]).ok();
-    for place in 0..3 {
+    for (place, manager) in swarm.managers.iter().enumerate() {
         writers.wait_for(20);
         // The last one begins before the one before it has ended.
         let wait: &[&str] = if place == 1 { &[] } else { &["--wait"] };
-        swarm.managers[place].skep(&[&["ca", "rotate"], wait].concat()).ok();
+        manager.skep(&[&["ca", "rotate"], wait].concat()).ok();
     }
     writers.wait_for(20);
     let last = digest(&swarm.managers[0]);

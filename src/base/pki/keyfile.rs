@@ -156,10 +156,10 @@ impl KeyFile {
             return None;
         }
         let (keys, key) = rest.split_at_checked(32 * usize::from(count))?;
-        let data_keys = keys.chunks_exact(32).map(|key| key.try_into().ok().map(DataKey::from_bytes));
+        let data_keys = keys.as_chunks().0.iter().copied().map(DataKey::from_bytes);
         Some(Self {
             node_key: PrivateKey::from_pkcs8(Zeroizing::new(key.to_vec()), "node key").ok()?,
-            data_keys: data_keys.collect::<Option<_>>()?,
+            data_keys: data_keys.collect(),
             rotate: flags & ROTATE != 0,
             renew: flags & RENEW != 0,
             lock,

@@ -134,12 +134,12 @@ fn put(text: &str) -> ServiceWrite {
             spec.mode = ServiceMode::Replicated { replicas: replicas.parse().unwrap() };
         } else if let Some(node) = word.strip_prefix('@') {
             let constraints = vec![format!("node.hostname=={node}")];
-            spec.task.placement = Some(Placement { constraints, ..Placement::default() }.into());
+            spec.task.placement = Some(Placement { constraints, ..Placement::default() });
         } else {
             match word {
                 "job" => spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
                 "global" => spec.mode = ServiceMode::Global,
-                "spread" => spec.task.placement = Some(Placement { max_replicas: 1, ..Placement::default() }.into()),
+                "spread" => spec.task.placement = Some(Placement { max_replicas: 1, ..Placement::default() }),
                 _ => container.args.push(word.to_owned()),
             }
         }
@@ -154,10 +154,9 @@ fn mount(word: &str) -> Mount {
     if parts.contains(&"nfs") {
         let options = [("type", "nfs"), ("device", ":/export"), ("o", "addr=nas")];
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        volume.driver = Some(Driver { name: "local".to_owned(), options }.into());
+        volume.driver = Some(Driver { name: "local".to_owned(), options });
     }
-    let kind =
-        if word.starts_with('/') { MountKind::Bind(Default::default()) } else { MountKind::Volume(volume.into()) };
+    let kind = if word.starts_with('/') { MountKind::Bind(Default::default()) } else { MountKind::Volume(volume) };
     let read_only = parts.contains(&"ro");
     Mount { kind, source: parts[0].to_owned(), target: parts[1].to_owned(), read_only, consistency: Default::default() }
 }

@@ -433,7 +433,7 @@ mod tests {
     }
 
     fn spend(left: &AtomicU64) -> io::Result<()> {
-        match left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)) {
+        match left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)) {
             Ok(_) => Ok(()),
             Err(_) => Err(io::Error::other("the process is gone")),
         }

@@ -376,8 +376,8 @@ fn error(termination: &str, status: u16, has_server: bool) -> Option<&'static st
 fn printable(hex: &str) -> String {
     let digit_value = |digit: u8| char::from(digit).to_digit(16).unwrap_or(0) as u8;
     let mut text = String::with_capacity(hex.len() / 2);
-    for digits in hex.as_bytes().chunks_exact(2) {
-        let byte = digit_value(digits[0]) * 16 + digit_value(digits[1]);
+    for &[high, low] in hex.as_bytes().as_chunks().0 {
+        let byte = digit_value(high) * 16 + digit_value(low);
         if byte.is_ascii_graphic() {
             text.push(char::from(byte));
         } else {

@@ -36,7 +36,7 @@ fn saved(input: &[u8]) {
 
 fn sealed(input: &[u8]) -> Vec<u8> {
     let mut sealed = input.to_vec();
-    for block in sealed.chunks_exact_mut(512) {
+    for block in sealed.as_chunks_mut::<512>().0 {
         if block[257..].starts_with(b"ustar") {
             seal(block);
         }

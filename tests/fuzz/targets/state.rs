@@ -27,7 +27,7 @@ pub(super) fn targets() -> Vec<Target> {
 fn golden(text: &str) -> Vec<u8> {
     let digits: Vec<u8> =
         text.bytes().filter_map(|digit| char::from(digit).to_digit(16)).map(|digit| digit as u8).collect();
-    digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect()
+    digits.as_chunks().0.iter().map(|[high, low]| high << 4 | low).collect()
 }
 
 /// One object of every kind with every part of it in use, as a snapshot that the product once wrote.

@@ -213,7 +213,7 @@ fn what_was_acknowledged_before_a_kill_is_there() {
     const CHILD: &str = "SKEP_TEST_KILL_DIR";
     if let Some(dir) = std::env::var_os(CHILD) {
         let (mut wal, recovered) = open_real(Path::new(&dir), 32 << 10);
-        for index in recovered.last.index.0 + 1.. {
+        for index in recovered.last.index.0 + 1..u64::MAX {
             wal.write(&[persist(vec![entry(1, index, index as usize % 3000)], None)]).unwrap();
             writeln!(std::io::stdout(), "acknowledged {index}").unwrap();
         }

@@ -22,7 +22,7 @@ fn order(spec: &ServiceSpec) -> UpdateOrder {
 
 /// The gap and the warnings of a forced update, in a swarm in which `/srv/files` has a claim.
 fn forced(old: &ServiceSpec) -> (Option<GapCause>, String) {
-    let gaps = Gaps { claims: ["s:/srv/files".to_owned()].into(), ..Gaps::default() };
+    let gaps = Gaps { claims: ["s:/srv/files".to_owned()].into() };
     let mut new = old.clone();
     new.task.force_update += 1;
     (gaps.of_update(old, &new), [warnings::of_service(&new), gaps.warnings(Some(old), &new)].concat().join("\n"))
