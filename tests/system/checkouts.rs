@@ -37,7 +37,7 @@ fn a_deploy_that_could_not_read_its_image_fails_when_the_volume_turns_out_to_hav
 
 #[test]
 #[ignore = "takes half a minute"]
-fn a_mistyped_target_asks_and_so_does_its_mend_but_not_a_target_that_follows_the_image() {
+fn a_mistyped_target_asks_and_so_do_its_mend_and_a_target_that_follows_the_image() {
     let Some(lan) = Lan::start() else { return };
     let node = lan.host("m");
     node.start_node(node.container_flags());
@@ -55,7 +55,8 @@ fn a_mistyped_target_asks_and_so_does_its_mend_but_not_a_target_that_follows_the
     up(&old, "/db/dta", "--yes").ok();
     up(&old, "/db/data", "").refused(3, &["at /db/data, and its data stays behind in volume shop_db.1-"]);
     up(&old, "/db/data", "--yes").ok();
-    up(&new, "/db", "").ok();
+    up(&new, "/db", "").refused(3, &["at /db, and no longer at /db/data", "--yes"]);
+    up(&new, "/db", "--yes").ok();
     node.skep("exec shop_db test -e /db/row").ok();
 }
 

@@ -1,7 +1,7 @@
 //! Finds the writes that give a second writer to data which one task has had to itself.
 //!
 //! Data is guarded unless it is new, or known to be shared. It is known to be shared if the stored services share it, or if
-//! a [`SharedData`] record says that they once did. A write stores that record before it can end the evidence, so a swarm
+//! a [`SharedData`] record says that they once did. A write stores that record before it changes the evidence, so a swarm
 //! that was upgraded needs no migration.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,7 @@ use skep_base::types::labels::{CONCURRENT_VOLUMES, STOPPED};
 use skep_base::types::object::{Service, Task};
 use skep_base::types::workload::harm::{GUARD_LEVEL, Harm, Newcomer, ServiceWrite, SharedData, Sharing};
 use skep_base::types::workload::one_off::Overrides;
+use skep_base::types::workload::volumes::given::is_given;
 use skep_base::types::workload::volumes::path_of;
 use skep_base::types::{Operation, Selector};
 use skep_consensus::store::State;
@@ -56,9 +57,12 @@ pub fn remember_sharing(state: &State, writes: &[ServiceWrite], is_own: &dyn Fn(
     let mut operations = Vec::new();
     let mut records = records::Writer::new(state);
     for name in names {
-        let sharing =
-            if writers.is_new(&name) && is_own(&name) { writers.sharing(&writers.present, &name) } else { None };
-        let Some(sharing) = sharing.max(writers.sharing(&writers.stored, &name)) else { continue };
+        let sharing = if writers.is_new(&name) && is_own(&name) {
+            writers.evidence(&writers.present, &name, Partners::Count).filter(|sharing| *sharing > Sharing::Alone)
+        } else {
+            writers.sharing(&name)
+        };
+        let Some(sharing) = sharing else { continue };
         if recorded_sharing(state, &name) < Some(sharing) {
             // Without the record the guard only refuses more, so a name that is too long for one fails no write.
             operations.extend(records.put(&SharedData { name, sharing }).unwrap_or_default());
@@ -93,7 +97,7 @@ pub fn doubled_databases(state: &State) -> Vec<(&str, String)> {
     }
     let mut doubled = Vec::new();
     for server in servers.values() {
-        for own in server.uses.iter().filter(|own| own.is_database) {
+        for own in server.uses.iter().filter(|own| own.database_files.is_some()) {
             if clashes(state, &servers, server, own).iter().any(|(_, clash)| *clash == Clash::Server) {
                 doubled.push((server.name(), own.describe()));
             }
@@ -114,7 +118,7 @@ pub(super) struct Writers<'a> {
 type ByName<'a> = BTreeMap<&'a str, Rc<Writer<'a>>>;
 
 /// Why two tasks should not write to the same data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Clash {
     /// Both are servers of a known database.
     Server,
@@ -122,6 +126,13 @@ enum Clash {
     Program,
     /// They belong to different stacks.
     Stack,
+}
+
+/// Whether a site and its worker, which have the data at the same path, show that it is shared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Partners {
+    Count,
+    DoNotCount,
 }
 
 impl<'a> Writers<'a> {
@@ -147,15 +158,29 @@ impl<'a> Writers<'a> {
     fn harms_of_writer(&self, writer: &Writer<'a>) -> Vec<Harm> {
         let mut found = Vec::new();
         for own in &writer.uses {
+            if own.is_concurrent && own.database_files.is_none() {
+                continue;
+            }
             let mut added = clashes(self.state, &self.present, writer, own);
+            if added.is_empty() {
+                continue;
+            }
+            let stored = self.stored_clashes(writer, own);
+            let tolerance = if self.joins_worker(writer, own) { Sharing::Copies } else { self.tolerance(own) };
             added.retain(|(rival, clash)| {
-                !self.is_stored(writer, own, rival, *clash) && !self.bears(own, rival, *clash)
+                let has_label = own.is_concurrent || rival.use_of(&own.data).is_some_and(|others| others.is_concurrent);
+                let is_borne = match clash {
+                    Clash::Server => false,
+                    Clash::Program => has_label || tolerance >= Sharing::Copies,
+                    Clash::Stack => has_label || tolerance >= Sharing::Stacks,
+                };
+                !is_borne && !stored.contains(&(rival.name(), *clash))
             });
             // One harm is enough for a mount. A second server comes first, because no label allows it.
             let worst = added.into_iter().min_by_key(|(_, clash)| *clash != Clash::Server);
             found.extend(worst.map(|(rival, clash)| (own, rival, clash)));
         }
-        let mounts: Vec<&Use<'_>> = found.iter().map(|(own, ..)| *own).collect();
+        let mounts: Vec<&Use> = found.iter().map(|(own, ..)| *own).collect();
         found.into_iter().map(|(own, rival, clash)| self.harm(writer, own, rival, clash, &mounts)).collect()
     }
 
@@ -170,15 +195,16 @@ impl<'a> Writers<'a> {
             (entrypoint, args) == (&container.command, &container.args) || recipes::names_server(&words);
 
         let mut mounts = Vec::new();
-        for own in &writer.uses {
-            if own.is_database && recipes::starts_server(&words) {
+        // A one-off task gets empty volumes of its own for those of its image.
+        for own in writer.uses.iter().filter(|own| !is_given(&own.mount)) {
+            if own.database_files.is_some() && recipes::starts_server(&words) {
                 return vec![self.harm(writer, own, writer, Clash::Server, &[])];
             }
-            if is_same_program && !self.bears(own, writer, Clash::Program) {
+            if is_same_program && !own.is_concurrent && self.tolerance(own) < Sharing::Copies {
                 mounts.push(own);
             }
         }
-        let harm = |own: &&Use<'_>| Harm::SecondRun { newcomer: self.newcomer(writer, &mounts), data: own.describe() };
+        let harm = |own: &&Use| Harm::SecondRun { newcomer: self.newcomer(writer, &mounts), data: own.describe() };
         mounts.iter().map(harm).collect()
     }
 
@@ -190,29 +216,48 @@ impl<'a> Writers<'a> {
         (is_wanted && !service.spec.mode.is_job()) || self.state.tasks(Selector::Service(service.id)).any(is_live)
     }
 
-    /// Returns whether the stored services already have this clash.
-    fn is_stored(&self, writer: &Writer<'_>, own: &Use<'_>, rival: &Writer<'_>, clash: Clash) -> bool {
-        let Some(old) = self.stored.get(writer.name()) else { return false };
-        let Some(old_use) = old.use_of(&own.data) else { return false };
-        if rival.name() == writer.name() {
-            return old.replicas_can_meet(old_use) && self.usual_replicas(old) >= writer.replicas();
+    /// Returns the clashes on this mount that the stored version of the service has, and that `writer` makes no worse.
+    fn stored_clashes(&self, writer: &Writer<'_>, own: &Use) -> BTreeSet<(&'a str, Clash)> {
+        let Some(old) = self.stored.get(writer.name()) else { return BTreeSet::new() };
+        let Some(old_use) = old.use_of(&own.data) else { return BTreeSet::new() };
+        let of_old = clashes(self.state, &self.stored, old, old_use);
+        let mut stored: BTreeSet<_> = of_old.into_iter().map(|(rival, clash)| (rival.name(), clash)).collect();
+        stored.retain(|(rival, _)| *rival != old.name());
+        if old.replicas_can_meet(old_use) && self.usual_replicas(old) >= writer.replicas() {
+            stored.extend([(old.name(), Clash::Server), (old.name(), Clash::Program)]);
         }
-        let old_clashes = clashes(self.state, &self.stored, old, old_use);
-        old_clashes.iter().any(|(old_rival, old_clash)| old_rival.name() == rival.name() && *old_clash == clash)
+        stored
     }
 
-    /// Returns whether the data can bear both writers.
-    fn bears(&self, own: &Use<'_>, rival: &Writer<'_>, clash: Clash) -> bool {
-        let needed = match clash {
-            Clash::Server => return false,
-            Clash::Program => Sharing::Copies,
-            Clash::Stack => Sharing::Stacks,
+    /// Returns which writers the data of a mount can bear. New data bears whatever it is created with.
+    fn tolerance(&self, own: &Use) -> Sharing {
+        if self.is_new(&own.data) && !self.has_existed(&own.claim) {
+            return Sharing::Copies;
+        }
+        self.sharing(&own.data).unwrap_or(Sharing::Alone)
+    }
+
+    /// Returns whether a new service brings its first replicas to data that only its stack's workers have, at the same
+    /// path. Docker's client creates the services of a stack one by one, in any order.
+    fn joins_worker(&self, writer: &Writer<'_>, own: &Use) -> bool {
+        let is_worker = |other: &Writer<'_>, others: &Use| {
+            writer.stack().is_some()
+                && other.stack() == writer.stack()
+                && other.is_partner(others, writer, own)
+                && !other.runs_same_program(writer)
         };
-        let has_label = own.is_concurrent || rival.use_of(&own.data).is_some_and(|others| others.is_concurrent);
-        has_label
-            || recorded_sharing(self.state, &own.data) >= Some(needed)
-            || self.sharing(&self.stored, &own.data) >= Some(needed)
-            || self.is_new(&own.data) && !self.has_existed(&own.claim)
+        let mut users = self.stored.values().filter_map(|other| Some((other, other.use_of(&own.data)?))).peekable();
+        !self.stored.contains_key(writer.name())
+            && users.peek().is_some()
+            && users.all(|(other, others)| is_worker(other, others))
+    }
+
+    /// Returns how the data was shared before the first write. Partners count only where there is no record yet, as after
+    /// an upgrade. Otherwise a tool that someone adds beside a database would let that database be doubled.
+    fn sharing(&self, data: &str) -> Option<Sharing> {
+        let recorded = recorded_sharing(self.state, data);
+        let partners = if recorded.is_none() { Partners::Count } else { Partners::DoNotCount };
+        recorded.max(self.evidence(&self.stored, data, partners))
     }
 
     /// Returns whether no task has had the data so far.
@@ -220,6 +265,7 @@ impl<'a> Writers<'a> {
         let mut stored = self.stored.values().filter(|writer| writer.use_of(data).is_some());
         let mut uses = self.present.values().filter_map(|writer| writer.use_of(data));
         !stored.any(|writer| self.usual_replicas(writer) > 0)
+            && recorded_sharing(self.state, data).is_none()
             && !self.has_existed(data)
             && !uses.any(|own| self.has_existed(&own.claim))
     }
@@ -237,15 +283,20 @@ impl<'a> Writers<'a> {
         previous.and_then(Writer::of).map_or(0, |previous| previous.replicas())
     }
 
-    /// Returns how `writers` share some data. What a label allows is no evidence, so it ends with that label.
-    fn sharing(&self, writers: &ByName<'a>, data: &str) -> Option<Sharing> {
+    /// Returns how `writers` share some data, or `None` if none of them has a replica. What a label allows is no evidence,
+    /// so it ends with that label.
+    fn evidence(&self, writers: &ByName<'a>, data: &str, partners: Partners) -> Option<Sharing> {
+        let mut sharing = None;
         let mut users = Vec::new();
         for writer in writers.values() {
-            if let Some(own) = writer.use_of(data).filter(|own| !own.is_concurrent) {
+            let Some(own) = writer.use_of(data) else { continue };
+            if self.usual_replicas(writer) > 0 {
+                sharing = Some(Sharing::Alone);
+            }
+            if !own.is_concurrent {
                 users.push((writer, own));
             }
         }
-        let mut sharing = None;
         for (index, (writer, own)) in users.iter().enumerate() {
             if self.usual_replicas(writer) > 1 && writer.replicas_can_meet(own) {
                 return Some(Sharing::Copies);
@@ -254,11 +305,8 @@ impl<'a> Writers<'a> {
                 if !writer.can_meet(self.state, own, other, others) {
                     continue;
                 }
-                // A site and its worker have their uploads at one path. A job, or a tool that has the data elsewhere, does
-                // not show that the program bears a copy of itself.
-                let are_servers = !writer.spec.mode.is_job() && !other.spec.mode.is_job();
-                let work_together = are_servers && own.mount.target == others.mount.target;
-                if work_together || writer.runs_same_program(other) {
+                let are_partners = partners == Partners::Count && writer.is_partner(own, other, others);
+                if are_partners || writer.runs_same_program(other) {
                     return Some(Sharing::Copies);
                 }
                 if writer.is_of_other_stack(other) {
@@ -274,7 +322,7 @@ impl<'a> Writers<'a> {
     }
 
     /// `mounts` has all mounts of the writer that its label must name.
-    fn harm(&self, writer: &Writer<'_>, own: &Use<'_>, rival: &Writer<'_>, clash: Clash, mounts: &[&Use<'_>]) -> Harm {
+    fn harm(&self, writer: &Writer<'_>, own: &Use, rival: &Writer<'_>, clash: Clash, mounts: &[&Use]) -> Harm {
         let data = own.describe();
         let other = (rival.name() != writer.name()).then(|| rival.name().to_owned());
         let may_be_renamed = other.is_some() && writer.stack().is_some() && writer.stack() == rival.stack();
@@ -289,7 +337,7 @@ impl<'a> Writers<'a> {
         }
     }
 
-    fn newcomer(&self, writer: &Writer<'_>, mounts: &[&Use<'_>]) -> Newcomer {
+    fn newcomer(&self, writer: &Writer<'_>, mounts: &[&Use]) -> Newcomer {
         let mut items: Vec<String> = CONCURRENT_VOLUMES.of(&writer.spec.annotations.labels).into_iter().collect();
         items.extend(mounts.iter().map(|own| own.label_item().to_owned()));
         Newcomer {
@@ -306,15 +354,16 @@ fn clashes<'w, 'a>(
     state: &State,
     writers: &'w ByName<'a>,
     writer: &'w Writer<'a>,
-    own: &Use<'_>,
+    own: &Use,
 ) -> Vec<(&'w Writer<'a>, Clash)> {
     let mut clashes = Vec::new();
     if writer.replicas() > 1 && writer.replicas_can_meet(own) {
-        clashes.push((writer, if own.is_database { Clash::Server } else { Clash::Program }));
+        clashes.push((writer, if own.database_files.is_some() { Clash::Server } else { Clash::Program }));
     }
     for other in writers.values().filter(|other| other.name() != writer.name()) {
-        let Some(others) = other.use_of(&own.data) else { continue };
-        let clash = if own.is_database && others.is_database {
+        let server = other.server_on_files_of(own);
+        let Some(others) = server.or_else(|| other.use_of(&own.data)) else { continue };
+        let clash = if server.is_some() {
             Clash::Server
         } else if writer.runs_same_program(other) {
             Clash::Program

@@ -16,15 +16,18 @@
 //! |---|---|
 //! | `writer` | describes the data to which one service writes |
 //! | `doubling` | finds second writers, and remembers which data is shared |
+//! | `earlier` | finds the task of a removed service, or a one-off task, for which a new task must wait |
 //! | `leaving` | finds the pinned data that a service would no longer find |
 
 mod doubling;
+mod earlier;
 pub mod leaving;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 pub use doubling::{doubled_databases, forget_sharing, remember_sharing, stands_in};
+pub use earlier::busy_data;
 
 use self::doubling::Writers;
 use skep_base::codec::envelope;

@@ -311,6 +311,65 @@ fn a_job_or_a_tool_beside_a_database_does_not_make_its_data_shared() {
 }
 
 #[test]
+fn a_tool_that_is_added_at_the_same_path_does_not_make_the_data_shared() {
+    for tool in ["look busybox data:/db", "shop_wal walg data:/db"] {
+        for mut world in [World::deployed(&[DB]), World::upgraded(&[DB])] {
+            world.accept(&[tool]);
+            assert!(world.judge(&[&format!("{DB} x2")]).starts_with("several replicas"), "{tool}");
+            world.accept(&[&format!("-{}", put(tool).service())]);
+            assert!(world.judge(&[&format!("{DB} x2")]).starts_with("several replicas"), "{tool}");
+        }
+    }
+}
+
+#[test]
+fn replicas_and_a_worker_are_accepted_one_by_one_in_either_order() {
+    let replicas = format!("{WEB} x2");
+    World::deployed(&[WORKER]).accept(&[&replicas]);
+    World::deployed(&[&replicas]).accept(&[WORKER]);
+}
+
+#[test]
+fn data_without_a_claim_stays_guarded_through_updates_at_zero_replicas() {
+    let service = "lone timescale /srv/db:/db";
+    let mut world = World::deployed(&[service]);
+    world.accept(&[&format!("{service} x0")]);
+    world.accept(&[&format!("{service} x0 A=1")]);
+    assert!(world.judge(&[&format!("{service} x2")]).starts_with("several replicas"));
+}
+
+#[test]
+fn servers_are_compared_by_their_files_wherever_they_may_come_to_run() {
+    let world = World::deployed(&["one postgres /srv/n/data:/var/lib/postgresql/data"]);
+    for second in [
+        "two postgres /srv/n:/var/lib/postgresql",
+        "two postgres /srv/n/data:/pg PGDATA=/pg @future",
+        "two postgres /srv/n/data:/pg PGDATA=/pg gosu postgres postgres",
+        "two postgres /srv/n/data:/pg PGDATA=/pg sh -c chown; exec docker-entrypoint.sh postgres",
+    ] {
+        assert!(world.judge(&[second]).starts_with("two would be a second database server"), "{second}");
+    }
+    World::deployed(&["a postgres pg:/pg PGDATA=/pg/a"])
+        .accept(&["b postgres pg:/pg PGDATA=/pg/b skep.volumes.concurrent=pg"]);
+}
+
+#[test]
+fn a_volume_that_a_node_has_named_is_guarded_like_any_other() {
+    let target = "/var/lib/postgresql/data";
+    let ServiceWrite::Put(mut spec) = put("db postgres") else { unreachable!() };
+    spec.annotations.indices.insert("skep.given-volumes".to_owned(), format!("[{target:?}]"));
+    let mut world = World::new();
+    world.store(&ServiceWrite::Put(spec));
+    world.run_tasks();
+
+    let volume = skep_base::types::workload::volumes::given::name_in_slot("db", 1, target);
+    let second = world.judge(&[&format!("pg postgres {volume}:{target}")]);
+    assert_eq!(second, format!("pg would be a second database server on volume {volume}, beside db"));
+    assert!(world.judge(&[&format!("db postgres other:{target}")]).contains("its data stays behind"));
+    assert_eq!(world.judge_run("db", ""), "");
+}
+
+#[test]
 fn released_data_is_guarded_anew() {
     let mut world = World::deployed(&[&format!("{DB} x2")]);
     world.accept(&["-shop_db"]);

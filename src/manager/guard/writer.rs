@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::constraint::Constraint;
 use crate::settings::recipes::{self, Recipe};
-use crate::volumes::{self, mounts};
+use crate::volumes::{self, given, mounts, per_node};
 use skep_base::template::{Context, NodeFields};
-use skep_base::types::object::{ContainerSpec, Mount, MountKind, ServiceMode, ServiceSpec, Task};
+use skep_base::types::object::{ContainerSpec, Mount, MountKind, ServiceMode, ServiceSpec, Task, TaskSpec};
 use skep_base::types::workload::image;
 use skep_base::types::workload::volumes::{STACK_LABEL, is_concurrent, is_disposable, is_shared, path_name, system};
 use skep_base::types::{NodeId, ObjectId, record};
@@ -17,12 +17,12 @@ use skep_consensus::store::State;
 pub(super) struct Writer<'a> {
     pub spec: &'a ServiceSpec,
     pub container: &'a ContainerSpec,
-    pub uses: Vec<Use<'a>>,
+    pub uses: Vec<Use>,
 }
 
 /// One writable mount of data.
-pub(super) struct Use<'a> {
-    pub mount: &'a Mount,
+pub(super) struct Use {
+    pub mount: Mount,
     /// The volume, path or export, which is the same whichever kind of mount reaches it.
     pub data: String,
     /// The name that a claim of the mount would have.
@@ -33,8 +33,8 @@ pub(super) struct Use<'a> {
     pub is_per_slot: bool,
     /// Whether the label `skep.volumes.concurrent` names the mount.
     pub is_concurrent: bool,
-    /// Whether the service is the server of a database that skep knows, and this mount has its files.
-    pub is_database: bool,
+    /// Where in `data` the server has its files, if the service is the server of a database that skep knows.
+    pub database_files: Option<PathBuf>,
 }
 
 impl<'a> Writer<'a> {
@@ -42,8 +42,11 @@ impl<'a> Writer<'a> {
     pub fn of(spec: &'a ServiceSpec) -> Option<Self> {
         let container = spec.task.container().filter(|_| !spec.mode.is_global())?;
         let labels = &spec.annotations.labels;
+        // The volumes that a node has named for the image are in no spec.
+        let with_given = given::has_any(spec).then(|| given::task_spec(spec, &spec.task));
+        let mounted = with_given.as_ref().and_then(TaskSpec::container).unwrap_or(container);
         let mut uses = Vec::new();
-        for mount in container.mounts.iter().filter(|mount| holds_data(mount) && !is_disposable(labels, mount)) {
+        for mount in mounted.mounts.iter().filter(|mount| holds_data(mount) && !is_disposable(labels, mount)) {
             let first = expanded(spec, mount, 1);
             let data = data_name(&first);
             let claim = match (&mount.kind, labels.get(STACK_LABEL)) {
@@ -52,16 +55,16 @@ impl<'a> Writer<'a> {
             };
             let is_remote = match mount.kind {
                 MountKind::Bind(_) => is_shared(labels, mount),
-                _ => !container.local_volumes().any(|local| local == mount),
+                _ => !mounted.local_volumes().any(|local| local == mount),
             };
             uses.push(Use {
-                mount,
+                mount: mount.clone(),
+                database_files: database_files(spec, mounted, mount).map(|inner| Path::new(&data).join(inner)),
                 is_per_slot: data != data_name(&expanded(spec, mount, 2)),
                 data,
                 claim,
                 is_remote,
                 is_concurrent: is_concurrent(labels, mount),
-                is_database: has_database_files(spec, container, mount),
             });
         }
         (!uses.is_empty()).then_some(Self { spec, container, uses })
@@ -75,8 +78,13 @@ impl<'a> Writer<'a> {
         self.spec.annotations.labels.get(STACK_LABEL)
     }
 
-    pub fn use_of(&self, data: &str) -> Option<&Use<'a>> {
+    pub fn use_of(&self, data: &str) -> Option<&Use> {
         self.uses.iter().find(|own| own.data == data)
+    }
+
+    /// Returns this service's mount of the files that a known database has in `theirs`, if it is a server on them too.
+    pub fn server_on_files_of(&self, theirs: &Use) -> Option<&Use> {
+        self.uses.iter().find(|own| own.database_files.is_some() && own.database_files == theirs.database_files)
     }
 
     /// Returns how many tasks the service runs at once.
@@ -89,14 +97,18 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns whether two replicas of the service could get the same files through this mount.
-    pub fn replicas_can_meet(&self, own: &Use<'_>) -> bool {
+    pub fn replicas_can_meet(&self, own: &Use) -> bool {
         let has_one_per_node = self.spec.task.placement.as_ref().is_some_and(|placement| placement.max_replicas == 1);
         !own.is_per_slot && (own.is_remote || !has_one_per_node)
     }
 
     /// Returns whether tasks of both services could get the same files through these mounts of one name.
-    pub fn can_meet(&self, state: &State, own: &Use<'_>, other: &Self, others: &Use<'_>) -> bool {
-        own.is_remote || others.is_remote || !self.nodes(state, own).is_disjoint(&other.nodes(state, others))
+    pub fn can_meet(&self, state: &State, own: &Use, other: &Self, others: &Use) -> bool {
+        if own.is_remote || others.is_remote {
+            return true;
+        }
+        !per_node::exclude_each_other(&self.spec.task, &other.spec.task, state.nodes())
+            && !self.nodes(state, own).is_disjoint(&other.nodes(state, others))
     }
 
     /// Returns whether both services have the same repository, entrypoint and command. A built image is named after its
@@ -110,24 +122,32 @@ impl<'a> Writer<'a> {
             && self.container.args == other.container.args
     }
 
+    /// Returns whether both services work on the data together, as a site and its worker do on their uploads. A job, or a
+    /// tool that has the data elsewhere, does not show that a program bears a copy of itself.
+    pub fn is_partner(&self, own: &Use, other: &Self, others: &Use) -> bool {
+        !self.spec.mode.is_job() && !other.spec.mode.is_job() && own.mount.target == others.mount.target
+    }
+
     pub fn is_of_other_stack(&self, other: &Self) -> bool {
         self.stack().zip(other.stack()).is_some_and(|(own, others)| own != others)
     }
 
     /// Returns the nodes on which a task of the service could run with this mount.
-    fn nodes(&self, state: &State, own: &Use<'_>) -> BTreeSet<NodeId> {
+    fn nodes(&self, state: &State, own: &Use) -> BTreeSet<NodeId> {
         let constraints = Constraint::of(&self.spec.task);
         let allowed: BTreeSet<NodeId> =
             state.nodes().filter(|node| constraints.iter().all(|it| it.holds(node))).map(|node| node.id).collect();
         // A service whose constraints send it to other nodes gets a volume of its own there, or does not run.
         match volumes::find(state, &own.claim) {
             Some(claim) if allowed.is_empty() || allowed.contains(&claim.node) => [claim.node].into(),
+            // Any node may get the label that a constraint asks for.
+            _ if allowed.is_empty() => state.nodes().map(|node| node.id).collect(),
             _ => allowed,
         }
     }
 }
 
-impl Use<'_> {
+impl Use {
     /// Names the data in a message. The options of a file server may hold a password, so its volume is named instead.
     pub fn describe(&self) -> String {
         match self.mount.kind {
@@ -156,12 +176,14 @@ fn holds_data(mount: &Mount) -> bool {
     }
 }
 
-/// Returns whether the service runs the server of a known database, with its files in this mount.
-fn has_database_files(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> bool {
+/// Returns the path inside the mount at which the service has its files, if it runs the server of a known database.
+fn database_files(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> Option<PathBuf> {
+    let recipe = Recipe::of_service(spec).filter(|_| !spec.mode.is_job())?;
     let words: Vec<&str> = container.command.iter().chain(&container.args).map(String::as_str).collect();
-    !spec.mode.is_job()
-        && recipes::starts_server(&words)
-        && Recipe::of_service(spec).is_some_and(|recipe| recipe.innermost_mount(container) == Some(mount))
+    if !recipes::starts_server(&words) || recipe.innermost_mount(container) != Some(mount) {
+        return None;
+    }
+    Some(recipe.directory(container).strip_prefix(&mount.target).ok()?.to_owned())
 }
 
 /// Returns the mount with its templates expanded for a task of this slot. The node rejects a task whose template fails.

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use super::load::{NodeLoad, host_ports, reservations};
 use crate::allocator::port_name;
 use crate::constraint::{Constraint, has_level, has_platform, platforms};
-use crate::encryption;
 use crate::volumes::unpinned::UnpinnedVolume;
 use crate::volumes::{self, Ties};
+use crate::{encryption, guard};
 use skep_base::types::NodeId;
 use skep_base::types::duration::short_duration;
 use skep_base::types::labels::{self, DEVICES};
@@ -126,7 +126,9 @@ impl<'a> Needs<'a> {
             levels: labels::node_levels(&task.service_annotations.labels).collect(),
             devices: DEVICES.of(&task.service_annotations.labels),
             others_constraints: ties.others.iter().flat_map(of_other).collect(),
-            busy_volume: busy_pinned.or(busy_unpinned.map(|volume| volume.name.clone())),
+            busy_volume: busy_pinned
+                .or(busy_unpinned.map(|volume| volume.name.clone()))
+                .or_else(|| guard::busy_data(state, task)),
             outdated_copies: Vec::new(),
             avoids_silent_nodes: true,
             ties,

@@ -62,7 +62,6 @@ use crate::records::{self, Rules as _};
 use skep_base::sys::order::Order as _;
 use skep_base::template::{Context, NodeFields};
 use skep_base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskSpec, TaskState};
-use skep_base::types::workload::one_off::STANDS_IN_LABEL;
 use skep_base::types::workload::volumes::paths::EXPECTED_LABEL;
 use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
 use skep_base::types::{NodeId, ObjectId, Selector};
@@ -284,11 +283,9 @@ pub fn other_writer<'a>(state: &'a State, task: &Task, claims: &[Claim]) -> Opti
 /// Returns whether `task` replaces `earlier` in one slot, and must not run beside it.
 ///
 /// A one-off task runs beside its service, as in Compose. A forgotten shell must not keep a service from starting.
-/// Only one that runs the program of its stopped service does.
 fn must_follow(state: &State, task: &Task, earlier: &Task) -> bool {
     let is_same_slot = earlier.slot == task.slot && earlier.service_annotations.name == task.service_annotations.name;
-    let has_place = !earlier.is_one_off() || earlier.annotations.labels.contains_key(STANDS_IN_LABEL);
-    is_same_slot && !task.is_one_off() && has_place && !overlap::may_join(state, task, earlier)
+    is_same_slot && !task.is_one_off() && !earlier.is_one_off() && !overlap::may_join(state, task, earlier)
 }
 
 /// Returns whether a task is left over from a service that no longer writes to the claim `name`. Either the service was

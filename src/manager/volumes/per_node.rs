@@ -9,13 +9,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::written::data_of;
 use super::{all_names, find, history, new_claim, sample, slots, volume_names};
 use crate::constraint::Constraint;
 use crate::records::{self, Writer};
 use skep_base::types::labels::PINNED_BY_SWARM;
 use skep_base::types::object::{Mount, MountKind, Node, Service, TaskSpec};
 use skep_base::types::workload::volumes::{self, Claim, PLACE_PREFIX};
-use skep_base::types::{Operation, Status};
+use skep_base::types::{NodeId, Operation, Status};
 use skep_consensus::store::State;
 
 /// Returns whether the volume's place records that the name means a volume on each node.
@@ -80,10 +81,14 @@ pub(super) fn changes(state: &State, service: &Service) -> BTreeMap<String, bool
         let are_apart = sharing.iter().any(|it| exclude_each_other(&it.spec.task, &service.spec.task, state.nodes()));
         let is_spread = sharing.iter().chain([&service]).any(|it| follows_from(it, &name));
         if let Some(claim) = find(state, &name) {
-            // Only a claim that the default has made gives way. Once it has data, replicas join it.
+            // Only a claim that the default has made gives way. Once it has data, replicas join it, and it stays unless its
+            // services cannot leave its node anyway, and the new service would write data of its own.
             let is_by_default = sharing.iter().any(|other| PINNED_BY_SWARM.of(&other.spec.annotations.labels));
             let is_idle = claim.hold.is_none() && claim.loss.is_none();
-            if is_by_default && is_idle && (are_apart || is_spread && !claim.exists) {
+            let writes = data_of(&service.spec).contains(&name.as_str());
+            let stay = sharing.iter().all(|other| is_confined(state, other, claim.node));
+            let gives_way = if claim.exists { are_apart && writes && stay } else { are_apart || is_spread };
+            if is_by_default && is_idle && gives_way {
                 changes.insert(name, true);
             }
             continue;
@@ -115,6 +120,13 @@ pub(super) fn record(state: &State, changes: &BTreeMap<String, bool>) -> Result<
 pub(super) fn place(state: &State, name: &str, is_per_node: bool) -> Claim {
     let Claim { node, exists, .. } = history(state, name).unwrap_or_default();
     Claim { name: format!("{PLACE_PREFIX}{name}"), exists, is_per_node, ..new_claim(state, name, node) }
+}
+
+/// Returns whether the constraints of a service rule out every node but this one.
+fn is_confined(state: &State, service: &Service, only: NodeId) -> bool {
+    let constraints = Constraint::of(&service.spec.task);
+    let is_allowed = |node: &&Node| constraints.iter().all(|constraint| constraint.holds(node));
+    !constraints.is_empty() && state.nodes().filter(is_allowed).all(|node| node.id == only)
 }
 
 fn is_in_memory(mount: &Mount) -> bool {

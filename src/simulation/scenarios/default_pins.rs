@@ -65,6 +65,33 @@ fn services_whose_constraints_exclude_each_other_have_a_volume_each() {
 }
 
 #[test]
+fn a_service_on_other_nodes_does_not_unpin_data_that_could_move() {
+    let mut world = settled(3, &on_data("a", 1).constraint("node.hostname!=n3"));
+    world.create(&on_data("b", 1).constraint("node.hostname==n3"));
+    world.settle();
+    assert!(find(&world.state(), "data").is_some_and(|claim| claim.exists));
+}
+
+#[test]
+fn the_successor_of_a_removed_service_waits_for_its_task_although_a_path_has_no_claim() {
+    let on_path = |name: &str| {
+        on_data(name, 1).container(|container| {
+            container.mounts[0].kind = skep_base::types::object::MountKind::Bind(Default::default());
+            container.mounts[0].source = "/srv/data".to_owned();
+        })
+    };
+    let mut world = settled(1, &on_path("a"));
+    world.try_write(WorkloadWrite::RemoveService { service: "a".to_owned(), if_version: None }).unwrap();
+    world.create(&on_path("b"));
+    world.settle_watching(|world| {
+        let state = world.state();
+        let is_placed = |task: &&Task| task.node_id.is_some() && !task.status.state.is_terminal();
+        assert!(state.all_tasks().filter(is_placed).count() <= 1);
+    });
+    assert_eq!(world.serving("b").len(), 1);
+}
+
+#[test]
 fn a_name_that_several_nodes_hold_gets_no_claim() {
     let mut world = World::new(1, 3);
     for node in [2, 3] {

@@ -47,6 +47,21 @@ fn is_alive(world: &World, id: ObjectId) -> bool {
 }
 
 #[test]
+fn a_service_waits_for_the_one_off_task_that_runs_its_program_on_its_data() {
+    let mut world = settled(1, &web(1).volume("data"));
+    assert!(step(&mut world, "a", Step::Create(Box::default())).is_err());
+    world.scale("a", 0);
+    world.settle();
+    let stand_in = start(&mut world, Overrides::default());
+    world.scale("a", 1);
+    world.run(5000);
+    assert!(world.serving("a").is_empty());
+    step(&mut world, "a", Step::Remove(stand_in.id)).unwrap();
+    world.settle();
+    assert_eq!(world.serving("a").len(), 1);
+}
+
+#[test]
 fn it_runs_whatever_the_service_does_and_the_service_does_not_see_it() {
     let broken = Spec::replicated("a", 1).runs(Program::Missing).in_container().restart(RestartCondition::None, 0, 0);
     let full = web(3).memory(3 * GIB).placement(|it| it.max_replicas = 1);

@@ -306,7 +306,7 @@ pub fn lacks_guard() -> Status {
     Status::new(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT)
 }
 
-/// The record that several tasks have written to a volume or path at once. It outlives their services.
+/// The record of whether several tasks have written to a volume or path at once. It outlives their services.
 ///
 /// This is no field of a claim, because a volume has no claim before its first task, and one on a file server never has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -320,6 +320,8 @@ pub struct SharedData {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sharing {
+    /// One task has had the data to itself. A service with another program may have joined it since.
+    Alone,
     /// Different programs of several stacks, such as a database and a backup tool.
     Stacks,
     /// Several copies of a program, as with uploads.

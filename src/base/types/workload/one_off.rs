@@ -17,8 +17,8 @@ use crate::types::object::{ServiceMode, ServiceSpec, Task};
 pub const LABEL: &str = "skep.one-off";
 /// The task label that marks a detached task.
 pub const DETACHED_LABEL: &str = "skep.detached";
-/// The task label that marks a one-off task which runs the program of its stopped service. The service's tasks wait for it.
-pub const STANDS_IN_LABEL: &str = "skep.stands-in";
+/// The index of a one-off task that runs the program of its stopped service. It has that service's name, whose tasks wait.
+pub const STANDS_IN_INDEX: &str = "skep.stands-in";
 /// The leader removes a task whose lease was not renewed for so long.
 pub const LEASE_MS: u64 = 30_000;
 

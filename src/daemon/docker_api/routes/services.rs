@@ -11,6 +11,7 @@ use crate::docker_model::task::{CONTAINER_RUNTIME, runtime_name};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::types::api::Filter;
 use skep_base::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
+use skep_base::types::workload::harm::{self, ServiceWrite, outline};
 use skep_base::types::workload::https::{HttpsSettings, route};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
@@ -20,6 +21,8 @@ use skep_manager::control::redact::values;
 use skep_manager::control::workload::login;
 use skep_manager::orchestrator::update::was_left_unchanged;
 use skep_manager::settings;
+use skep_manager::volumes::stacks::written_mounts;
+use skep_transport::client::ClientError;
 
 const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
 
@@ -82,10 +85,15 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             return Ok(Reply::json(200, &json!({ "Warnings": [warning] })));
         }
         // Of two rollbacks at once, the second would undo the first.
-        "previous" => sequence::write(call, &id, version, |version| WorkloadWrite::RollbackVersion {
-            service: id.clone(),
-            version,
-        })?,
+        "previous" => {
+            if let Some(previous) = &current.previous_spec {
+                check_mounts(call, &current.spec, ServiceWrite::Restore(outline(previous)))?;
+            }
+            sequence::write(call, &id, version, |version| WorkloadWrite::RollbackVersion {
+                service: id.clone(),
+                version,
+            })?
+        }
         "" | "none" => {
             let (mut spec, of_spec) = read_spec(call)?;
             warnings.extend(of_spec.unwrap_or_default());
@@ -101,6 +109,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             // `docker stack deploy` sends the bare tag if its look-up of the digest has failed.
             keep_digest(&current.spec, &mut spec);
             warnings.extend(login::warning(&current.spec, &spec));
+            check_mounts(call, &current.spec, ServiceWrite::Put(outline(&spec)))?;
             let mut swarm = Swarm { client: call.manager()?, timeout: TIMEOUT };
             // Docker's clients cannot confirm a loss.
             if let Some(loss) = swarm.losses_of_image(&current.spec, &spec, &mut warnings)?.first() {
@@ -116,6 +125,16 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
     };
     Ok(Reply::json(200, &json!({ "Warnings": (!warnings.is_empty()).then_some(warnings) })))
+}
+
+/// Asks the guard about a write that changes the mounts of `old`. The write itself would pass unchecked in a swarm whose
+/// feature level has not risen yet, whereas this question is refused there.
+fn check_mounts(call: &mut Call<'_>, old: &stored::ServiceSpec, write: ServiceWrite) -> Result<()> {
+    if write.spec().is_some_and(|new| written_mounts(new) == written_mounts(old)) {
+        return Ok(());
+    }
+    let harms = call.manager()?.harms(vec![write], TIMEOUT)?;
+    harm::refusal(&harms).map_or(Ok(()), |status| Err(ClientError::Refused(status).into()))
 }
 
 pub fn remove(call: &mut Call<'_>) -> Result<Reply> {

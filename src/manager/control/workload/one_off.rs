@@ -9,7 +9,7 @@ use crate::orchestrator::one_off;
 use skep_base::codec::envelope;
 use skep_base::types::object::{Service, Task, TaskState};
 use skep_base::types::workload::harm::ServiceWrite;
-use skep_base::types::workload::one_off::{Overrides, STANDS_IN_LABEL, Step};
+use skep_base::types::workload::one_off::{Overrides, STANDS_IN_INDEX, Step};
 use skep_base::types::{Code, Kind, NodeId, ObjectId, Operation, Status};
 use skep_consensus::store::State;
 
@@ -61,7 +61,7 @@ fn create(state: &State, service: &Service, overrides: &Overrides, id: ObjectId,
     guarded::check_run(state, run).map_err(Reject::Precondition)?;
     let mut task = one_off::create(state, id, service, overrides, node, now_ms).map_err(Reject::Precondition)?;
     if guard::stands_in(state, service, overrides) {
-        task.annotations.labels.insert(STANDS_IN_LABEL.to_owned(), true.to_string());
+        task.annotations.indices.insert(STANDS_IN_INDEX.to_owned(), service.spec.annotations.name.clone());
     }
     Ok(task)
 }

@@ -95,7 +95,7 @@ impl Recipe {
     }
 
     /// Returns the directory in which the server of a container keeps its data.
-    fn directory(&self, container: &ContainerSpec) -> PathBuf {
+    pub fn directory(&self, container: &ContainerSpec) -> PathBuf {
         let mut variables = container.env.iter().filter_map(|entry| entry.split_once('='));
         if let Some((_, moved)) = variables.rfind(|(name, _)| Some(*name) == self.directory_variable) {
             return moved.into();
@@ -128,11 +128,18 @@ pub fn starts_server(words: &[&str]) -> bool {
 
 /// Returns whether the program of this entrypoint and command is the server of a known database, in whichever image.
 pub fn names_server(words: &[&str]) -> bool {
-    // A shell or an entry script may stand before the program.
-    let is_wrapper = |word: &&str| ["", "sh", "bash", "-c", "exec"].contains(word) || word.ends_with("entrypoint.sh");
-    let mut file_names = words.iter().flat_map(|it| it.split_whitespace()).filter_map(|word| word.rsplit('/').next());
-    let Some(program) = file_names.find(|word| !is_wrapper(word)) else { return false };
-    RECIPES.iter().any(|recipe| recipe.servers.contains(&program)) && !only_prints(words)
+    // In a script the server comes last. A shell, an entry script or a change of the user may stand before it.
+    let line = words.join(" ");
+    let last_command = line.split([';', '&', '\n']).rfind(|command| !command.trim().is_empty()).unwrap_or_default();
+    let mut file_names = last_command.split_whitespace().filter_map(|word| word.rsplit('/').next());
+    while let Some(word) = file_names.next() {
+        if ["gosu", "su-exec"].contains(&word) {
+            file_names.next();
+        } else if !["sh", "bash", "-c", "exec"].contains(&word) && !word.ends_with("entrypoint.sh") {
+            return RECIPES.iter().any(|recipe| recipe.servers.contains(&word)) && !only_prints(words);
+        }
+    }
+    false
 }
 
 fn only_prints(words: &[&str]) -> bool {
