@@ -181,7 +181,10 @@ impl Lease {
     /// Has the guard judge the whole plan, whose harms the user has confirmed. It must precede the plan's first write.
     pub fn accept_plan(&self, context: &mut CommandContext, plan: &DeployPlan) -> Result<(), ClientError> {
         let writes = plan.guarded_writes();
-        let Some(held) = self.held.as_ref().filter(|_| !writes.is_empty()) else { return Ok(()) };
+        let Some(held) = &self.held else { return Ok(()) };
+        if writes.is_empty() {
+            return Ok(());
+        }
         let write = WorkloadWrite::AcceptPlan { stack: held.stack.clone(), lease: held.id, writes };
         context.client.write_workload(write, None, context.timeout).map(drop)
     }

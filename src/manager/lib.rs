@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `testing` | the state of a swarm for unit tests, without Raft or threads |
 //! | `term` | the services of a leader: what each is told and may ask for |
+//! | `level` | admits managers by their feature level, and raises the swarm's |
 //! | `controller` | the loops of a leader over services and tasks: their trait, and the machine that runs them |
 //! | `constraint` | placement constraints |
 //! | `settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
@@ -17,6 +18,7 @@
 //! | `lag` | stores which managers are behind |
 //! | `images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `volumes` | the claims that keep tasks with their named volumes |
+//! | `defaults` | what the manager stores with a new service |
 //! | `guard` | what the writes of services would put at risk |
 //! | `traffic` | which tasks get traffic, also while their node has no daemon |
 //! | `previews` | the stacks that deployers have created through patterns, and clearing up after them |
@@ -52,6 +54,7 @@ pub mod ca;
 pub mod constraint;
 pub mod control;
 pub mod controller;
+pub mod defaults;
 pub mod dispatcher;
 pub mod encryption;
 pub mod finisher;
@@ -59,6 +62,7 @@ pub mod guard;
 pub mod https;
 pub mod images;
 pub mod lag;
+pub mod level;
 pub mod logbroker;
 pub mod maps;
 pub mod notify;

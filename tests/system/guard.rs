@@ -53,7 +53,10 @@ fn row(harm: &Harm) -> (&'static str, Vec<Attempt>) {
         Harm::SecondCopy { .. } => (
             "would run the same program as",
             vec![
-                Edit("app: {", "renamed: {"),
+                Edit(
+                    "services:\n",
+                    "services:\n  copy: {image: 'IMAGE', command: sleep 1000, volumes: ['files:/files']}\n",
+                ),
                 Both("create -d --name copy --mount src=shop-files,dst=/files IMAGE sleep 1000"),
                 Both("update -d --mount-add src=shop-files,dst=/files twin"),
                 Library("app", |spec| spec.annotations.name = "copy".to_owned()),
@@ -123,6 +126,7 @@ fn each_harm_is_refused_through_each_interface_and_its_hint_works() {
     }
     host.skep("service rm twin").ok();
     write_file(&host, "shop", &FILE.replace("app: {", "renamed: {"));
+    host.sh("skep up -c shop.yaml shop").refused(3, &["which the files no longer have", "--prune"]);
     host.sh("skep up --prune -c shop.yaml shop").ok();
 
     let refusal = host.skep("service scale -d yard_app=2").stderr;

@@ -74,7 +74,8 @@ fn neither_dockers_client_nor_a_rollback_leaves_pinned_data_behind_unnoticed() {
         let refusal = deploy(image, mount).stderr;
         assert!(refusal.contains(reason) && refusal.contains("skep stack deploy"), "{refusal}");
     }
-    deploy(&second, "data:/new").ok();
+    assert!(deploy(&second, "data:/new").stderr.contains("no longer at /old"));
+    host.skep("stack deploy --yes -c stack.yaml shop").ok();
     host.until("skep exec shop_db test -e /new/rows");
 
     host.skep("stack protect shop").ok();

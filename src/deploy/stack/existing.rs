@@ -23,7 +23,7 @@ use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::network::{HOST_NETWORK_ID, parse_address};
 use skep_base::types::workload::{Convergence, ServiceSummary};
 use skep_base::types::{Kind, Status};
-use skep_manager::settings;
+use skep_manager::{defaults, settings};
 use skep_transport::client::{Client, ClientError};
 
 /// The facts about the swarm that decide which defaults a new service gets.
@@ -93,7 +93,7 @@ impl Adapter<'_> {
         old: Option<&ServiceSpec>,
         warnings: &mut Warnings,
     ) -> Result<(), Status> {
-        settings::defaults::complete(&self.swarm.defaults, old, &mut service.spec);
+        defaults::complete(&self.swarm.defaults, old, &mut service.spec);
         // The other defaults are only for a service in Compose's dialect.
         let Some(compose_options) = service.compose_options.take() else { return Ok(()) };
 

@@ -46,7 +46,10 @@ impl DeployPlan {
                 writes.push(ServiceWrite::Remove(step.name.clone()));
             }
         }
-        writes
+        if writes.is_empty() {
+            return writes;
+        }
+        self.orphans.iter().cloned().map(ServiceWrite::Orphan).chain(writes).collect()
     }
 
     /// Adds the guard's answer to the plan of a deploy: a refusal for a lasting harm, and otherwise what must be confirmed.

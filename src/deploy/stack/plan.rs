@@ -50,6 +50,8 @@ pub struct DeployPlan {
     pub(super) lost_secrets: Vec<super::Loss>,
     /// The specs that the stack's services have before the steps, by name.
     pub(super) former_specs: BTreeMap<String, ServiceSpec>,
+    /// The services of the stack that the files no longer have, and that keep running.
+    pub(super) orphans: Vec<String>,
     /// Whether the plan is that of a deployer, who may not read the state of backups.
     pub(crate) is_of_deployer: bool,
     /// Whether the deploy can succeed only if an unfinished restore loads its dump meanwhile.
@@ -287,6 +289,7 @@ impl<'a> Planner<'a> {
             if prune {
                 self.plan.steps.push(Step::removal(Kind::Service, name, service.id));
             } else {
+                self.plan.orphans.push(name.clone());
                 warnings.push(format!("the service {name} is not in the file; --prune removes it"));
             }
         }

@@ -12,7 +12,7 @@ use skep_transport::net::requests::{Order, Step};
 
 use super::Feed;
 use super::{Context, encode, refusal};
-use crate::roles::level;
+use crate::level;
 
 pub(super) fn admin(state: &State, context: &Context, request: &Incoming, admin: Admin) -> Step<Feed> {
     match admin {

@@ -113,6 +113,8 @@ pub(super) struct Writers<'a> {
     stored: ByName<'a>,
     /// The writers after the writes so far.
     present: ByName<'a>,
+    /// The services that keep running, although the files of the deploy no longer have them.
+    orphans: BTreeSet<&'a str>,
 }
 
 type ByName<'a> = BTreeMap<&'a str, Rc<Writer<'a>>>;
@@ -139,14 +141,20 @@ impl<'a> Writers<'a> {
     pub fn stored(state: &'a State) -> Self {
         let writers = state.services().filter_map(|service| Writer::of(&service.spec));
         let stored: ByName<'a> = writers.map(|writer| (writer.name(), writer.into())).collect();
-        Self { state, present: stored.clone(), stored }
+        Self { state, present: stored.clone(), stored, orphans: BTreeSet::new() }
     }
 
     /// Applies one write, and returns the harms that it adds.
     pub fn apply(&mut self, write: &'a ServiceWrite) -> Vec<Harm> {
         if let ServiceWrite::Run(name, overrides) = write {
-            let writer = self.present.get(name.as_str()).filter(|_| self.is_at_work(name));
-            return writer.map_or(Vec::new(), |writer| self.harms_of_run(writer, overrides));
+            return match self.present.get(name.as_str()) {
+                Some(writer) if self.is_at_work(name) => self.harms_of_run(writer, overrides),
+                _ => Vec::new(),
+            };
+        }
+        if let ServiceWrite::Orphan(name) = write {
+            self.orphans.insert(name);
+            return Vec::new();
         }
         self.present.remove(write.service());
         let Some(writer) = write.spec().and_then(Writer::of) else { return Vec::new() };
@@ -162,6 +170,7 @@ impl<'a> Writers<'a> {
                 continue;
             }
             let mut added = clashes(self.state, &self.present, writer, own);
+            added.extend(self.predecessor(writer, own).map(|orphan| (orphan, Clash::Program)));
             if added.is_empty() {
                 continue;
             }
@@ -216,6 +225,15 @@ impl<'a> Writers<'a> {
         (is_wanted && !service.spec.mode.is_job()) || self.state.tasks(Selector::Service(service.id)).any(is_live)
     }
 
+    /// Returns the orphan whose place a new service takes on this mount. That is a rename, even with another image.
+    fn predecessor(&self, writer: &Writer<'_>, own: &Use) -> Option<&Writer<'a>> {
+        if self.stored.contains_key(writer.name()) {
+            return None;
+        }
+        let mut orphans = self.orphans.iter().filter_map(|name| self.present.get(name)).map(|orphan| &**orphan);
+        orphans.find(|orphan| orphan.use_of(&own.data).is_some_and(|its| writer.serves_at_same_path(own, orphan, its)))
+    }
+
     /// Returns the clashes on this mount that the stored version of the service has, and that `writer` makes no worse.
     fn stored_clashes(&self, writer: &Writer<'_>, own: &Use) -> BTreeSet<(&'a str, Clash)> {
         let Some(old) = self.stored.get(writer.name()) else { return BTreeSet::new() };
@@ -243,8 +261,9 @@ impl<'a> Writers<'a> {
         let is_worker = |other: &Writer<'_>, others: &Use| {
             writer.stack().is_some()
                 && other.stack() == writer.stack()
-                && other.is_partner(others, writer, own)
+                && other.serves_at_same_path(others, writer, own)
                 && !other.runs_same_program(writer)
+                && !self.orphans.contains(other.name())
         };
         let mut users = self.stored.values().filter_map(|other| Some((other, other.use_of(&own.data)?))).peekable();
         !self.stored.contains_key(writer.name())
@@ -325,7 +344,7 @@ impl<'a> Writers<'a> {
     fn harm(&self, writer: &Writer<'_>, own: &Use, rival: &Writer<'_>, clash: Clash, mounts: &[&Use]) -> Harm {
         let data = own.describe();
         let other = (rival.name() != writer.name()).then(|| rival.name().to_owned());
-        let may_be_renamed = other.is_some() && writer.stack().is_some() && writer.stack() == rival.stack();
+        let may_be_renamed = self.orphans.contains(rival.name());
         if clash == Clash::Server {
             return Harm::SecondServer { service: writer.name().to_owned(), data, other, may_be_renamed };
         }
@@ -365,6 +384,8 @@ fn clashes<'w, 'a>(
         let Some(others) = server.or_else(|| other.use_of(&own.data)) else { continue };
         let clash = if server.is_some() {
             Clash::Server
+        } else if writer.spec.mode.is_global() || other.spec.mode.is_global() {
+            continue;
         } else if writer.runs_same_program(other) {
             Clash::Program
         } else if writer.is_of_other_stack(other) {

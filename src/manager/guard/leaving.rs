@@ -103,7 +103,10 @@ pub fn describe(mount: &DataMount) -> String {
 fn used_by_others(state: &State, writes: &[ServiceWrite], service: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for stored in state.services() {
-        if writes.iter().all(|write| write.service() != stored.spec.annotations.name) {
+        let is_written = |write: &ServiceWrite| {
+            write.service() == stored.spec.annotations.name && !matches!(write, ServiceWrite::Orphan(_))
+        };
+        if !writes.iter().any(is_written) {
             names.extend(all_names(stored));
         }
     }

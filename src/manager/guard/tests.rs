@@ -108,11 +108,14 @@ impl World {
     }
 }
 
-/// Reads `STACK_NAME IMAGE WORD...`, or `-NAME` for a removal. A word is a mount `SOURCE:TARGET[:ro|:nfs]`, a label
+/// Reads `STACK_NAME IMAGE WORD...`, `-NAME` for a removal, or `?NAME` for an orphan. A word is a mount `SOURCE:TARGET[:ro|:nfs]`, a label
 /// `KEY=VALUE`, `xN` for the replicas, `@NODE`, `job`, `global`, `spread`, or else an argument of the command.
 fn put(text: &str) -> ServiceWrite {
     if let Some(name) = text.strip_prefix('-') {
         return ServiceWrite::Remove(name.to_owned());
+    }
+    if let Some(name) = text.strip_prefix('?') {
+        return ServiceWrite::Orphan(name.to_owned());
     }
     let mut words = text.split(' ');
     let mut spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..ServiceSpec::default() };
@@ -299,9 +302,12 @@ fn a_service_that_0_8_0_has_scaled_to_zero_gets_its_replicas_back() {
 
 #[test]
 fn a_job_or_a_tool_beside_a_database_does_not_make_its_data_shared() {
-    for helper in
-        ["shop_init busybox data:/db chown job", "shop_backup restic data:/backup", "ops_backup restic data:/mnt"]
-    {
+    for helper in [
+        "shop_init busybox data:/db chown job",
+        "shop_wal busybox data:/db",
+        "shop_backup restic data:/backup",
+        "ops_backup restic data:/mnt",
+    ] {
         for mut world in [World::deployed(&[DB, helper]), World::upgraded(&[DB, helper])] {
             assert!(world.judge(&[&format!("{DB} x2")]).starts_with("several replicas"), "{helper}");
             world.accept(&["-shop_db"]);
@@ -367,6 +373,28 @@ fn a_volume_that_a_node_has_named_is_guarded_like_any_other() {
     assert_eq!(second, format!("pg would be a second database server on volume {volume}, beside db"));
     assert!(world.judge(&[&format!("db postgres other:{target}")]).contains("its data stays behind"));
     assert_eq!(world.judge_run("db", ""), "");
+}
+
+#[test]
+fn a_new_service_in_the_place_of_an_orphan_is_a_rename_whatever_its_image() {
+    let world = World::deployed(&[DB]);
+    let harm = "shop_store would write to volume data beside shop_db, which the files no longer have";
+    for renamed in ["shop_store timescale-ha data:/db", "shop_store timescale-ha data:/db x2"] {
+        assert!(world.judge(&["?shop_db", renamed]).contains("volume data"), "{renamed}");
+    }
+    assert_eq!(world.judge(&["?shop_db", "shop_store timescale-ha data:/db"]), harm);
+    assert_eq!(world.judge(&["?shop_db", "shop_backup restic data:/backup"]), "");
+}
+
+#[test]
+fn a_global_service_is_a_second_server_too() {
+    let global = format!("{POSTGRES} global");
+    let staging = global.replace("shop_", "staging_");
+    for production in [POSTGRES, &global] {
+        let world = World::deployed(&[production]);
+        assert!(world.judge(&[&staging]).starts_with("staging_db would be a second database server"));
+        assert_ne!(world.judge_run("shop_db", ""), "");
+    }
 }
 
 #[test]

@@ -8,8 +8,8 @@ use crate::settings::recipes::{self, Recipe};
 use crate::volumes::{self, given, mounts, per_node};
 use skep_base::template::{Context, NodeFields};
 use skep_base::types::object::{ContainerSpec, Mount, MountKind, ServiceMode, ServiceSpec, Task, TaskSpec};
-use skep_base::types::workload::image;
 use skep_base::types::workload::volumes::{STACK_LABEL, is_concurrent, is_disposable, is_shared, path_name, system};
+use skep_base::types::workload::{image, pushed};
 use skep_base::types::{NodeId, ObjectId, record};
 use skep_consensus::store::State;
 
@@ -38,9 +38,9 @@ pub(super) struct Use {
 }
 
 impl<'a> Writer<'a> {
-    /// Returns `None` for a service without writable data, and for a global one, which has its own data on each node.
+    /// Returns `None` for a service without writable data. Of a global service, only the files of a known database count.
     pub fn of(spec: &'a ServiceSpec) -> Option<Self> {
-        let container = spec.task.container().filter(|_| !spec.mode.is_global())?;
+        let container = spec.task.container()?;
         let labels = &spec.annotations.labels;
         // The volumes that a node has named for the image are in no spec.
         let with_given = given::has_any(spec).then(|| given::task_spec(spec, &spec.task));
@@ -66,6 +66,9 @@ impl<'a> Writer<'a> {
                 is_remote,
                 is_concurrent: is_concurrent(labels, mount),
             });
+        }
+        if spec.mode.is_global() {
+            uses.retain(|own| own.database_files.is_some());
         }
         (!uses.is_empty()).then_some(Self { spec, container, uses })
     }
@@ -111,21 +114,31 @@ impl<'a> Writer<'a> {
             && !self.nodes(state, own).is_disjoint(&other.nodes(state, others))
     }
 
-    /// Returns whether both services have the same repository, entrypoint and command. A built image is named after its
-    /// service, so the same digest counts as the same repository.
+    /// Returns whether both services have the same repository, entrypoint and command.
     pub fn runs_same_program(&self, other: &Self) -> bool {
-        let (own_name, own_digest) = image::split(&self.container.image);
-        let (other_name, other_digest) = image::split(&other.container.image);
-        let has_same_digest = own_digest.is_some() && own_digest == other_digest;
-        (has_same_digest || image::repository(own_name) == image::repository(other_name))
+        self.has_same_repository(other)
             && self.container.command == other.container.command
             && self.container.args == other.container.args
     }
 
-    /// Returns whether both services work on the data together, as a site and its worker do on their uploads. A job, or a
-    /// tool that has the data elsewhere, does not show that a program bears a copy of itself.
+    /// Returns whether both services are parts of one application, as a site and its worker are, and have the data at the
+    /// same path. A backup tool beside a database does not show that the database bears a copy of itself.
     pub fn is_partner(&self, own: &Use, other: &Self, others: &Use) -> bool {
+        let are_built = [self, other].iter().all(|writer| pushed::is_reserved(&writer.container.image));
+        self.serves_at_same_path(own, other, others) && (are_built || self.has_same_repository(other))
+    }
+
+    /// Returns whether neither service is a job, and both have the data at the same path.
+    pub fn serves_at_same_path(&self, own: &Use, other: &Self, others: &Use) -> bool {
         !self.spec.mode.is_job() && !other.spec.mode.is_job() && own.mount.target == others.mount.target
+    }
+
+    /// A built image is named after its service, so the same digest counts as the same repository.
+    fn has_same_repository(&self, other: &Self) -> bool {
+        let (own_name, own_digest) = image::split(&self.container.image);
+        let (other_name, other_digest) = image::split(&other.container.image);
+        own_digest.is_some() && own_digest == other_digest
+            || image::repository(own_name) == image::repository(other_name)
     }
 
     pub fn is_of_other_stack(&self, other: &Self) -> bool {
@@ -139,6 +152,7 @@ impl<'a> Writer<'a> {
             state.nodes().filter(|node| constraints.iter().all(|it| it.holds(node))).map(|node| node.id).collect();
         // A service whose constraints send it to other nodes gets a volume of its own there, or does not run.
         match volumes::find(state, &own.claim) {
+            Some(_) if self.spec.mode.is_global() && !allowed.is_empty() => allowed,
             Some(claim) if allowed.is_empty() || allowed.contains(&claim.node) => [claim.node].into(),
             // Any node may get the label that a constraint asks for.
             _ if allowed.is_empty() => state.nodes().map(|node| node.id).collect(),
@@ -178,9 +192,9 @@ fn holds_data(mount: &Mount) -> bool {
 
 /// Returns the path inside the mount at which the service has its files, if it runs the server of a known database.
 fn database_files(spec: &ServiceSpec, container: &ContainerSpec, mount: &Mount) -> Option<PathBuf> {
-    let recipe = Recipe::of_service(spec).filter(|_| !spec.mode.is_job())?;
+    let recipe = Recipe::of_service(spec)?;
     let words: Vec<&str> = container.command.iter().chain(&container.args).map(String::as_str).collect();
-    if !recipes::starts_server(&words) || recipe.innermost_mount(container) != Some(mount) {
+    if spec.mode.is_job() || !recipes::starts_server(&words) || recipe.innermost_mount(container) != Some(mount) {
         return None;
     }
     Some(recipe.directory(container).strip_prefix(&mount.target).ok()?.to_owned())

@@ -34,7 +34,6 @@ use skep_base::types::{Change, ChangeId, Kind, Member, MemberRole, NodeId, Objec
 use skep_consensus::store::State;
 
 pub mod founding;
-pub mod level;
 mod phase;
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,6 @@
 
 pub mod backup;
 mod changes;
-pub mod defaults;
 pub mod dependencies;
 pub mod gaps;
 mod level;

@@ -16,7 +16,6 @@ use super::stacks::written_mounts;
 use super::written::mounts as mounts_of;
 use super::{find, mounts, new_claim};
 use crate::records;
-use crate::settings::defaults;
 use skep_base::types::limits::MAX_LABEL_BYTES;
 use skep_base::types::object::{MountKind, Runtime, Service, ServiceMode, ServiceSpec, Task, TaskSpec, TaskState};
 use skep_base::types::record::{Record as _, StoredRecord};
@@ -90,7 +89,7 @@ pub fn wants_names(state: &State, spec: &ServiceSpec) -> bool {
         && matches!(spec.mode, ServiceMode::Replicated { .. })
         && state.feature_level() >= LEVEL
         && !is_cache(spec)
-        && (!records::may_exist(state) || defaults::of_swarm(state).pin_volumes)
+        && (!records::may_exist(state) || super::swarm_defaults(state).pin_volumes)
 }
 
 /// Returns the task as it is sent to its node: with the request to name its volumes, if its service wants that.
@@ -103,7 +102,8 @@ pub fn labelled(state: &State, mut task: Task) -> Task {
 
 /// Returns the service of a task, unless the task is a one-off task, whose unnamed volumes are its own.
 pub(super) fn service_of<'a>(state: &'a State, task: &Task) -> Option<&'a Service> {
-    state.service(task.service_id.filter(|_| !task.is_one_off())?)
+    // A one-off task has no `service_id`.
+    state.service(task.service_id?)
 }
 
 /// Returns the writes which record that `task` has named volumes at `reported`, or none if the store says so already.

@@ -60,7 +60,7 @@ impl Controller for ClaimKeeper {
             if node.status.state == NodeState::Down {
                 return None;
             }
-            let service = task.owner_id().and_then(|id| state.service(id)).filter(|_| task.is_wanted());
+            let service = if task.is_wanted() { task.owner_id().and_then(|id| state.service(id)) } else { None };
             if task.is_wanted() {
                 updates.note_places(task, service, node.id, batch);
             }

@@ -25,6 +25,8 @@ pub struct Learner {
     unasked: BTreeSet<NodeId>,
     /// The subset of `unasked` that the next call of `learn` looks at.
     due: BTreeSet<NodeId>,
+    /// How often each of the `unasked` nodes has failed to name its volumes.
+    attempts: BTreeMap<NodeId, u32>,
     /// The tasks that had not begun to run when their node was asked.
     starting: BTreeSet<ObjectId>,
     /// Whether the last call of `learn` has written something.
@@ -153,7 +155,14 @@ impl Learner {
             let Some(answers) = inquiries.answers(now_ms, inquiry, question) else { return };
             // The answer comes from the node's shim, which is upgraded after the daemon. An old shim names nothing.
             let Some(named) = answers.get(&id).and_then(|survey| survey.as_ref()?.named.as_ref()) else {
-                return inquiries.repeat_later(inquiry);
+                // Until then a replaced task loses its data, and the shim usually follows within seconds.
+                let attempts = self.attempts.entry(id).or_default();
+                *attempts += 1;
+                return if *attempts <= QUICK_ATTEMPTS {
+                    inquiries.repeat_soon(inquiry, QUICK_PAUSE_MS)
+                } else {
+                    inquiries.repeat_later(inquiry)
+                };
             };
             for volume in named {
                 if let Some(task) = running.get(&(&volume.service, volume.slot)) {
@@ -162,6 +171,7 @@ impl Learner {
             }
         }
         self.unasked.remove(&id);
+        self.attempts.remove(&id);
         inquiries.forget(inquiry);
     }
 }
@@ -170,3 +180,6 @@ impl Learner {
 fn is_reachable(state: &State, task: &Task) -> bool {
     task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.status.state != NodeState::Down)
 }
+
+const QUICK_ATTEMPTS: u32 = 300;
+const QUICK_PAUSE_MS: u64 = 100;

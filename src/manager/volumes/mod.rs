@@ -5,7 +5,7 @@
 //! assignment. From then on a claim binds every task that mounts the volume, whatever its labels are, until an operator
 //! releases it.
 //!
-//! A new service gets that label by default (`settings::defaults`), but the default leaves some names as Swarm has them
+//! A new service gets that label by default (`defaults`), but the default leaves some names as Swarm has them
 //! (`per_node`). The task of a service without the label gets no claim, and waits for its data all the same (`unpinned`).
 //!
 //! The `VOLUME`s of an image and anonymous mounts get their names from the node, and then claims too (`given`, `learner`).
@@ -62,6 +62,7 @@ use crate::records::{self, Rules as _};
 use skep_base::sys::order::Order as _;
 use skep_base::template::{Context, NodeFields};
 use skep_base::types::object::{ContainerSpec, Mount, MountKind, Service, ServiceMode, Task, TaskSpec, TaskState};
+use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::volumes::paths::EXPECTED_LABEL;
 use skep_base::types::workload::volumes::{self, Claim, STACK_LABEL, VolumeSummary};
 use skep_base::types::{NodeId, ObjectId, Selector};
@@ -83,6 +84,11 @@ pub fn keeps_no_data(spec: &TaskSpec) -> bool {
         MountKind::Volume(_) | MountKind::Npipe | MountKind::Cluster => false,
     };
     spec.container().is_some_and(|container| container.mounts.iter().all(is_stateless))
+}
+
+/// Returns the swarm's settings for the volumes of new services.
+pub fn swarm_defaults(state: &State) -> ServiceDefaults {
+    records::get(state, ServiceDefaults::KEY).unwrap_or_default()
 }
 
 /// Returns the claim with this name.

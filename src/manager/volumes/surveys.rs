@@ -207,6 +207,14 @@ impl Inquiries {
         }
     }
 
+    /// Works like [`Self::repeat_later`] with a shorter pause. The present answers then serve no further question.
+    pub fn repeat_soon(&mut self, task: ObjectId, pause_ms: u64) {
+        if let Some(inquiry) = self.by_task.get_mut(&task) {
+            inquiry.due_ms = inquiry.ended_ms.map(|ended_ms| ended_ms + pause_ms);
+            inquiry.question = Question::default();
+        }
+    }
+
     pub fn forget(&mut self, task: ObjectId) {
         self.by_task.remove(&task);
     }

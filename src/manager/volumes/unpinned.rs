@@ -8,7 +8,6 @@
 
 use super::{all_names, data_node, expanded_name, find, has_volumes, live_tasks, must_follow, per_node, places};
 use super::{sample, slots, stable_names, volume_names};
-use crate::settings::defaults;
 use skep_base::template::NodeFields;
 use skep_base::types::labels::DISPOSABLE_VOLUMES;
 use skep_base::types::object::{Service, Task, TaskState};
@@ -55,7 +54,7 @@ impl UnpinnedVolume {
 pub fn of_task(state: &State, task: &Task) -> Option<UnpinnedVolume> {
     let service = state.service(task.owner_id()?)?;
     let is_pinned = volumes::is_pinned(&service.spec.annotations.labels);
-    if is_pinned || !has_volumes(service) || !defaults::of_swarm(state).pin_volumes {
+    if is_pinned || !has_volumes(service) || !super::swarm_defaults(state).pin_volumes {
         return None;
     }
     for name in stable_names(task) {

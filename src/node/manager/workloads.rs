@@ -25,7 +25,7 @@ use skep_manager::dispatcher::assignments::Assignments;
 use skep_manager::dispatcher::presence::SessionTable;
 use skep_manager::dispatcher::status::StatusInbox;
 use skep_manager::dispatcher::takeover::Tenure;
-use skep_manager::roles::level::PeerLevels;
+use skep_manager::level::PeerLevels;
 use skep_manager::volumes::live_on;
 use skep_transport::net::handler::{Incoming, StreamId};
 use skep_transport::net::requests::{Pull, Step};

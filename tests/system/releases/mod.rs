@@ -86,11 +86,17 @@ fn check(release: &str, replaced: &[&str]) {
     m1.until_eq(BTreeSet::new(), || &stack_tasks(m1, "--filter state=running") & &recorded_tasks);
     listings::compare(m1, &recorded.join("m1.json"), Scope::Lasting);
     check_write(m2);
-    assert_eq!(deploy_unchanged(m1), replaced);
+    if replaced.is_empty() {
+        assert_eq!(deploy_unchanged(m1), NO_TASK);
+    } else {
+        // The guard must judge a deploy that changes a mount, and needs the new level for that.
+        m1.sh("sh -e /srv/stacks/deploy.sh").refused(3, &["skep node rm --force"]);
+    }
 
     start(m3);
     m1.until_eq(FEATURE_LEVEL, || level(m1));
     check_write(m3);
+    assert_eq!(deploy_unchanged(m1), replaced);
     assert_eq!(deploy_unchanged(m1), NO_TASK);
 
     check_backup(&lan, &recorded);

@@ -1,4 +1,4 @@
-//! What a swarm adds to the specs of new services, whichever client writes them. `manager::settings::defaults` adds it.
+//! What a swarm adds to the specs of new services, whichever client writes them. `manager::defaults` adds it.
 
 use serde::{Deserialize, Serialize};
 

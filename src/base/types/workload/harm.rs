@@ -10,7 +10,7 @@ use super::one_off::Overrides;
 use super::volumes::paths::quoted;
 use crate::types::labels::CONCURRENT_VOLUMES;
 use crate::types::object::{ContainerSpec, Runtime, ServiceSpec, TaskSpec};
-use crate::types::record::{Record, UPGRADE_HINT};
+use crate::types::record::Record;
 use crate::types::{Code, Status};
 
 /// The feature level from which the manager judges the writes of services.
@@ -27,20 +27,22 @@ pub enum ServiceWrite {
     Remove(String),
     /// Starts a one-off task of the service with this name.
     Run(String, Box<Overrides>),
+    /// Leaves the service with this name running, although the files of its stack no longer have it.
+    Orphan(String),
 }
 
 impl ServiceWrite {
     pub fn service(&self) -> &str {
         match self {
             Self::Put(spec) | Self::Restore(spec) => &spec.annotations.name,
-            Self::Remove(name) | Self::Run(name, _) => name,
+            Self::Remove(name) | Self::Run(name, _) | Self::Orphan(name) => name,
         }
     }
 
     pub fn spec(&self) -> Option<&ServiceSpec> {
         match self {
             Self::Put(spec) | Self::Restore(spec) => Some(spec),
-            Self::Remove(_) | Self::Run(..) => None,
+            Self::Remove(_) | Self::Run(..) | Self::Orphan(_) => None,
         }
     }
 }
@@ -63,7 +65,7 @@ pub fn outline(spec: &ServiceSpec) -> Box<ServiceSpec> {
     Box::new(ServiceSpec { annotations: spec.annotations.clone(), mode: spec.mode, task, ..ServiceSpec::default() })
 }
 
-/// What a write would put at risk. `data` names a volume or a path. With `may_be_renamed`, `other` is of the same stack.
+/// What a write would put at risk. `data` names a volume or a path. With `may_be_renamed`, the deploy's files no longer have `other`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Harm {
@@ -167,7 +169,7 @@ impl Harm {
                 format!("give this stack a volume or path of its own; {}", newcomer.way_to_share())
             }
             Self::LeavesData { .. } | Self::MovesData { .. } | Self::OlderImage { .. } => {
-                "if that is what you want, make the change with skep's own command, and add --yes".to_owned()
+                "if that is what you want, use `skep stack deploy`, `skep service update` or `skep service rollback`, and add --yes".to_owned()
             }
         }
     }
@@ -188,7 +190,12 @@ impl Harm {
             Self::SecondServer { service: service(), data: data(), other: None, may_be_renamed: false },
             Self::SecondReplica { newcomer: newcomer("shop_db"), data: data() },
             Self::SecondRun { newcomer: newcomer("shop_db"), data: data() },
-            Self::SecondCopy { newcomer: newcomer("shop_store"), data: data(), other: service(), may_be_renamed: true },
+            Self::SecondCopy {
+                newcomer: newcomer("shop_store"),
+                data: data(),
+                other: service(),
+                may_be_renamed: false,
+            },
             Self::OtherStack { newcomer: newcomer("staging_db"), data: data(), other: service() },
             Self::LeavesData { service: service(), data: pinned(), target: text("/data"), replacement: None },
             Self::MovesData {
@@ -223,7 +230,10 @@ impl fmt::Display for Harm {
             Self::SecondRun { newcomer, data } => {
                 write!(f, "this would start the program of {} a second time on {data}", newcomer.service)
             }
-            Self::SecondCopy { newcomer, data, other, .. } => {
+            Self::SecondCopy { newcomer, data, other, may_be_renamed: true } => {
+                write!(f, "{} would write to {data} beside {other}, which the files no longer have", newcomer.service)
+            }
+            Self::SecondCopy { newcomer, data, other, may_be_renamed: false } => {
                 write!(f, "{} would run the same program as {other} on {data}", newcomer.service)
             }
             Self::OtherStack { newcomer, data, other } => {
@@ -268,7 +278,9 @@ impl Newcomer {
             (false, true) => command,
             (false, false) => format!("add `--label {flag_value}`"),
         };
-        format!("if several tasks may write there at once, as with uploads but never with a database, {step}")
+        format!(
+            "if it only reads there, mount that read-only; if several tasks may write there at once, as with uploads but never with a database, {step}"
+        )
     }
 }
 
@@ -303,7 +315,9 @@ pub fn refusal<'a>(harms: impl IntoIterator<Item = &'a Harm>) -> Option<Status> 
 /// Returns the refusal of a change that the guard must judge, in a swarm below [`GUARD_LEVEL`].
 pub fn lacks_guard() -> Status {
     let why = "a change of a service with volumes or paths needs this version of skep on every manager";
-    Status::new(Code::FailedPrecondition, why).with_hint(UPGRADE_HINT)
+    Status::new(Code::FailedPrecondition, why)
+        .with_hint("upgrade the other managers, or remove a lost one with `skep node rm --force NODE`; until then, use the command of \
+ skep 0.8.0")
 }
 
 /// The record of whether several tasks have written to a volume or path at once. It outlives their services.

@@ -45,6 +45,7 @@ use skep_deploy::command::context::{CommandContext, SYSTEM_DATA_DIR};
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::output::{progress, table, warn};
 use skep_deploy::command::several::refuse;
+use skep_manager::volumes::given;
 
 mod install;
 mod lock;
@@ -143,6 +144,9 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
     let outcome =
         run.each("upgrade", &mut plan, &targets, |run, target, id, progress| upgrade.node(run, target, id, progress));
     let level = run.last_look(&mut plan, outcome.is_ok());
+    if outcome.is_ok() && swarm.level < given::LEVEL && level >= Some(given::LEVEL) {
+        run.await_named_volumes(&plan);
+    }
     report = json!({ "version": version, "backup": backup, "feature_level": level, "nodes": rows(&plan, DONE_STATE) });
     if !json {
         context.out.text(&table(&COLUMNS, &rows(&plan, DONE_STATE)))?;

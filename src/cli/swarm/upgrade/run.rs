@@ -1,5 +1,6 @@
 //! The loop that an upgrade and a reboot share: one node at a time, each when the swarm can spare it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use super::target::Target;
 use super::view::{Member, Swarm, Tasks, activity, tasks_on};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Admin;
+use skep_base::types::workload::survey::Query;
 use skep_base::types::{Code, NodeId};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::escape::clean;
@@ -101,6 +103,19 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Waits until the leader has reached the upgraded nodes again, and has had a moment to name the volumes of their
+    /// images. A task that is replaced before that still loses those volumes.
+    pub fn await_named_volumes(&mut self, plan: &Plan) {
+        let deadline = monotonic() + PATIENCE_FOR_LEVEL;
+        let upgraded = plan.steps.iter().filter(|step| step.host.is_some());
+        let mut silent: BTreeSet<NodeId> = upgraded.map(|step| step.member.id).collect();
+        while !silent.is_empty() && monotonic() < deadline {
+            let answers = self.context.client.dialer().survey(&Query::default(), &silent, self.context.timeout);
+            silent.retain(|node| !answers.get(node).is_some_and(Result::is_ok));
+            std::thread::sleep(TIME_TO_NAME_VOLUMES);
+        }
+    }
+
     /// Waits until the swarm can spare the node. A leader hands over first, by preference to a manager with `version`.
     pub fn await_clearance(&mut self, target: &Target<'_>, id: NodeId, version: &str) -> Result<Before, Failure> {
         let lock = self.lock;
@@ -161,6 +176,8 @@ impl<'a> Run<'a> {
 
 const PATIENCE_FOR_LEVEL: Duration = Duration::from_secs(15);
 const QUIET: Duration = Duration::from_secs(3);
+/// The leader asks a node ten times a second.
+const TIME_TO_NAME_VOLUMES: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(500);
 /// An attempt may be a login, and some firewalls limit those.
 const MAX_POLL: Duration = Duration::from_secs(15);

@@ -13,6 +13,7 @@ use crate::previews;
 use crate::{records, volumes};
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
+use skep_base::types::floor;
 use skep_base::types::object::{Availability, Node, NodeState};
 use skep_base::types::workload::disk::DiskReport;
 use skep_base::types::{NodeId, Role, Selector};
@@ -105,6 +106,8 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: HeldUpServices<'a>, sin
 
     let first_step = if node.was_dropped() {
         format!("its data directory cannot rejoin, so clear the machine with `{CLEAR_NODE}`, and join it as a new node")
+    } else if floor::check_node(&node.description).is_err() {
+        "its skep is too old for this swarm, so run `sudo ./skep install` there with the present binary".to_owned()
     } else {
         "start the machine, or run `skep doctor` on it".to_owned()
     };

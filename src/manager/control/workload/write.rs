@@ -11,7 +11,7 @@ use crate::https::{claims, maintenance};
 use crate::images::names;
 use crate::orchestrator::record::{Rebalance, Record};
 use crate::orchestrator::update;
-use crate::{maps, records, revisions, settings, volumes};
+use crate::{defaults, maps, records, revisions, settings, volumes};
 use skep_base::codec::envelope;
 use skep_base::template;
 use skep_base::types::access::Principal;
@@ -337,7 +337,7 @@ fn checked_spec(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) ->
     if spec.task.networks.is_empty() {
         spec.task.networks = deprecated;
     }
-    settings::defaults::apply(state, old, &mut spec);
+    defaults::apply(state, old, &mut spec);
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
     encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;

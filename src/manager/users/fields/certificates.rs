@@ -20,7 +20,7 @@ pub fn check_program(swarm: &dyn Inventory, user: &User, old: &ServiceSpec, new:
         return Ok(());
     }
     let mut new = new.clone();
-    crate::settings::defaults::complete(&swarm.defaults(), Some(old), &mut new);
+    crate::defaults::complete(&swarm.defaults(), Some(old), &mut new);
     if program(old.clone()) == program(new) {
         return Ok(());
     }

@@ -42,7 +42,7 @@ use skep_consensus::raft::run::{self as raft_run, Inbox, Outlet, Workers};
 use skep_consensus::raft::{Timing, run};
 use skep_consensus::store::Store;
 use skep_consensus::wal::LogReader;
-use skep_manager::roles::level;
+use skep_manager::level;
 use skep_transport::net::{self, NetHandle, NetInbox};
 
 /// The capacity of the log and apply queues, in batches. Raft bounds their size in bytes.

@@ -9,7 +9,7 @@ use skep_base::types::record::{Record as _, ReportedRecord};
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::wire::NodeReport;
 use skep_manager::backup::standby;
-use skep_manager::roles::level;
+use skep_manager::level;
 use skep_transport::access::EXPIRED_HINT;
 
 /// How long this node must be leaderless before it stops because of a rejection by a manager whose node id is unknown,

@@ -46,7 +46,8 @@ pub use self::args::ProjectCommand;
 pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result<Exit, CommandError> {
     match command {
         ProjectCommand::Down(args) => {
-            let (mut context, names) = open_project(common, out, &args.project, "stop", Intent::Change)?;
+            let (mut context, names) =
+                open_project(common, out, &args.project, "`skep stack stop STACK`", Intent::Change)?;
             let stack = &names.stack;
             if args.volumes {
                 let external = names.external_volumes;
@@ -57,18 +58,21 @@ pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result
             }
         }
         ProjectCommand::Ps(args) => {
-            let (context, names) = &mut open_project(common, out, &args.project, "ps", Intent::Read)?;
+            let (context, names) =
+                &mut open_project(common, out, &args.project, "`skep stack ps STACK`", Intent::Read)?;
             list(context, &names.stack, args)?;
         }
         ProjectCommand::Logs(args) => {
-            let (context, names) = &mut open_project(common, out, &args.project, "logs", Intent::Read)?;
+            let (context, names) =
+                &mut open_project(common, out, &args.project, "`skep stack logs STACK`", Intent::Read)?;
             let stack = &names.stack;
             let services = select(context, stack, &args.services)?;
             logs::print(context, scope(stack, &args.services, &services), &args.options)
                 .map_err(cannot("read the logs of stack", stack))?;
         }
         ProjectCommand::Restart(args) => {
-            let (context, names) = &mut open_project(common, out, &args.project, "restart", Intent::Change)?;
+            let (context, names) =
+                &mut open_project(common, out, &args.project, "`skep stack restart STACK`", Intent::Change)?;
             restart(context, &names.stack, args)?;
         }
         ProjectCommand::Stop { args, yes } => stop_services(common, out, args, *yes)?,
@@ -95,8 +99,8 @@ impl Intent {
     }
 }
 
-/// Connects to the swarm of the project, and reads its files. If it finds none, the hint names `stack_command`, a
-/// subcommand of `skep stack` that needs no Compose file.
+/// Connects to the swarm of the project, and reads its files. If it finds none, the hint names `stack_command`, which
+/// needs no Compose file.
 fn open_project(
     common: &Common,
     out: Output,
@@ -109,8 +113,7 @@ fn open_project(
         return Ok((context, DeployedNames { stack, external_volumes: BTreeSet::new() }));
     }
     let located = LocatedProject::new(args.files(), args.stack.as_deref()).map_err(|failure| {
-        let alternative =
-            format!("`skep stack {stack_command} STACK` needs no file, and `skep stack ls` lists the stacks");
+        let alternative = format!("{stack_command} needs no file, and `skep stack ls` lists the stacks");
         let hint = if failure.hint.is_empty() { alternative } else { format!("{}; {alternative}", failure.hint) };
         failure.with_hint(hint)
     })?;

@@ -3,8 +3,7 @@
 //! A stored default survives every later write that does not mention it. A service that is older than a default does not
 //! get it, so an unchanged deploy changes nothing. A client that compares specs calls [`complete`] first.
 
-use super::recipes;
-use crate::records;
+use crate::settings::recipes;
 use crate::volumes::{self, per_node};
 use skep_base::types::labels::{PINNED_BY_SWARM, RUN_AT_CREATION, SCHEDULE};
 use skep_base::types::object::{Service, ServiceSpec};
@@ -14,7 +13,7 @@ use skep_consensus::store::State;
 
 /// Completes the spec of a service that is created, or that has the spec `old`.
 pub fn apply(state: &State, old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
-    complete(&of_swarm(state), old, new);
+    complete(&volumes::swarm_defaults(state), old, new);
 }
 
 /// Does what [`apply`] does, for a caller that has read the swarm's settings itself.
@@ -22,11 +21,6 @@ pub fn complete(settings: &ServiceDefaults, old: Option<&ServiceSpec>, new: &mut
     pin_volumes(settings, old, new);
     defer_first_run(old, new);
     recipes::add_default(old, new);
-}
-
-/// Returns the swarm's settings for new services.
-pub fn of_swarm(state: &State) -> ServiceDefaults {
-    records::get(state, ServiceDefaults::KEY).unwrap_or_default()
 }
 
 /// Pins the volumes of a service that is new, or that gets its first volume.
