@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `template` | decides whether two specs run the same task |
 //! | `changes` | names the fields in which two specs differ |
-//! | [`defaults`] | adds the labels that the manager stores with a new service |
 //! | `level` | refuses labels above the swarm's feature level |
 //! | [`limits`] | bounds the size of a spec |
 //! | [`warnings`] | lists what a valid spec says without effect |
