@@ -49,7 +49,10 @@ impl DeployPlan {
         if writes.is_empty() {
             return writes;
         }
-        self.orphans.iter().cloned().map(ServiceWrite::Orphan).chain(writes).collect()
+        let links = self.storage.real_paths.clone().into_iter();
+        let links = links.map(|(claim, real_path)| ServiceWrite::Link { claim, real_path });
+        let orphans = self.orphans.iter().cloned().map(ServiceWrite::Orphan);
+        links.chain(orphans).chain(writes).collect()
     }
 
     /// Adds the guard's answer to the plan of a deploy: a refusal for a lasting harm, and otherwise what must be confirmed.

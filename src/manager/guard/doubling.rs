@@ -115,6 +115,8 @@ pub(super) struct Writers<'a> {
     present: ByName<'a>,
     /// The services that keep running, although the files of the deploy no longer have them.
     orphans: BTreeSet<&'a str>,
+    /// The real paths that the deploy has found on the nodes, by the names of their claims.
+    links: BTreeMap<&'a str, &'a String>,
 }
 
 type ByName<'a> = BTreeMap<&'a str, Rc<Writer<'a>>>;
@@ -140,8 +142,9 @@ enum Partners {
 impl<'a> Writers<'a> {
     pub fn stored(state: &'a State) -> Self {
         let writers = state.services().filter_map(|service| Writer::of(&service.spec));
+        let writers = writers.map(|writer| writer.resolved(|claim| volumes::find(state, claim)?.real_path));
         let stored: ByName<'a> = writers.map(|writer| (writer.name(), writer.into())).collect();
-        Self { state, present: stored.clone(), stored, orphans: BTreeSet::new() }
+        Self { state, present: stored.clone(), stored, orphans: BTreeSet::new(), links: BTreeMap::new() }
     }
 
     /// Applies one write, and returns the harms that it adds.
@@ -156,8 +159,16 @@ impl<'a> Writers<'a> {
             self.orphans.insert(name);
             return Vec::new();
         }
+        if let ServiceWrite::Link { claim, real_path } = write {
+            self.links.insert(claim, real_path);
+            return Vec::new();
+        }
         self.present.remove(write.service());
         let Some(writer) = write.spec().and_then(Writer::of) else { return Vec::new() };
+        let writer = writer.resolved(|claim| match self.links.get(claim) {
+            Some(real_path) => Some((*real_path).clone()),
+            None => volumes::find(self.state, claim)?.real_path,
+        });
         let harms = self.harms_of_writer(&writer);
         self.present.insert(writer.name(), writer.into());
         harms
@@ -177,7 +188,13 @@ impl<'a> Writers<'a> {
             let stored = self.stored_clashes(writer, own);
             let tolerance = if self.joins_worker(writer, own) { Sharing::Copies } else { self.tolerance(own) };
             added.retain(|(rival, clash)| {
-                let has_label = own.is_concurrent || rival.use_of(&own.data).is_some_and(|others| others.is_concurrent);
+                let others = rival.use_beside(own);
+                let has_label = own.is_concurrent || others.is_some_and(|others| others.is_concurrent);
+                // A new path may be a link to data that is not new.
+                let tolerance = match others {
+                    Some(others) if others.data != own.data => self.tolerance(others),
+                    _ => tolerance,
+                };
                 let is_borne = match clash {
                     Clash::Server => false,
                     Clash::Program => has_label || tolerance >= Sharing::Copies,
@@ -381,7 +398,7 @@ fn clashes<'w, 'a>(
     }
     for other in writers.values().filter(|other| other.name() != writer.name()) {
         let server = other.server_on_files_of(own);
-        let Some(others) = server.or_else(|| other.use_of(&own.data)) else { continue };
+        let Some(others) = server.or_else(|| other.use_beside(own)) else { continue };
         let clash = if server.is_some() {
             Clash::Server
         } else if writer.spec.mode.is_global() || other.spec.mode.is_global() {

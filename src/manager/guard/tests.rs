@@ -398,6 +398,16 @@ fn a_global_service_is_a_second_server_too() {
 }
 
 #[test]
+fn a_path_that_leads_through_a_link_to_guarded_data_is_that_data() {
+    for (image, harm) in [("postgres", "staging_db would be a second"), ("timescale", "staging_db would write to")] {
+        let world = World::deployed(&[&format!("shop_db {image} /srv/pg:/var/lib/postgresql/data")]);
+        let link = ServiceWrite::Link { claim: "staging:/srv/link".to_owned(), real_path: "/srv/pg".to_owned() };
+        let staging = put(&format!("staging_db {image} /srv/link:/var/lib/postgresql/data"));
+        assert!(world.describe(&[link, staging]).starts_with(harm), "{image}");
+    }
+}
+
+#[test]
 fn released_data_is_guarded_anew() {
     let mut world = World::deployed(&[&format!("{DB} x2")]);
     world.accept(&["-shop_db"]);

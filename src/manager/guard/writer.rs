@@ -25,6 +25,8 @@ pub(super) struct Use {
     pub mount: Mount,
     /// The volume, path or export, which is the same whichever kind of mount reaches it.
     pub data: String,
+    /// As `data`, but without symbolic links, as far as those are known.
+    pub location: String,
     /// The name that a claim of the mount would have.
     pub claim: String,
     /// Whether every node reaches the same files, as on a file server.
@@ -33,7 +35,7 @@ pub(super) struct Use {
     pub is_per_slot: bool,
     /// Whether the label `skep.volumes.concurrent` names the mount.
     pub is_concurrent: bool,
-    /// Where in `data` the server has its files, if the service is the server of a database that skep knows.
+    /// Where in `location` the server has its files, if the service is the server of a database that skep knows.
     pub database_files: Option<PathBuf>,
 }
 
@@ -61,6 +63,7 @@ impl<'a> Writer<'a> {
                 mount: mount.clone(),
                 database_files: database_files(spec, mounted, mount).map(|inner| Path::new(&data).join(inner)),
                 is_per_slot: data != data_name(&expanded(spec, mount, 2)),
+                location: data.clone(),
                 data,
                 claim,
                 is_remote,
@@ -73,6 +76,17 @@ impl<'a> Writer<'a> {
         (!uses.is_empty()).then_some(Self { spec, container, uses })
     }
 
+    /// Follows the symbolic links in the paths. `real_path` returns where the path with a claim name leads.
+    pub fn resolved(mut self, real_path: impl Fn(&str) -> Option<String>) -> Self {
+        for own in self.uses.iter_mut().filter(|own| matches!(own.mount.kind, MountKind::Bind(_))) {
+            let Some(real) = real_path(&own.claim) else { continue };
+            let inner = own.database_files.as_ref().and_then(|files| files.strip_prefix(&own.data).ok());
+            own.database_files = inner.map(|inner| Path::new(&real).join(inner));
+            own.location = real;
+        }
+        self
+    }
+
     pub fn name(&self) -> &'a str {
         &self.spec.annotations.name
     }
@@ -83,6 +97,11 @@ impl<'a> Writer<'a> {
 
     pub fn use_of(&self, data: &str) -> Option<&Use> {
         self.uses.iter().find(|own| own.data == data)
+    }
+
+    /// Returns this service's mount of the same files as `theirs`.
+    pub fn use_beside(&self, theirs: &Use) -> Option<&Use> {
+        self.uses.iter().find(|own| own.data == theirs.data || own.location == theirs.location)
     }
 
     /// Returns this service's mount of the files that a known database has in `theirs`, if it is a server on them too.

@@ -55,10 +55,10 @@ fn a_service_waits_for_the_one_off_task_that_runs_its_program_on_its_data() {
     let stand_in = start(&mut world, Overrides::default());
     world.scale("a", 1);
     world.run(5000);
-    assert!(world.serving("a").is_empty());
+    assert_eq!(world.serving("a"), [stand_in.id].into());
     step(&mut world, "a", Step::Remove(stand_in.id)).unwrap();
     world.settle();
-    assert_eq!(world.serving("a").len(), 1);
+    assert!(world.serving("a").len() == 1 && !is_alive(&world, stand_in.id));
 }
 
 #[test]

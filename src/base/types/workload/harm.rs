@@ -29,11 +29,15 @@ pub enum ServiceWrite {
     Run(String, Box<Overrides>),
     /// Leaves the service with this name running, although the files of its stack no longer have it.
     Orphan(String),
+    /// Writes nothing, and says that the path with the claim name `claim` leads to `real_path` on its node.
+    Link { claim: String, real_path: String },
 }
 
 impl ServiceWrite {
+    /// Returns the name of the service, which is empty for a link.
     pub fn service(&self) -> &str {
         match self {
+            Self::Link { .. } => "",
             Self::Put(spec) | Self::Restore(spec) => &spec.annotations.name,
             Self::Remove(name) | Self::Run(name, _) | Self::Orphan(name) => name,
         }
@@ -42,7 +46,7 @@ impl ServiceWrite {
     pub fn spec(&self) -> Option<&ServiceSpec> {
         match self {
             Self::Put(spec) | Self::Restore(spec) => Some(spec),
-            Self::Remove(_) | Self::Run(..) | Self::Orphan(_) => None,
+            Self::Remove(_) | Self::Run(..) | Self::Orphan(_) | Self::Link { .. } => None,
         }
     }
 }

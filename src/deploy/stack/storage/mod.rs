@@ -68,6 +68,8 @@ pub struct StoragePlan {
     pub losses: Vec<Loss>,
     /// The paths on the nodes that the stack gives up, because its relative paths have moved with the checkout.
     pub(super) moved_paths: Vec<std::path::PathBuf>,
+    /// Where each mounted path with a symbolic link leads on its node, by the name of its claim.
+    pub(super) real_paths: BTreeMap<String, String>,
     /// The stack's record of its paths, if it must be written.
     pub(super) record: Option<StackData>,
     /// The services as they were before this deploy. This is set only if the volumes of some new image are unknown.
@@ -190,6 +192,9 @@ impl StoragePlan {
             let is_adopted = adoptions.iter().any(|(_, adoption)| adoption.name == source.name);
             if !is_adopted {
                 planner.warn_of_unused_copies(source, node, warnings);
+            }
+            if let Some(real_path) = planner.facts.found(node, &source.name).and_then(|copy| copy.real_path.clone()) {
+                self.real_paths.insert(source.name.clone(), real_path);
             }
         }
         self.adoptions.extend(adoptions);
