@@ -121,12 +121,12 @@ fn each_harm_is_refused_through_each_interface_and_its_hint_works() {
     // A confirmation allows an event, and no lasting state.
     write_file(&host, "shop", &FILE.replace("app: {", "app: {deploy: {replicas: 2}, "));
     host.sh("skep up --yes -c shop.yaml shop").refused(3, &["several replicas"]);
+    write_file(&host, "shop", &FILE.replace("app: {", "renamed: {"));
+    host.sh("skep up -c shop.yaml shop").refused(3, &["which the files no longer have", "--prune"]);
     for service in ["twin", "swapped", "moved", "upgraded"] {
         host.skep(&format!("service rollback -d --yes {service}")).ok();
     }
     host.skep("service rm twin").ok();
-    write_file(&host, "shop", &FILE.replace("app: {", "renamed: {"));
-    host.sh("skep up -c shop.yaml shop").refused(3, &["which the files no longer have", "--prune"]);
     host.sh("skep up --prune -c shop.yaml shop").ok();
 
     let refusal = host.skep("service scale -d yard_app=2").stderr;

@@ -19,47 +19,47 @@ use crate::frame::{Host, Lan, Runtime, quote};
 
 #[test]
 fn the_data_of_1acec49_opens() {
-    check("1acec49", NO_TASK);
+    check("1acec49", None);
 }
 
 #[test]
 fn the_data_of_008aa98_opens() {
-    check("008aa98", NO_TASK);
+    check("008aa98", None);
 }
 
 #[test]
 fn the_data_of_0_3_0_opens() {
-    // This release left an image's VOLUME anonymous, so its data would end with the task. The release notes name this replacement.
-    check("117a0db", &["shop_cache.1"]);
+    // This release left an image's VOLUME anonymous in a Compose project.
+    check("117a0db", Some("shop_cache.1"));
 }
 
 #[test]
 fn the_data_of_0_4_0_opens() {
-    check("490d203e", NO_TASK);
+    check("490d203e", None);
 }
 
 #[test]
 fn the_data_of_0_5_0_opens() {
-    check("8d9152fc", NO_TASK);
+    check("8d9152fc", None);
 }
 
 #[test]
 fn the_data_of_0_6_0_opens() {
-    check("98c38cb4", NO_TASK);
+    check("98c38cb4", None);
 }
 
 #[test]
 fn the_data_of_0_7_0_opens() {
-    check("c304d68d", NO_TASK);
+    check("c304d68d", None);
 }
 
 #[test]
 fn the_data_of_0_8_0_opens() {
-    check("e4b32f23", NO_TASK);
+    check("e4b32f23", None);
 }
 
-/// `replaced` names the tasks that the first unchanged deploy replaces.
-fn check(release: &str, replaced: &[&str]) {
+/// `slot_without_name` has a volume that gets its name only once the feature level has risen.
+fn check(release: &str, slot_without_name: Option<&str>) {
     let Some(lan) = Lan::start_with(&PROGRAMS) else { return };
     let machines = Machines::start(&lan);
     let recorded = machines.unpack(release);
@@ -86,7 +86,7 @@ fn check(release: &str, replaced: &[&str]) {
     m1.until_eq(BTreeSet::new(), || &stack_tasks(m1, "--filter state=running") & &recorded_tasks);
     listings::compare(m1, &recorded.join("m1.json"), Scope::Lasting);
     check_write(m2);
-    if replaced.is_empty() {
+    if slot_without_name.is_none() {
         assert_eq!(deploy_unchanged(m1), NO_TASK);
     } else {
         // The guard must judge a deploy that changes a mount, and needs the new level for that.
@@ -96,7 +96,9 @@ fn check(release: &str, replaced: &[&str]) {
     start(m3);
     m1.until_eq(FEATURE_LEVEL, || level(m1));
     check_write(m3);
-    assert_eq!(deploy_unchanged(m1), replaced);
+    if let Some(slot) = slot_without_name {
+        m1.until_says("volume ls", slot);
+    }
     assert_eq!(deploy_unchanged(m1), NO_TASK);
 
     check_backup(&lan, &recorded);
