@@ -35,7 +35,8 @@ fn the_next_image_of_a_tag_keeps_its_data_or_is_refused() {
 
     let quoted: Vec<&str> = refusal.split_once("hint:").unwrap().1.split('`').collect();
     write(&format!("volumes: ['{}']", quoted[1].trim_start_matches("- ")), &format!("volumes: {{{}}}", quoted[3]));
-    up("--pull always").ok();
+    assert!(refusal.contains("deploy with --yes"), "{refusal}");
+    up("--pull always --yes").ok();
     assert_eq!(host.skep("exec shop_db cat /new/rows").ok(), "precious");
 
     push(with_volumes(&["/new", "/logs"]), IDLE);

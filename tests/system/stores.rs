@@ -9,6 +9,8 @@ fn a_volume_that_gets_a_name_has_the_last_write_of_its_task() {
         let Some(lan) = Lan::start_with(&["dockerd"]) else { return };
         let host = host(&lan, has_engine);
         host.start_node(host.container_flags());
+        // By default the node would name the volume when the task starts.
+        host.skep("cluster update --pin-volumes=false").ok();
         let script = "trap 'echo last >>/data/log; exit' TERM; echo start >>/data/log; sleep 1d & wait";
         let file = |volume: &str, rest: &str| {
             format!(

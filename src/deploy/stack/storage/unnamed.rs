@@ -270,7 +270,7 @@ fn hint(stack: &str, service: &ServiceDefinition, left: &Mount, added: &[String]
             "if {variable:.80} keeps the data in {target}, leave that mount, and {to_leave}; otherwise {to_keep}"
         );
     }
-    format!("if the new version can read that data, {to_keep}; to start empty, {to_leave}")
+    format!("if the new version can read that data, {to_keep}, and deploy with --yes; to start empty, {to_leave}")
 }
 
 /// Returns the hint for a new `VOLUME` that would hide a part of a mount's data.
