@@ -11,12 +11,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::containers::{Container, PROJECT_LABEL};
-use super::paths::is_empty;
 use super::stores::{Backing, Located, Store, StoreKind, Stores};
 use crate::executor::container::NODE_ID_LABEL;
 use crate::executor::volumes::STACK_LABEL;
 use crate::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, Plan, VOLUMES_DIR};
 use crate::oci::copy_up::copy_volume;
+use crate::oci::host_paths::is_empty;
 use crate::oci::paths::cannot;
 use crate::shim::layout::Layout;
 use crate::shim::{self, Record};

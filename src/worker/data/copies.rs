@@ -25,11 +25,11 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::mount_point;
-use super::paths::is_empty;
 use crate::oci::bundle::VOLUMES_DIR;
 use crate::oci::copy_up::copy_volume;
-use crate::oci::emptied;
+use crate::oci::host_paths::is_empty;
 use crate::oci::volumes::{DATA, disk_usage};
+use crate::oci::{emptied, path_markers};
 use skep_base::image::space::check_space;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::files::{RealDisk, replace};
@@ -128,7 +128,7 @@ impl Copies {
     fn forget_files(&self, contents: &Path) -> io::Result<()> {
         // `contents` has no links, and the path that a task mounts may have some.
         for path in path_of(&self.name).map(Path::new).into_iter().chain([contents]) {
-            super::emptied::forget(&self.data_dir, path)?;
+            path_markers::forget(&self.data_dir, path)?;
         }
         emptied::forget(contents)
     }

@@ -4,11 +4,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::paths::MountTable;
 use super::read_only::{refuses_writes, stopped_devices};
 use crate::executor::choice::ContainerKind;
 use crate::executor::stores::engine_roots;
 use crate::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
+use crate::oci::host_paths::MountTable;
 use crate::shim::layout::Layout;
 use skep_base::types::workload::disk::{Content, Disk, Space};
 

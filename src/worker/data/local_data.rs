@@ -8,10 +8,10 @@ use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 use super::containers::text;
 use super::copies::{self, Area, Copies, records_dir};
-use super::paths::{INNER_COPY_PREFIX, Resolved, UNFINISHED_EXCHANGE, is_empty};
 use super::stores::{Backing, Store, StoreKind, Stores};
 use super::unlisted::is_mounted_writable;
 use crate::oci::bundle::VOLUMES_DIR;
+use crate::oci::host_paths::{INNER_COPY_PREFIX, Resolved, UNFINISHED_EXCHANGE, is_empty};
 use crate::oci::paths::cannot;
 use crate::oci::volumes::{Volumes, usage};
 use crate::shim;

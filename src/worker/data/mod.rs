@@ -15,7 +15,6 @@
 //!
 //! | part | charter |
 //! |---|---|
-//! | `paths` | follows a path without touching a network file system |
 //! | `emptied` | notices that a mounted directory has lost its files while no task was using it |
 //! | `read_only` | finds the file systems that have stopped taking writes |
 //! | `disks` | measures the file systems that the node depends on; it also runs in the daemon |
@@ -39,7 +38,6 @@ pub mod disks;
 pub mod emptied;
 mod local_data;
 mod mount_point;
-mod paths;
 mod read_only;
 pub mod stores;
 mod survey;
@@ -49,10 +47,10 @@ mod transfer;
 mod unlisted;
 pub mod usage;
 
+pub use crate::oci::host_paths::{INNER_COPY_PREFIX, unescape};
 pub use anonymous::{adopt, anonymous_data};
 pub use copies::{Copies, Staged};
 pub use local_data::BackupSource;
-pub use paths::{INNER_COPY_PREFIX, unescape};
 pub use stores::Stores;
 pub use survey::survey;
 pub use transfer::{replace, transfer};

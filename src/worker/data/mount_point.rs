@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 
-use super::paths::{UNFINISHED_EXCHANGE, is_data, is_empty};
+use crate::oci::host_paths::{UNFINISHED_EXCHANGE, is_data, is_empty};
 
 /// Moves the entries of `point` into the new directory `old`, and then the entries of `new` into `point`. All three
 /// directories must be on one file system.
@@ -62,8 +62,8 @@ fn take_owner_and_mode(dir: &Path, model: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::paths::MountTable;
     use super::*;
+    use crate::oci::host_paths::MountTable;
 
     #[test]
     fn the_data_changes_places_and_the_directory_of_fsck_stays() {

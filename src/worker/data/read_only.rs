@@ -10,7 +10,7 @@ use std::path::Path;
 use rustix::fs::{Access, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::paths::unescape;
+use crate::oci::host_paths::unescape;
 use skep_base::types::workload::disk::Content;
 
 /// Returns the device numbers of the file systems on which the kernel has stopped all writes.

@@ -8,7 +8,6 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::containers::{self, Container, ContainerMount, PROJECT_LABEL, labels, text};
-use super::paths::{MountTable, Resolved, is_network_file_system};
 use crate::docker::{Engine, Records, if_found};
 use crate::executor::choice::ContainerKind;
 use crate::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
@@ -16,6 +15,7 @@ use crate::executor::stores::{Containers, StoreSetup, docker_roots, podman_root,
 use crate::executor::volumes::STACK_LABEL;
 use crate::linux::procfs;
 use crate::oci::emptied;
+use crate::oci::host_paths::{MountTable, Resolved, is_network_file_system};
 use crate::oci::paths::cannot;
 use crate::oci::volumes::{DATA, Volumes};
 use skep_base::http::encode_path;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::containers::PROJECT_LABEL;
-use super::paths::MountTable;
 use super::stores::{Backing, Stores};
 use super::{anonymous, copies, emptied, unlisted};
 use crate::executor::stores::StoreSetup;
+use crate::oci::host_paths::MountTable;
 use crate::oci::paths::cannot;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};

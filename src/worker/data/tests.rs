@@ -6,11 +6,11 @@ use std::path::Path;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::paths::MountTable;
 use super::stores::{Store, StoreKind};
 use super::*;
 use crate::executor::container::DATA_DIR_LABEL;
 use crate::executor::stores::{Containers, StoreSetup};
+use crate::oci::host_paths::MountTable;
 use skep_base::types::workload::survey::{Adoption, Query, SourceKind, Survey};
 
 /// A node with built-in containers in `skep/`, and the directory `docker/` of an engine that does not run.

@@ -12,11 +12,11 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::copies::{self, Area, Copies, Staged};
 use super::local_data::{LocalData, beside};
-use super::paths::is_empty;
 use super::stores::Stores;
 use crate::executor::stores::StoreSetup;
 use crate::image::{pack_volume, unpack_volume};
 use crate::oci::copy_up::copy_volume;
+use crate::oci::host_paths::is_empty;
 use crate::oci::paths::cannot;
 use skep_base::image::space::check_space;
 use skep_base::sys::error::describe;

@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::anonymous::is_generated;
-use super::paths::unescape;
 use super::stores::Stores;
 use crate::linux::procfs;
+use crate::oci::host_paths::unescape;
 use skep_base::types::workload::survey::WritingContainer;
 
 /// A process of a container that no engine lists and that is not a task. It has its own mount namespace and root.

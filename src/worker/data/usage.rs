@@ -15,11 +15,11 @@ use serde_json::Value;
 
 use super::containers::text;
 use super::disks::{Directories, measure};
-use super::paths::{MountTable, Resolved};
 use super::read_only::stopped_devices;
 use super::stores::Backing;
 use crate::docker::{Engine, Records};
 use crate::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, WRITABLE};
+use crate::oci::host_paths::{MountTable, Resolved};
 use crate::oci::volumes::{DATA, Volumes};
 use crate::shim::Record;
 use crate::shim::layout::Layout;

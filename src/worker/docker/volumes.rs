@@ -11,14 +11,13 @@ use super::engine::{Engine, EngineError, if_found, text};
 use super::start::Obstacle;
 use super::table::Shared;
 use super::task::Step;
-use crate::data;
 use crate::executor::NodeInfo;
 use crate::executor::container::DATA_DIR_LABEL;
 use crate::executor::stores::{check_other_store, remember_root};
 use crate::executor::volumes::{difference, is_own_label};
-use crate::oci::emptied;
 use crate::oci::job::Job;
 use crate::oci::volumes::Volumes;
+use crate::oci::{emptied, path_markers};
 use skep_base::http::{Query, encode_path};
 use skep_base::types::object::{ContainerSpec, Driver, MountKind, Task, VolumeOptions};
 use skep_base::types::workload::volumes::{check_not_vanished, existing_names, given, is_pinned};
@@ -48,7 +47,7 @@ pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeIn
 /// Fails if a pinned volume has lost its files while no task was using it. Returns the directories of the task's pinned
 /// volumes and of its bind mounts, for [`note_files`].
 pub fn check_not_emptied(step: &Step<'_>, task: &Task, spec: &ContainerSpec) -> Result<Vec<PathBuf>, Obstacle> {
-    let mut dirs = data::emptied::written_paths(&spec.mounts);
+    let mut dirs = path_markers::written_paths(&spec.mounts);
     for mount in spec.local_volumes() {
         let name = mount.source.as_str();
         let was_used = existing_names(task).any(|existing| existing == name);

@@ -138,7 +138,7 @@ fn answer() -> io::Result<()> {
                 if dir.ends_with(oci::volumes::DATA) {
                     oci::emptied::note(dir);
                 } else {
-                    data::emptied::note(Path::new(".."), dir);
+                    oci::path_markers::note(Path::new(".."), dir);
                 }
             }
             send(&connection, &Ok::<(), String>(()))

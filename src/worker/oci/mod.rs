@@ -29,6 +29,8 @@
 //! | `volumes` | named volumes, and the options of the `local` driver |
 //! | `power_cuts` | notices that a volume had files when its machine lost power, and has none after the boot |
 //! | `emptied` | notices that a volume has lost its files while no task was using it |
+//! | `host_paths` | resolves a path of the node without touching a network file system |
+//! | `path_markers` | remembers which mounted directories of the node had files |
 //! | `fstab` | waits for a disk that is not mounted yet |
 //! | `mounts` | the root file system, and what is mounted into it |
 //! | `terminal` | the terminal of a container |
@@ -48,9 +50,11 @@ pub mod emptied;
 pub mod exec;
 pub mod filters;
 mod fstab;
+pub mod host_paths;
 pub mod job;
 pub mod launch;
 mod mounts;
+pub mod path_markers;
 pub mod paths;
 pub mod power_cuts;
 pub mod runtime;

@@ -12,12 +12,11 @@ use rustix::mount::MountFlags;
 
 use super::layout::Layout;
 use super::record::Record;
-use crate::data;
 use crate::linux::user::Credentials;
 use crate::oci::bundle::Bundle;
-use crate::oci::emptied;
 use crate::oci::paths::cannot;
 use crate::oci::volumes::{DATA, Volumes};
+use crate::oci::{emptied, path_markers};
 use skep_base::types::ObjectId;
 use skep_base::types::object::{Mount, MountKind};
 
@@ -122,7 +121,7 @@ pub fn note_files(record: &Record, task_dir: &Path) {
         }
     }
     for path in written_paths(task_dir) {
-        data::emptied::note(Path::new(".."), &path);
+        path_markers::note(Path::new(".."), &path);
     }
 }
 
@@ -135,7 +134,7 @@ pub fn paths_in_use(data_dir: &Path) -> Vec<PathBuf> {
 }
 
 fn written_paths(task_dir: &Path) -> Vec<PathBuf> {
-    Bundle(task_dir).plan().map(|plan| data::emptied::written_paths(&plan.description.mounts)).unwrap_or_default()
+    Bundle(task_dir).plan().map(|plan| path_markers::written_paths(&plan.description.mounts)).unwrap_or_default()
 }
 
 /// Returns the named volumes of a process or a built-in container.

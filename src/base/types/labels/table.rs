@@ -138,7 +138,7 @@ table! {
         reader: Reader::new(boolean, || true),
         on_change: OnChange::Keeps,
         syntax: "true|false",
-        example: "true",
+        example: "false",
         default: "a new job gets false",
         help: "Whether a job with a schedule also runs when it is created.",
         set_by: Some("the swarm, for a new job"),
