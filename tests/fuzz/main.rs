@@ -230,7 +230,11 @@ fn every_crate_that_a_target_uses_is_one_that_the_program_for_cargo_fuzz_has() {
             let used = used.trim_start_matches("::");
             if !["std", "super", "crate", "self"].contains(&used) {
                 seen += 1;
-                assert!(manifest.contains(&format!("\n{used} = ")), "{}: {used} is missing", path.display());
+                assert!(
+                    manifest.contains(&format!("\n{} = ", used.replace("skep_", "skep-"))),
+                    "{}: {used} is missing",
+                    path.display()
+                );
             }
         }
     }
