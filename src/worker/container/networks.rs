@@ -16,7 +16,7 @@ use crate::network::proxy::is_local;
 use crate::network::resolv_conf::ResolvConf;
 use crate::network::routes;
 use crate::network::sandbox::{addresses, namespace_path};
-use crate::network::state::{Container, NetworkErrors, NetworkState, Sandbox};
+use crate::network::state::{Container, NetworkErrors, NetworkState, Sandbox, has_link_to_host, is_cut_off};
 use crate::oci::bundle::{NetworkPlan, Plan};
 use crate::shim::ShimHandle;
 use crate::shim::layout::Layout;
@@ -27,6 +27,7 @@ use skep_base::types::labels::DNS_SELF;
 use skep_base::types::object::Task;
 use skep_base::types::workload::difference::EndpointChange;
 use skep_base::types::workload::network::{Overlay, overlays_of, parse_address};
+use skep_base::types::workload::outside::Confinement;
 
 pub struct Networks {
     shim: ShimHandle,
@@ -65,6 +66,7 @@ impl Networks {
         let mut wanted = lock(&self.wanted);
         wanted.sandboxes.retain(|task, _| is_kept(task));
         wanted.containers.retain(|task, _| is_kept(task));
+        wanted.cut_off.retain(is_kept);
     }
 
     /// Returns when the task has its namespace, with routes, ports and names.
@@ -75,7 +77,14 @@ impl Networks {
         let plan = add(&mut lock(&self.wanted), task, description, ports, of_host, foreign)?;
         let errors = self.send()?;
         let mut ids = overlays_of(task).map(|attachment| attachment.network_id).chain([task.id]);
-        ids.find_map(|id| errors.get(&id)).map_or(Ok(plan), |error| Err(format!("cannot set up its network: {error}")))
+        if let Some(error) = ids.find_map(|id| errors.get(&id)) {
+            return Err(format!("cannot set up its network: {error}"));
+        }
+        let is_cut_off = lock(&self.wanted).cut_off.contains(&task.id);
+        if is_cut_off {
+            self.client.check_cut_off(task.id)?;
+        }
+        Ok(plan)
     }
 
     /// The `resolv.conf` that a running container should have now, unless it is on an overlay, whose server follows the host.
@@ -115,7 +124,7 @@ fn add(
     let namespace = Some(namespace_path(state.node, task.id));
     let mut plan = NetworkPlan { namespace, ports: ports.clone(), ..NetworkPlan::default() };
     let mut sandbox = Sandbox { ports, ..Sandbox::default() };
-    let mut has_way_out = !plan.ports.is_empty();
+    let mut overlays = Vec::new();
     let mut server = None;
     for attachment in overlays_of(task) {
         let overlay = state.overlays.iter().find(|overlay| overlay.id == attachment.network_id);
@@ -124,10 +133,16 @@ fn add(
         sandbox.overlays.push((overlay.id, address));
         plan.overlays.push((overlay.name.clone(), attachment.clone()));
         foreign.push(overlay.net());
-        has_way_out = has_way_out || !overlay.internal;
+        overlays.push(overlay);
         server = server.or(overlay.address_of(state.node));
     }
-    if has_way_out || sandbox.overlays.is_empty() {
+    let has_ports = !plan.ports.is_empty();
+    if is_cut_off(Confinement::of(task), &overlays, has_ports) {
+        state.cut_off.insert(task.id);
+    } else {
+        state.cut_off.remove(&task.id);
+    }
+    if has_link_to_host(&overlays, has_ports) {
         let used = state.sandboxes.values().filter_map(|other| other.gateway).collect();
         sandbox.gateway = Some(addresses::choose(&used, &foreign, OsEntropy.next_u64())?);
     }

@@ -31,6 +31,7 @@ pub struct Info {
     /// The labels of `dockerd --label`, as far as a node's description has room for them.
     pub labels: BTreeMap<String, String>,
     pub has_selinux: bool,
+    pub is_rootless: bool,
     /// With `userns-remap`: the node's uid and gid that are 0 in a container.
     pub remapped_root: Option<(u32, u32)>,
 }
@@ -224,7 +225,7 @@ impl Info {
             Some((uid, gid)) if has("name=userns") => uid.parse().ok().zip(gid.parse().ok()),
             _ => None,
         };
-        Self { labels, has_selinux: has("name=selinux"), remapped_root }
+        Self { labels, has_selinux: has("name=selinux"), is_rootless: has("name=rootless"), remapped_root }
     }
 }
 

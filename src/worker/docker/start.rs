@@ -29,6 +29,7 @@ use skep_base::types::object::{
 };
 use skep_base::types::workload::details::{Notes, TaskCause, TaskError};
 use skep_base::types::workload::network::HOST_NETWORK;
+use skep_base::types::workload::outside::Confinement;
 use skep_base::types::workload::{docker_socket, image, pushed};
 
 /// Why a task does not start now.
@@ -101,6 +102,7 @@ impl Task {
             networks: task.networks.clone(),
             nameservers: nameservers.unwrap_or_default(),
             publishes_ports: !container::ports(task).is_empty(),
+            confinement: Confinement::of(task),
             resolves_self: DNS_SELF.of(&task.service_annotations.labels),
             standalone: None,
         };
@@ -248,7 +250,9 @@ impl Task {
         let api = if spec.mounts.iter().any(is_docker_socket) { step.shared.api_socket.clone() } else { None };
         let group = || std::fs::metadata(&step.engine.socket).ok().map(|socket| socket.gid());
         let is_read_only = docker_socket::is_read_only(&launch.task.service_annotations.labels);
-        let firewalled = container::firewalled_bindings(&launch.task, plan.mode == HOST_NETWORK, &step.shared.node);
+        // A rootless engine serves a port with an ordinary listener, to which the host's firewall applies by itself.
+        let is_listener = plan.mode == HOST_NETWORK || step.engine.info.is_rootless;
+        let firewalled = container::firewalled_bindings(&launch.task, is_listener, &step.shared.node);
         let needs = Needs {
             ports: ports.cloned().collect(),
             former_ports: launch.former_ports(),

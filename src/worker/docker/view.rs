@@ -27,6 +27,8 @@ pub struct EngineNetworks {
     /// The names of the node's bridges and of its gateway network begin with this.
     pub prefix: String,
     pub gateway: String,
+    /// The gateway network of the tasks that may not call out.
+    pub closed_gateway: String,
     /// The directory of the files that skep mounts for overlays.
     pub files: PathBuf,
 }
@@ -124,7 +126,11 @@ impl ExecutorView {
 impl EngineNetworks {
     /// Whether a network of the engine stands for an overlay, known or not.
     pub fn is_bridge(&self, name: &str) -> bool {
-        name.starts_with(&self.prefix) && name != self.gateway
+        name.starts_with(&self.prefix) && !self.is_gateway(name)
+    }
+
+    pub fn is_gateway(&self, name: &str) -> bool {
+        name == self.gateway || name == self.closed_gateway
     }
 
     /// The bridges of the overlays that have this name, or whose id begins with it.

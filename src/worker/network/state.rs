@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::executor::container::Binding;
 use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::outside::Confinement;
 use skep_base::types::workload::tunnel::{Fault, Peer, Report, TunnelSettings};
 use skep_base::types::{NodeId, ObjectId};
 
@@ -37,19 +38,32 @@ pub struct NetworkState {
     /// The address of the task ports of the sandboxes. A daemon of version 0.3.0 sends none.
     #[serde(default)]
     pub listen_ip: Option<IpAddr>,
+    /// The tasks that have a link to the host and may not call out.
+    #[serde(default)]
+    pub cut_off: BTreeSet<ObjectId>,
 }
 
 impl NetworkState {
     pub fn is_empty(&self) -> bool {
-        self.overlays.is_empty() && self.sandboxes.is_empty()
+        self.overlays.is_empty() && self.sandboxes.is_empty() && self.cut_off.is_empty()
     }
+}
+
+/// Returns whether a container on these overlays needs a link to the host, for its ports or as its way out.
+pub fn has_link_to_host(overlays: &[&Overlay], has_ports: bool) -> bool {
+    has_ports || Confinement::ByNetworks.may_call_out(overlays, has_ports)
+}
+
+/// Returns whether a container has a link to the host that must carry only replies.
+pub fn is_cut_off(confinement: Confinement, overlays: &[&Overlay], has_ports: bool) -> bool {
+    has_link_to_host(overlays, has_ports) && !confinement.may_call_out(overlays, has_ports)
 }
 
 /// The network namespace of a built-in container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sandbox {
-    /// Its address on the link to the host, if it has a way out.
+    /// Its address on the link to the host, if it has ports or a network that is not internal.
     pub gateway: Option<Ipv4Addr>,
     /// Its overlays in the order of its interfaces, each with its address there.
     pub overlays: Vec<(ObjectId, Ipv4Addr)>,

@@ -17,6 +17,7 @@ use crate::types::workload::backup::{self, Retention};
 use crate::types::workload::devices::{self, Device, PortAddress};
 use crate::types::workload::host_ports::{self, Port};
 use crate::types::workload::https::{mounted, route};
+use crate::types::workload::outside::CONFINEMENT_LEVEL;
 use crate::types::workload::{docker_socket, volumes};
 
 /// Declares a constant for each row, and lists them, so that no row can be left out.
@@ -439,10 +440,24 @@ table! {
         on_change: OnChange::Replaces,
         syntax: "PORT[-PORT][/udp],...|none",
         example: "5432,53/udp",
-        default: "a container's ports in host mode bypass the firewall",
-        help: "Applies the node's firewall rules to the listed host-mode ports. Tasks still see the client's address.",
-        set_by: Some("`ports` without a `mode` with `--compose`"),
+        default: "each new port is added to the list",
+        help: "Applies the node's firewall rules to the listed host-mode ports. With `none`, a container's ports bypass the firewall.",
+        set_by: Some("the swarm, for a new port"),
         page: Some("reference/networking.md#ports-in-host-mode"),
+    };
+
+    INTERNAL: bool = Label {
+        key: "skep.internal",
+        reader: Reader::protection(|text| keyword(text, "strict")),
+        level: CONFINEMENT_LEVEL,
+        node: Some((CONFINEMENT_LEVEL, "a port or a route on internal networks")),
+        on_change: OnChange::Replaces,
+        syntax: "strict",
+        example: "strict",
+        default: "a new service gets the label if it needs it",
+        help: "If all networks of the service are internal, its ports and routes give it no way out.",
+        set_by: Some("the swarm"),
+        page: Some("reference/networking.md#internal-networks"),
     };
 
     DRAIN: Option<u64> = Label {

@@ -91,7 +91,7 @@ pub fn of(spec: &ServiceSpec) -> Vec<HostPort> {
 /// Reads the label `skep.firewall`.
 pub fn parse_list(text: &str) -> Result<BTreeSet<Port>, String> {
     let mut ports = BTreeSet::new();
-    if text == "none" {
+    if text == NO_PORTS {
         return Ok(ports);
     }
     for item in text.split(',').map(str::trim) {
@@ -128,6 +128,8 @@ fn parse_range(item: &str) -> Option<(Protocol, u16, u16)> {
     (1..=last).contains(&first).then_some((protocol, first, last))
 }
 
+/// The value of `skep.firewall` with which all ports bypass the firewall.
+pub const NO_PORTS: &str = "none";
 /// A service can publish no more.
 const MAX_LISTED: usize = 256;
 

@@ -41,6 +41,7 @@ pub mod network;
 pub mod node_list;
 pub mod one_off;
 pub mod outdated;
+pub mod outside;
 pub mod overview;
 pub mod path_test;
 pub mod process;
@@ -127,14 +128,23 @@ impl ContainerSpec {
 
     #[doc(hidden)]
     pub fn local_volumes(&self) -> impl Iterator<Item = &Mount> {
-        let is_remote = |driver: &Driver| {
-            let kind = driver.options.get("type").map_or("", String::as_str);
-            !matches!(driver.name.as_str(), "" | "local") || matches!(kind, "nfs" | "nfs4" | "cifs" | "smb3" | "ceph")
-        };
-        self.mounts.iter().filter(|mount| !mount.source.is_empty()).filter(
-            move |mount| matches!(&mount.kind, MountKind::Volume(volume) if !volume.driver.as_ref().is_some_and(is_remote)),
-        )
+        let is_local = |mount: &&Mount| matches!(mount.kind, MountKind::Volume(_)) && !is_remote_volume(mount);
+        self.mounts.iter().filter(|mount| !mount.source.is_empty()).filter(is_local)
     }
+
+    /// Whether it mounts a volume whose data lies on another machine.
+    #[doc(hidden)]
+    pub fn has_remote_volume(&self) -> bool {
+        self.mounts.iter().any(is_remote_volume)
+    }
+}
+
+fn is_remote_volume(mount: &Mount) -> bool {
+    let is_remote = |driver: &Driver| {
+        let kind = driver.options.get("type").map_or("", String::as_str);
+        !matches!(driver.name.as_str(), "" | "local") || matches!(kind, "nfs" | "nfs4" | "cifs" | "smb3" | "ceph")
+    };
+    matches!(&mount.kind, MountKind::Volume(volume) if volume.driver.as_ref().is_some_and(is_remote))
 }
 
 impl Node {

@@ -25,7 +25,7 @@ pub fn show_networks(container: &mut Value, own: &EngineNetworks, attachments: &
         }
     }
     if let Some(networks) = container.pointer_mut("/NetworkSettings/Networks").and_then(Value::as_object_mut) {
-        networks.remove(&own.gateway);
+        networks.retain(|name, _| !own.is_gateway(name));
         for bridge in networks.keys().filter(|name| own.is_bridge(name)).cloned().collect::<Vec<_>>() {
             let Some((network, name)) = own.overlays.get(&bridge) else { continue };
             let Some(Value::Object(mut endpoint)) = networks.remove(&bridge) else { continue };
@@ -182,7 +182,7 @@ fn services(overlay: &Overlay) -> Map<String, Value> {
 pub fn show_network_event(event: &mut Value, own: &EngineNetworks) -> bool {
     let name = event["Actor"]["Attributes"]["name"].as_str().unwrap_or_default();
     let is_of_container = matches!(event["Action"].as_str(), Some("connect" | "disconnect"));
-    if name == own.gateway {
+    if own.is_gateway(name) {
         return !is_of_container;
     }
     if !own.is_bridge(name) {
@@ -228,6 +228,7 @@ mod tests {
             overlays: [("skep-n-1".to_owned(), (ObjectId(1), "public".to_owned()))].into(),
             prefix: "skep-n-".to_owned(),
             gateway: "skep-n-gateway".to_owned(),
+            closed_gateway: "skep-n-closed-gateway".to_owned(),
             files: "/data/networks".into(),
         }
     }

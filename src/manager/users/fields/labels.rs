@@ -96,6 +96,7 @@ const FREE: &[&Label] = &[
     &DNS_UNREADY,
     &DRAIN,
     &FILES_OWNER,
+    &INTERNAL,
     &JOB_TIMEOUT,
     &KEEPS_UNHEALTHY,
     &KEPT_IMAGE,

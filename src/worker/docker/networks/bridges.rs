@@ -1,4 +1,4 @@
-//! The engine's networks: a bridge for each overlay, and the gateway. Their labels say whose they are.
+//! The engine's networks: a bridge for each overlay, and the two gateways. Their labels say whose they are.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -10,6 +10,7 @@ use crate::docker::engine::{Engine, EngineError, if_found, text};
 use crate::docker::monitor::own_task;
 use crate::executor::NodeInfo;
 use crate::executor::container::NODE_ID_LABEL;
+use crate::network::overlay::names::closed_gateway_bridge;
 use crate::network::overlay::{Names, gateway_bridge, node_tag};
 use skep_base::http::{Query, encode_path};
 use skep_base::types::workload::network::{MTU_OPTION, Overlay};
@@ -22,11 +23,19 @@ pub struct Bridges {
     data_dir: String,
 }
 
+/// A network that gives containers their default route and their ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gateway {
+    Open,
+    /// The shim lets only replies leave it.
+    Closed,
+}
+
 /// A network of the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bridge {
     pub name: String,
-    /// `None` for the gateway.
+    /// `None` for a gateway.
     pub overlay: Option<ObjectId>,
     pub subnet: Option<Ipv4Net>,
     /// The node's address on the overlay. The engine takes it for the router, and gives it to no container.
@@ -43,8 +52,11 @@ impl Bridges {
         Names::new(self.node, overlay).namespace()
     }
 
-    pub fn gateway_name(&self) -> String {
-        format!("skep-{}-gateway", node_tag(self.node))
+    pub fn gateway_name(&self, gateway: Gateway) -> String {
+        match gateway {
+            Gateway::Open => format!("skep-{}-gateway", node_tag(self.node)),
+            Gateway::Closed => format!("skep-{}-closed-gateway", node_tag(self.node)),
+        }
     }
 
     /// Includes what an earlier node in the same data directory has left.
@@ -76,8 +88,16 @@ impl Bridges {
     }
 
     /// Its interface in a container is `gw0`, so that `eth0` is an overlay, as in Swarm.
-    pub fn create_gateway(&self, engine: &Engine, mtu: u32) -> Result<(), EngineError> {
-        let mut body = self.body(self.gateway_name(), gateway_bridge(self.node));
+    pub fn create_gateway(&self, engine: &Engine, gateway: Gateway, mtu: u32) -> Result<(), EngineError> {
+        let bridge = match gateway {
+            Gateway::Open => gateway_bridge(self.node),
+            Gateway::Closed => closed_gateway_bridge(self.node),
+        };
+        let mut body = self.body(self.gateway_name(gateway), bridge);
+        if gateway == Gateway::Closed {
+            // Replies need no masquerading. Without it, no answer finds the container while the shim's rules are missing.
+            body["Options"]["com.docker.network.bridge.enable_ip_masquerade"] = "false".into();
+        }
         body["Options"]["com.docker.network.bridge.enable_icc"] = "false".into();
         body["Options"]["com.docker.network.container_iface_prefix"] = "gw".into();
         body["Options"][MTU_OPTION] = mtu.to_string().into();

@@ -2,7 +2,7 @@
 //!
 //! For each overlay the engine gets a bridge network without an address (`bridges`), and the shim joins that bridge to the
 //! other nodes (`sync`). A container's default route and published ports use a second network, the gateway, on which
-//! containers cannot reach each other.
+//! containers cannot reach each other. A container that may not call out is on a closed gateway instead.
 //!
 //! [`Networks::set`] must not block. The other methods run on threads that may block, for several tasks at a time but never
 //! twice at once for one task. Each may be repeated after an error or a restart of the daemon.
@@ -23,6 +23,7 @@ use crate::shim::ShimHandle;
 use skep_base::sys::error::describe;
 use skep_base::types::object::{ContainerSpec, NetworkAttachment};
 use skep_base::types::workload::network::{HOST_NETWORK, Overlay, parse_address};
+use skep_base::types::workload::outside::Confinement;
 use skep_base::types::{NodeId, ObjectId};
 
 mod bridges;
@@ -33,6 +34,7 @@ mod standalone;
 mod sync;
 
 pub use bridges::DATA_DIR_LABEL as NETWORK_DATA_DIR_LABEL;
+use bridges::Gateway;
 use files::Files;
 use sync::Shared;
 
@@ -56,6 +58,7 @@ pub struct Member {
     /// The DNS servers of its spec.
     pub nameservers: Vec<String>,
     pub publishes_ports: bool,
+    pub confinement: Confinement,
     /// The names of its service lead to its own address.
     pub resolves_self: bool,
     /// The id of the container that it attaches, if it has none of its own.
@@ -89,6 +92,11 @@ impl Member {
 
     fn has_overlays(&self) -> bool {
         self.addresses().next().is_some()
+    }
+
+    /// Whether it is on networks that skep creates. In a drill the closed gateway replaces the engine's default network.
+    fn needs_bridges(&self) -> bool {
+        self.has_overlays() || self.confinement == Confinement::Drill
     }
 }
 
@@ -125,11 +133,21 @@ impl Networks {
 
     /// Before a container is created. `image` is the engine's name of its image.
     pub fn plan(&self, engine: &Engine, member: &Member, spec: &ContainerSpec, image: &str) -> Result<Plan, Obstacle> {
-        if !member.has_overlays() {
+        if !member.needs_bridges() {
             let mode = if member.networks.is_empty() { "" } else { HOST_NETWORK };
             return Ok(Plan { mode: mode.to_owned(), nameservers: member.nameservers.clone(), ..Plan::default() });
         }
         let joined = self.shared.join(engine, member)?;
+        if !member.has_overlays() {
+            self.shared.confirm(member)?;
+            // The engine would forward names from the host. This address is the container's own, so every look-up fails.
+            let nameservers = vec![Ipv4Addr::LOCALHOST.to_string()];
+            return Ok(Plan {
+                mode: self.shared.bridges.gateway_name(Gateway::Closed),
+                nameservers,
+                ..Plan::default()
+            });
+        }
         let settings = self.shared.settings.learn(engine, image)?;
         self.shared.confirm(member)?;
         let hidden = self.shared.chosen_names();
@@ -144,7 +162,7 @@ impl Networks {
             nameservers: vec![joined.nameserver.to_string()],
             files: self.files.mounts(member.task, spec, &settings),
             drain: OVERLAY_DRAIN,
-            further: networks.chain(joined.has_gateway.then(|| (bridges.gateway_name(), None))).collect(),
+            further: networks.chain(joined.gateway.map(|gateway| (bridges.gateway_name(gateway), None))).collect(),
             hidden,
         })
     }
@@ -174,7 +192,7 @@ impl Networks {
     /// After a task has ended, also one that never had a container. A standalone container may still run, and is
     /// disconnected. An error makes the call repeat.
     pub fn release(&self, engine: &Engine, member: &Member) -> Result<(), EngineError> {
-        if !member.has_overlays() || engine.is_podman {
+        if !member.needs_bridges() || engine.is_podman {
             return Ok(());
         }
         if let Some(container) = &member.standalone {

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::bridges::Gateway;
 use super::{Member, Networks, bridges};
 use crate::docker::engine::{Engine, EngineError, if_found, text};
 use crate::docker::start::Obstacle;
@@ -85,11 +86,12 @@ impl Networks {
             names.extend(overlays.iter().map(|it| (it.id, it.name.clone())).filter(|(_, name)| !name.is_empty()));
         });
         let bridges = &self.shared.bridges;
-        let gateway = self.shared.bridges.gateway_name();
+        let gateway = self.shared.bridges.gateway_name(Gateway::Open);
         EngineNetworks {
             overlays: names.into_iter().map(|(id, name)| (bridges.name(id), (id, name))).collect(),
             prefix: gateway.trim_end_matches("gateway").to_owned(),
             gateway,
+            closed_gateway: bridges.gateway_name(Gateway::Closed),
             files: self.resolvers.parent().map(Path::to_owned).unwrap_or_default(),
         }
     }
@@ -145,7 +147,7 @@ impl Networks {
         let name = |(network, address)| (self.shared.bridges.name(network), Some(address));
         let networks: Vec<_> = member.addresses().map(name).collect();
         let found = engine.inspect_json(container)?.unwrap_or_default();
-        for name in networks.iter().map(|(name, _)| name).chain([&self.shared.bridges.gateway_name()]) {
+        for name in networks.iter().map(|(name, _)| name).chain([&self.shared.bridges.gateway_name(Gateway::Open)]) {
             // The engine looks for a container's network by its id, and a network that was made again has another.
             let id = text(&found["NetworkSettings"]["Networks"][name]["NetworkID"]);
             if !id.is_empty() && inspect_network(engine, &id)?.is_none() {

@@ -10,14 +10,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use super::bridges::{self, Bridge, Bridges};
+use super::bridges::{self, Bridge, Bridges, Gateway};
 use super::settings::EngineNameSettings;
 use super::{Member, mtu};
 use crate::docker::engine::{Engine, EngineError};
 use crate::docker::start::Obstacle;
 use crate::executor::{Detach, NodeInfo};
 use crate::network::driver::{Feed, NetworksClient};
-use crate::network::state::{Container, NetworkErrors, NetworkState, Resolver};
+use crate::network::state::{Container, NetworkErrors, NetworkState, Resolver, has_link_to_host, is_cut_off};
 use crate::shim::ShimHandle;
 use crate::shim::layout::Layout;
 use skep_base::sys::mutex::lock;
@@ -25,6 +25,7 @@ use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::network::Overlay;
+use skep_base::types::workload::outside::{Confinement, OPEN_DRILL};
 use skep_base::types::{NodeId, ObjectId};
 
 #[derive(Debug)]
@@ -70,7 +71,7 @@ struct State {
 /// What a container needs to know of the overlays that it has joined.
 pub struct Joined {
     pub nameserver: Ipv4Addr,
-    pub has_gateway: bool,
+    pub gateway: Option<Gateway>,
 }
 
 impl Shared {
@@ -108,7 +109,7 @@ impl Shared {
         self.list(engine)?;
         // Later lists of members may be older than what is known here.
         if lock(&self.state).engine.is_none() {
-            let members: Vec<&Member> = members.iter().filter(|member| member.has_overlays()).collect();
+            let members: Vec<&Member> = members.iter().filter(|member| member.needs_bridges()).collect();
             self.update(|state| state.members = members.iter().map(|it| (it.task, (*it).clone())).collect());
             members.iter().flat_map(|it| &it.standalone).try_for_each(|it| self.find_namespace(engine, it))?;
             if !lock(&self.state).bridges.is_empty() {
@@ -177,6 +178,13 @@ impl Shared {
 
     /// Creates the engine's networks that a task needs, and keeps them until it leaves.
     pub fn join(&self, engine: &Engine, member: &Member) -> Result<Joined, Obstacle> {
+        if engine.is_podman && !member.has_overlays() {
+            return Err(Obstacle::Reject(format!(
+                "a drill needs Docker or `--containers builtin` to cut a task off, and the node has {}; `{OPEN_DRILL}` \
+                 starts the task with a way out",
+                engine.name
+            )));
+        }
         if engine.is_podman {
             return Err(Obstacle::Reject(format!(
                 "overlay networks need Docker or `--containers builtin`, and the node has {}",
@@ -187,37 +195,42 @@ impl Shared {
         let overlays = overlays.ok_or_else(|| {
             Obstacle::Wait(TaskCause::Waiting, "waiting for the addresses of its networks".to_owned())
         })?;
-        let has_gateway = member.publishes_ports || overlays.iter().any(|(overlay, _)| !overlay.internal);
-        let for_gateway = if has_gateway { overlays.first().map(|(overlay, _)| overlay) } else { None };
+        let gateway = lock(&self.state).gateway_of(member);
+        let first = overlays.first().map(|(overlay, _)| overlay);
         let _turn = lock(&self.engine_turn);
         self.list(engine)?;
         // First, because it makes Docker 27.3 and later load `br_netfilter`, which turns itself on in existing namespaces.
-        if let Some(overlay) = for_gateway
-            && let Some(gateway) = self.ensure_gateway(engine, overlay)?
+        if let Some(gateway) = gateway
+            && let Some(created) = self.ensure_gateway(engine, gateway, first)?
         {
             // The engine chooses its subnet, and avoids only the networks that exist.
-            if overlays.iter().any(|(overlay, _)| gateway.has_addresses_of(overlay.net())) {
-                self.remove(engine, &gateway)?;
+            if overlays.iter().any(|(overlay, _)| created.has_addresses_of(overlay.net())) {
+                self.remove(engine, &created)?;
             }
         }
         for (overlay, router) in &overlays {
             self.ensure_bridge(engine, overlay, *router)?;
         }
-        if let Some(overlay) = for_gateway {
-            self.ensure_gateway(engine, overlay)?;
+        if let Some(gateway) = gateway {
+            self.ensure_gateway(engine, gateway, first)?;
         }
         self.update(|state| drop(state.members.insert(member.task, member.clone())));
-        Ok(Joined { nameserver: overlays.first().map_or(Ipv4Addr::UNSPECIFIED, |(_, router)| *router), has_gateway })
+        Ok(Joined { nameserver: overlays.first().map_or(Ipv4Addr::UNSPECIFIED, |(_, router)| *router), gateway })
     }
 
     /// Returns when the shim routes and resolves for a task that has joined.
     pub fn confirm(&self, member: &Member) -> Result<(), Obstacle> {
         let errors = self.send(false).map_err(Obstacle::Reject)?;
         let mut ids = member.addresses().map(|(network, _)| network).chain([member.task]);
-        match ids.find_map(|id| errors.get(&id)) {
-            Some(error) => Err(Obstacle::Reject(format!("cannot set up its overlay network: {error}"))),
-            None => Ok(()),
+        if let Some(error) = ids.find_map(|id| errors.get(&id)) {
+            let network = if member.has_overlays() { "overlay network" } else { "network" };
+            return Err(Obstacle::Reject(format!("cannot set up its {network}: {error}")));
         }
+        let gateway = lock(&self.state).gateway_of(member);
+        if gateway == Some(Gateway::Closed) {
+            self.client.check_cut_off(member.task)?;
+        }
+        Ok(())
     }
 
     pub fn leave(&self, engine: &Engine, task: ObjectId) -> Result<(), EngineError> {
@@ -244,15 +257,22 @@ impl Shared {
     }
 
     /// Returns the gateway network if it was created. A node that cannot build the overlay gets none.
-    fn ensure_gateway(&self, engine: &Engine, overlay: &Overlay) -> Result<Option<Bridge>, Obstacle> {
-        let name = self.bridges.gateway_name();
+    fn ensure_gateway(
+        &self,
+        engine: &Engine,
+        gateway: Gateway,
+        overlay: Option<&Overlay>,
+    ) -> Result<Option<Bridge>, Obstacle> {
+        let name = self.bridges.gateway_name(gateway);
         let find = || lock(&self.state).bridges.iter().find(|bridge| bridge.name == name).cloned();
         if find().is_some() {
             return Ok(None);
         }
-        self.call(|client| client.probe(self.node, overlay)).and_then(|answer| answer).map_err(Obstacle::Reject)?;
+        if let Some(overlay) = overlay {
+            self.call(|client| client.probe(self.node, overlay)).and_then(|answer| answer).map_err(Obstacle::Reject)?;
+        }
         let mtu = self.find_mtu(engine)?;
-        self.bridges.create_gateway(engine, mtu).map_err(|error| refused("the gateway network", error))?;
+        self.bridges.create_gateway(engine, gateway, mtu).map_err(|error| refused("the gateway network", error))?;
         self.list(engine)?;
         Ok(find())
     }
@@ -407,6 +427,19 @@ impl State {
         member.addresses().map(find).collect()
     }
 
+    /// Returns the gateway network of a member. While its overlays are unknown, a member that may be cut off is.
+    fn gateway_of(&self, member: &Member) -> Option<Gateway> {
+        let find = |(id, _)| self.overlays.iter().flatten().find(|overlay| overlay.id == id);
+        let Some(overlays) = member.addresses().map(find).collect::<Option<Vec<_>>>() else {
+            return (member.confinement != Confinement::UnlessPublished).then_some(Gateway::Closed);
+        };
+        if is_cut_off(member.confinement, &overlays, member.publishes_ports) {
+            Some(Gateway::Closed)
+        } else {
+            has_link_to_host(&overlays, member.publishes_ports).then_some(Gateway::Open)
+        }
+    }
+
     fn container_of<'a>(&'a self, member: &'a Member) -> Option<&'a String> {
         member.standalone.as_ref().or_else(|| self.containers.get(&member.task))
     }
@@ -415,8 +448,9 @@ impl State {
         self.members.values().any(|member| self.container_of(member).is_some_and(|id| id == container))
     }
 
+    /// Returns the gateway network with the largest MTU.
     fn gateway(&self) -> Option<&Bridge> {
-        self.bridges.iter().find(|bridge| bridge.overlay.is_none())
+        self.bridges.iter().filter(|bridge| bridge.overlay.is_none()).max_by_key(|bridge| bridge.mtu)
     }
 
     fn advertised(&self, node: NodeId) -> Option<IpAddr> {
@@ -427,11 +461,14 @@ impl State {
         self.members.values().flat_map(Member::addresses).any(|(network, _)| Some(network) == bridge.overlay)
     }
 
-    /// The gateway goes with the last overlay.
+    /// The gateways go with the last overlay, unless a task has only a gateway.
     fn unused(&self) -> impl Iterator<Item = &Bridge> {
         self.bridges.iter().filter(|bridge| match bridge.overlay {
             Some(id) => !self.overlays.iter().flatten().any(|overlay| overlay.id == id) && !self.has_members(bridge),
-            None => self.bridges.iter().all(|other| other.overlay.is_none()),
+            None => {
+                self.bridges.iter().all(|other| other.overlay.is_none())
+                    && self.members.values().all(Member::has_overlays)
+            }
         })
     }
 
@@ -450,8 +487,10 @@ impl State {
             publishes_ports: member.publishes_ports,
             resolves_self: member.resolves_self,
         };
+        let is_closed = |member: &&Member| self.gateway_of(member) == Some(Gateway::Closed);
         Some(NetworkState {
             listen_ip: None,
+            cut_off: self.members.values().filter(is_closed).map(|member| member.task).collect(),
             node,
             containers: self.members.values().map(|member| (member.task, container(member))).collect(),
             nameservers: Vec::new(),

@@ -10,7 +10,7 @@ use super::network::Network;
 use super::upstream::Upstream;
 use super::{OWN_LOOPBACK, PORT, Place, RESOLVER};
 use crate::network::overlay::{Hosts, Names};
-use crate::network::state::{NetworkState, Resolver};
+use crate::network::state::{NetworkState, Resolver, has_link_to_host};
 use skep_base::sys::mutex::lock;
 use skep_base::types::ObjectId;
 use skep_base::types::workload::difference::EndpointChange;
@@ -85,7 +85,8 @@ impl Zone {
         for (task, container) in
             state.containers.iter().filter(|(_, it)| state.is_builtin && it.first_network.is_none())
         {
-            let view = View::new(Client::Task(*task), Forwarding { servers: Vec::new(), then_host: true });
+            let then_host = !state.cut_off.contains(task);
+            let view = View::new(Client::Task(*task), Forwarding { servers: Vec::new(), then_host });
             zone.add(view, &[], container.namespace.as_ref(), None);
         }
         let mut standalone = BTreeMap::<(Option<&PathBuf>, Option<&String>), Vec<_>>::new();
@@ -238,7 +239,8 @@ impl fmt::Display for Client {
 /// there. A task without a route out must not reach the outside through DNS either.
 fn forwarding(state: &NetworkState, task: ObjectId, overlays: &[&Overlay]) -> Forwarding {
     let container = state.containers.get(&task);
-    let has_way_out = overlays.iter().any(|it| !it.internal) || container.is_some_and(|it| it.publishes_ports);
+    let has_link = has_link_to_host(overlays, container.is_some_and(|it| it.publishes_ports));
+    let has_way_out = has_link && !state.cut_off.contains(&task);
     let locate = |server: Upstream| {
         let is_on = |overlay: &&&Overlay| matches!(server.address.ip(), IpAddr::V4(it) if overlay.net().contains(&it));
         let overlay = if server.address.ip().is_loopback() { None } else { overlays.iter().find(is_on) };

@@ -77,8 +77,9 @@ fn without_overlays(state: &NetworkState) -> impl PartialEq {
         is_builtin,
         sandboxes,
         listen_ip,
+        cut_off,
     } = state;
-    (node, resolvers, containers, nameservers, gateway_mtu, is_builtin, sandboxes, listen_ip)
+    (node, resolvers, containers, nameservers, gateway_mtu, is_builtin, sandboxes, listen_ip, cut_off)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use crate::linux::net::{has_chain, in_namespace, is_namespace, nft};
-use crate::network::overlay::{gateway_bridge, node_tag};
+use crate::network::overlay::names::{gateway_prefix, node_tag};
 use crate::network::state::NetworkState;
 use skep_base::types::{NodeId, ObjectId};
 
@@ -93,7 +93,7 @@ fn port_rules(addresses: &[Ipv4Addr]) -> String {
 /// The kernel only ever lowers the option.
 fn segment_rules(node: NodeId, mtu: Option<u32>) -> String {
     let table = segment_table(node);
-    let bridge = gateway_bridge(node);
+    let bridge = gateway_prefix(node) + "*";
     let Some(mtu) = mtu else { return format!("add table {table}\ndelete table {table}\n") };
     let lower = format!("tcp flags syn tcp option maxseg size set {}", mtu.saturating_sub(TCP_HEADERS_BYTES));
     format!(

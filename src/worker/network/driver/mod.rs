@@ -25,6 +25,7 @@ use skep_base::types::{NodeId, ObjectId};
 use skep_transport::client::connect_unix;
 
 mod container_mtus;
+mod cut_off;
 mod feed;
 mod gateway;
 mod hosts;
@@ -52,6 +53,8 @@ enum Request {
     IsDropped(ObjectId),
     /// Answered as `Apply`, or with `null` if a change was made for another state. A shim of version 0.4.0 closes the connection.
     Change(Vec<EndpointChange>),
+    /// A shim of version 0.8.0 closes the connection.
+    IsCutOff(ObjectId),
 }
 
 /// The daemon's end. Its calls block; an `io::Error` means that no shim has answered.
@@ -106,6 +109,17 @@ impl NetworksClient {
     /// Whether all nodes of its overlays have dropped a task of this node.
     pub fn is_dropped(&self, task: ObjectId, patience: Duration) -> io::Result<bool> {
         self.call_within(&Request::IsDropped(task), patience)
+    }
+
+    /// Fails unless the shim keeps a task from calling out. An older shim ignores that part of the state.
+    pub fn check_cut_off(&self, task: ObjectId) -> Result<(), String> {
+        let why = match self.call(&Request::IsCutOff(task)) {
+            Ok(true) => return Ok(()),
+            Ok(false) => "the shim has not loaded its rules".to_owned(),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "the node's shim is too old".to_owned(),
+            Err(error) => format!("the shim does not answer: {error}"),
+        };
+        Err(format!("cannot cut it off from the outside: {why}"))
     }
 
     fn call<T: DeserializeOwned>(&self, request: &Request) -> io::Result<T> {

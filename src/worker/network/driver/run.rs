@@ -11,6 +11,7 @@ use std::{fs, io};
 use rustix::event::PollFlags;
 
 use super::container_mtus::ContainerMtus;
+use super::cut_off::CutOffRules;
 use super::gateway::GatewayRules;
 use super::hosts::HostCache;
 use super::journal::Journal;
@@ -92,6 +93,7 @@ impl Networks {
             dns: None,
             inherited,
             gateway: GatewayRules::default(),
+            cut_off: CutOffRules::default(),
             probes: None,
             verdicts: Verdicts::new(),
             errors: NetworkErrors::new(),
@@ -173,6 +175,7 @@ struct Runner {
     /// Empty once names are served.
     inherited: Inherited,
     gateway: GatewayRules,
+    cut_off: CutOffRules,
     /// Runs while there are other nodes to probe.
     probes: Option<Probes>,
     verdicts: Verdicts,
@@ -263,6 +266,7 @@ impl Runner {
             }
             self.kernel.recheck();
             self.gateway.recheck(self.state.node);
+            self.cut_off.recheck(self.state.node);
             self.sandboxes.recheck(is_new || changes.rules);
             self.apply();
         }
@@ -296,6 +300,9 @@ impl Runner {
                 send(stream, &self.tunnel_status())
             }
             Request::TunnelStatus => send(stream, &self.tunnel_status()),
+            Request::IsCutOff(task) => {
+                send(stream, &(self.state.cut_off.contains(&task) && !self.errors.contains_key(&task)))
+            }
             Request::IsDropped(task) => send(stream, &self.shared.departures.dropped_at(task).is_some()),
         }
     }
@@ -415,7 +422,9 @@ impl Runner {
         for overlay in &mut state.overlays {
             preference::prefer_reachable(overlay, hosts, &self.verdicts);
         }
-        let mut kernel_errors = self.kernel.apply(&state.overlays, hosts, !state.is_builtin);
+        // These rules come first, because the others open the way out again after a reload of the host's firewall.
+        let mut kernel_errors = self.cut_off.apply(&state);
+        kernel_errors.extend(self.kernel.apply(&state.overlays, hosts, !state.is_builtin));
         kernel_errors.extend(self.sandboxes.apply(&state, &self.kernel));
         let mut errors = self.serve_names(&state);
         errors.extend(kernel_errors);

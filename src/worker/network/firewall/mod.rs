@@ -33,7 +33,7 @@ use skep_base::types::{NodeId, ObjectId};
 
 mod host_ports;
 mod route_ports;
-mod rules;
+pub mod rules;
 mod run;
 
 use host_ports::Family;

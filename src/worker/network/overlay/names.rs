@@ -59,7 +59,12 @@ pub fn gateway_bridge(node: NodeId) -> String {
     format!("{GATEWAY_PREFIX}{}", node_tag(node))
 }
 
-/// Begins the name of the [`gateway_bridge`], and of the host's end of the link to each built-in container.
+/// The engine's bridge for the ports of the containers that may not call out.
+pub fn closed_gateway_bridge(node: NodeId) -> String {
+    format!("{}shut", gateway_prefix(node))
+}
+
+/// Begins the names of both gateway bridges, and of the host's end of the link to each built-in container.
 pub fn gateway_prefix(node: NodeId) -> String {
     format!("{GATEWAY_PREFIX}{:.8}", node_tag(node))
 }

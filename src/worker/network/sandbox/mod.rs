@@ -37,8 +37,8 @@ mod rules;
 pub mod trial;
 
 use host::Host;
-pub use links::namespace_path;
 use links::{HostEnds, Veth};
+pub use links::{host_end, namespace_path};
 
 #[derive(Debug)]
 pub struct Sandboxes {

@@ -362,6 +362,10 @@ pub struct Standby {
     /// The former nodes whose volumes may go to other nodes even if they are alive, because of `--map` or `--drill`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub abandoned_nodes: BTreeSet<NodeId>,
+    /// Whether the tasks that start during the standby may call out. `skep backup resume` sets this before it starts the first
+    /// of them, unless it is a drill without `--allow-outside`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allows_outside: bool,
 }
 
 impl Standby {
