@@ -155,7 +155,7 @@ fn warn_of_firewall(context: &CommandContext, stack: &mut Stack, plan: &DeployPl
         let step = plan.steps.iter().find(|step| step.kind == Kind::Service && step.name == spec.annotations.name);
         let change = match step.map(Step::action) {
             Some(Action::Create) => PortChange::Publishes,
-            Some(Action::Update) => PortChange::Updates,
+            Some(Action::Update) => PortChange::of_update(plan.former_specs.get(&spec.annotations.name), spec),
             _ => PortChange::Keeps,
         };
         services.push((&*spec, change));

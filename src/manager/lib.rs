@@ -19,6 +19,7 @@
 //! | `images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `volumes` | the claims that keep tasks with their named volumes |
 //! | `defaults` | what the manager stores with a new service |
+//! | `exposure` | the stored defaults that close ports in host mode and internal networks |
 //! | `guard` | what the writes of services would put at risk |
 //! | `traffic` | which tasks get traffic, also while their node has no daemon |
 //! | `previews` | the stacks that deployers have created through patterns, and clearing up after them |
@@ -57,6 +58,7 @@ pub mod controller;
 pub mod defaults;
 pub mod dispatcher;
 pub mod encryption;
+pub mod exposure;
 pub mod finisher;
 pub mod guard;
 pub mod https;

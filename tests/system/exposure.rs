@@ -23,6 +23,12 @@ services:
     stop_signal: SIGKILL
     ports: ["5432:80", "5353:53/udp", "127.0.0.1:5433:80", {target: 80, published: 5434, mode: host}]
     volumes: ["data:/data"]
+  open:
+    image: IMAGE
+    command: sh -c 'echo hi >/www/index.html; exec httpd -f -h /www'
+    stop_signal: SIGKILL
+    ports: [{target: 80, published: 5435, mode: host}]
+    labels: {skep.firewall: none}
 volumes: {data: {}}
 "#;
 
@@ -105,15 +111,31 @@ fn check_firewall(firewall: &Firewall, has_engine: bool) {
     let said = m.sh("cd shop; skep up 2>&1").ok();
     for words in [
         &firewall.allow.replace("PORT", "5432/tcp"),
-        "does not apply to 5434/tcp of shop_db",
+        &firewall.allow.replace("PORT", "5434/tcp"),
+        "does not apply to 5435/tcp of shop_open",
         "port 5433 at 127.0.0.1 on node m",
     ] {
         assert!(said.contains(words), "no `{words}` in:\n{said}");
     }
-    m.until_says("doctor", "does not apply to 5434/tcp of shop_db");
+    m.until_says("doctor", "does not apply to 5435/tcp of shop_open");
     m.until(&request("127.0.0.1:5432"));
-    lan.outside.until(&request(&format!("{}:5434", m.address)));
+    lan.outside.until(&format!("curl -fsS -m 1 {}:5435", m.address));
+    assert!(is_closed(&format!("{}:5434", m.address)));
     assert!(is_closed(&database) && is_closed("[2001:db8::1]:5432") && is_closed(&format!("{}:5433", m.address)));
+
+    // The other commands name the port too, and a further port is closed although the edited spec has a list.
+    let server = format!("--stop-signal KILL {IMAGE} sh -c 'echo hi >/www/index.html; exec httpd -f -h /www'");
+    for (port, command) in [
+        (81, format!("create --name web -p mode=host,published=81,target=80 {server}")),
+        (82, "update --publish-add mode=host,published=82,target=80 web".to_owned()),
+    ] {
+        let said = m.skep(&format!("service {command} 2>&1")).ok();
+        assert!(said.contains(&firewall.allow.replace("PORT", &format!("{port}/tcp"))), "{said}");
+        let request = format!("curl -fsS -m 1 {}:{port}", m.address);
+        m.until(&request);
+        assert_ne!(lan.outside.sh(&request).code, Some(0));
+    }
+    m.skep("service rm web").ok();
 
     // A neighbour may use the node as its router.
     let own = m.skep("exec shop_db ip -4 -o address show gw0").ok();
@@ -162,7 +184,7 @@ fn check_firewall(firewall: &Firewall, has_engine: bool) {
 
     // Without its rules the port would be open.
     m.sh("mount --bind /bin/false $(command -v nft)").ok();
-    let flags = "--label skep.firewall=81 -p published=81,target=80,mode=host";
+    let flags = "-p published=81,target=80,mode=host";
     m.skep(&format!("service create -d --name open {flags} {IMAGE} httpd -f")).ok();
     m.until_says("service why open", "cannot put its ports behind the node's firewall");
 }

@@ -27,6 +27,14 @@ pub enum PortChange {
     Keeps,
 }
 
+impl PortChange {
+    /// Returns what an update from `old` to `new` does. It publishes if it puts a further port behind the firewall.
+    pub fn of_update(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Self {
+        let before = old.map(listed_ports).unwrap_or_default();
+        if listed_ports(new).is_subset(&before) { Self::Updates } else { Self::Publishes }
+    }
+}
+
 /// Warns of each port that this machine's firewall has no rule for, and of each that passes the firewall.
 pub fn warn_of_ports(context: &CommandContext, services: &[(&ServiceSpec, PortChange)]) {
     let has_news = |(spec, change): &(&ServiceSpec, PortChange)| {
@@ -102,19 +110,35 @@ fn of_unknown_firewall(services: &[(&ServiceSpec, PortChange)]) -> Vec<String> {
     let mut lines = Vec::new();
     for (spec, change) in services {
         let name = &spec.annotations.name;
-        if *change == PortChange::Publishes {
-            for port in FIREWALL.of(&spec.annotations.labels) {
-                lines.push(format!(
-                    "the firewall of its node applies to {port} of {name}; to let other machines in, run there \
-                     `ufw allow {port}`, or `firewall-cmd --add-port={port}` and that again with --permanent"
-                ));
-            }
-        }
+        lines.extend(of_firewalled(spec, *change));
         if let Some((ports, remedy)) = passing(spec) {
             lines.push(format!("a node's firewall does not apply to {ports} of {name}; {remedy}"));
         }
     }
     lines
+}
+
+/// Says how to open the ports in host mode that a change publishes, for a caller that cannot ask the node's firewall.
+pub fn of_firewalled(spec: &ServiceSpec, change: PortChange) -> Vec<String> {
+    let name = &spec.annotations.name;
+    let mut lines = Vec::new();
+    if change == PortChange::Publishes {
+        for port in listed_ports(spec) {
+            lines.push(format!(
+                "the firewall of its node applies to {port} of {name}; to let other machines in, run there \
+                 `ufw allow {port}`, or `firewall-cmd --add-port={port}` and that again with --permanent"
+            ));
+        }
+    }
+    lines
+}
+
+/// Returns the ports of the label `skep.firewall` that the service publishes in host mode.
+fn listed_ports(spec: &ServiceSpec) -> BTreeSet<Port> {
+    let published = host_ports::of(spec);
+    let mut listed = FIREWALL.of(&spec.annotations.labels);
+    listed.retain(|port| published.iter().any(|it| it.port == *port));
+    listed
 }
 
 /// Returns the ports that stay closed until the operator opens them. An update may have put a port behind the firewall.
@@ -187,6 +211,14 @@ mod tests {
             "ufw does not apply to 81/tcp of db, which everybody can reach; \
              the service label skep.firewall=81,5432 changes that"
         );
+    }
+
+    #[test]
+    fn an_update_publishes_only_if_it_puts_a_further_port_behind_the_firewall() {
+        let mut closed = spec();
+        closed.annotations.labels.insert(FIREWALL.key.to_owned(), "81,5432".to_owned());
+        assert_eq!(PortChange::of_update(Some(&spec()), &closed), PortChange::Publishes);
+        assert_eq!(PortChange::of_update(Some(&closed), &spec()), PortChange::Updates);
     }
 
     #[test]

@@ -60,6 +60,7 @@ pub(super) fn adapt(
     for service in &mut stack.services {
         let old = deployed_spec(&service.spec.annotations.name);
         adapter.adapt_service(service, old, warnings)?;
+        exposure::add_stored_labels(service, old);
     }
     jobs::check_awaited(&stack.services)?;
 
@@ -104,7 +105,6 @@ impl Adapter<'_> {
             if has_switched_ports && old.is_none() {
                 self.new_in_host_mode.push(service.spec.annotations.name.clone());
             }
-            exposure::apply_firewall(&mut service.spec, old, &compose_options);
         } else {
             warn_of_former_behaviour(&compose_options, warnings);
         }

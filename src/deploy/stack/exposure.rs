@@ -2,43 +2,22 @@
 //!
 //! A deployed service keeps its present settings, so that an unchanged file changes nothing after an upgrade of skep.
 
-use std::collections::BTreeSet;
-
-use super::convert::ComposeOptions;
 use super::{NetworkDefinition, ServiceDefinition};
 use skep_base::sys::order::Order as _;
-use skep_base::types::labels::FIREWALL;
 use skep_base::types::object::{Network, NetworkAttachmentConfig, ServiceSpec};
-use skep_base::types::workload::host_ports::{self, Port, Reach};
+use skep_base::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID};
+use skep_manager::exposure;
 
-/// Sets the label `skep.firewall`, which lists the ports that the node's firewall applies to. The label covers only
-/// ports that have no mode in the file, and that skep has switched to host mode.
-///
-/// If the file sets the label, the label stays unchanged.
-pub(super) fn apply_firewall(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, compose_options: &ComposeOptions) {
-    if spec.annotations.labels.contains_key(FIREWALL.key) {
-        return;
-    }
-    let ports_without_mode: BTreeSet<Port> = compose_options.ports_without_mode.iter().map(Port::of).collect();
-    let deployed_firewalled = old.map(|old| FIREWALL.of(&old.annotations.labels)).unwrap_or_default();
-    let deployed_bypassing = old.map(ports_bypassing_firewall).unwrap_or_default();
-
-    // The label is not set yet, so `ports_bypassing_firewall` also returns the ports that are about to be firewalled.
-    let mut firewalled = BTreeSet::new();
-    for port in ports_bypassing_firewall(spec) {
-        if !ports_without_mode.contains(&port) || !port.can_be_firewalled() {
-            continue;
-        }
-        // A deployed port keeps its state, whether firewalled or bypassing. A new port is firewalled.
-        let was_firewalled = deployed_firewalled.contains(&port);
-        let was_bypassing = deployed_bypassing.contains(&port);
-        if was_firewalled || !was_bypassing {
-            firewalled.insert(port);
+/// Adds the labels that the manager will store with the service, so that the plan compares and shows them. The modes of the
+/// ports must be final.
+pub(super) fn add_stored_labels(service: &mut ServiceDefinition, old: Option<&ServiceSpec>) {
+    // The plan looks the networks up later, but a port on the network `host` needs no label.
+    for (name, attachment) in service.networks.iter().zip(&mut service.spec.task.networks) {
+        if name == HOST_NETWORK {
+            attachment.target = HOST_NETWORK_ID;
         }
     }
-    if !firewalled.is_empty() {
-        spec.annotations.labels.insert(FIREWALL.key.to_owned(), host_ports::write_list(&firewalled));
-    }
+    exposure::complete(old, &mut service.spec);
 }
 
 /// Puts the stack's own networks before the external ones. A deployed service whose networks are unchanged keeps their
@@ -83,15 +62,4 @@ fn position_of_network(name: &str, attachments: &[NetworkAttachmentConfig], exis
 /// Returns whether the files declare the network `name` as external.
 fn is_external(name: &str, declared: &[NetworkDefinition]) -> bool {
     declared.iter().any(|network| network.name == name && network.spec.is_none())
-}
-
-/// Returns the ports of a spec that bypass the firewall of their node.
-fn ports_bypassing_firewall(spec: &ServiceSpec) -> BTreeSet<Port> {
-    let mut bypassing = BTreeSet::new();
-    for host_port in host_ports::of(spec) {
-        if host_port.reach == Reach::PassesFirewall {
-            bypassing.insert(host_port.port);
-        }
-    }
-    bypassing
 }

@@ -49,7 +49,7 @@ pub struct DeployPlan {
     /// The secrets whose data running services lose by these steps.
     pub(super) lost_secrets: Vec<super::Loss>,
     /// The specs that the stack's services have before the steps, by name.
-    pub(super) former_specs: BTreeMap<String, ServiceSpec>,
+    pub(crate) former_specs: BTreeMap<String, ServiceSpec>,
     /// The services of the stack that the files no longer have, and that keep running.
     pub(super) orphans: Vec<String>,
     /// Whether the plan is that of a deployer, who may not read the state of backups.

@@ -31,6 +31,7 @@ use skep_deploy::sites::SiteCheck;
 use skep_deploy::stack::{Loss, NAMESPACE_LABEL};
 use skep_deploy::wait::{Goal, Target, Waiter};
 use skep_manager::control::workload::login;
+use skep_manager::exposure;
 use skep_manager::settings::gaps::Gaps;
 use skep_manager::volumes::stacks::written_mounts;
 use skep_transport::client::Written;
@@ -63,6 +64,7 @@ pub fn create(
         warn(context.out.json, &warning);
     }
     data::follow(context, None, &mut spec).map_err(cannot("create service", &name))?;
+    exposure::complete(None, &mut spec);
     warn_of_ports(context, &[(&spec, PortChange::Publishes)]);
     let is_routed = route::is_routed(&spec.annotations.labels);
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
@@ -143,6 +145,7 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
         let read = service.spec.clone();
         let warnings = edit_spec(context, args, edit, &read, &mut service.spec)?;
+        exposure::complete(Some(&read), &mut service.spec);
         let changes_data = written_mounts(&read) != written_mounts(&service.spec);
         let harms =
             if changes_data { harms_of(context, ServiceWrite::Put(outline(&service.spec)))? } else { Vec::new() };

@@ -15,10 +15,12 @@ use skep_base::types::workload::harm::{self, ServiceWrite, outline};
 use skep_base::types::workload::https::{HttpsSettings, route};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
+use skep_deploy::command::port_warnings::{self, PortChange};
 use skep_deploy::stack::{Swarm, keep_digest};
 use skep_manager::constraint;
 use skep_manager::control::redact::values;
 use skep_manager::control::workload::login;
+use skep_manager::exposure;
 use skep_manager::orchestrator::update::was_left_unchanged;
 use skep_manager::settings;
 use skep_manager::volumes::stacks::written_mounts;
@@ -60,12 +62,14 @@ pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
 }
 
 pub fn create(call: &mut Call<'_>) -> Result<Reply> {
-    let (mut spec, warnings) = read_spec(call)?;
+    let (mut spec, mut warnings) = read_spec(call)?;
     if spec.annotations.name.is_empty() {
         spec.annotations.name = format!("service_{:08x}", OsEntropy.next_u64() as u32);
     }
+    warnings.extend(firewall_warnings(None, &spec));
     let mut body = json!({ "ID": call.manager()?.create_service(spec, TIMEOUT)?.id });
-    if let Some(warnings) = warnings {
+    // Docker sends no empty list of warnings.
+    if !warnings.is_empty() {
         body["Warnings"] = warnings.into();
     }
     Ok(Reply::json(201, &body))
@@ -96,7 +100,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
         }
         "" | "none" => {
             let (mut spec, of_spec) = read_spec(call)?;
-            warnings.extend(of_spec.unwrap_or_default());
+            warnings.extend(of_spec);
             if spec.annotations.name.is_empty() {
                 spec.annotations.name.clone_from(&current.spec.annotations.name);
             }
@@ -109,6 +113,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             // `docker stack deploy` sends the bare tag if its look-up of the digest has failed.
             keep_digest(&current.spec, &mut spec);
             warnings.extend(login::warning(&current.spec, &spec));
+            warnings.extend(firewall_warnings(Some(&current.spec), &spec));
             check_mounts(call, &current.spec, ServiceWrite::Put(outline(&spec)))?;
             let mut swarm = Swarm { client: call.manager()?, timeout: TIMEOUT };
             // Docker's clients cannot confirm a loss.
@@ -125,6 +130,13 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
     };
     Ok(Reply::json(200, &json!({ "Warnings": (!warnings.is_empty()).then_some(warnings) })))
+}
+
+/// Names the ports that a write puts behind the firewall. With Docker they would have bypassed it.
+fn firewall_warnings(old: Option<&stored::ServiceSpec>, new: &stored::ServiceSpec) -> Vec<String> {
+    let mut stored = new.clone();
+    exposure::complete(old, &mut stored);
+    port_warnings::of_firewalled(&stored, PortChange::of_update(old, &stored))
 }
 
 /// Asks the guard about a write that changes the mounts of `old`. The write itself would pass unchecked in a swarm whose
@@ -160,8 +172,8 @@ fn render(call: &Call<'_>, service: stored::Service) -> Service {
     Service::from(if call.options.is_read_only { values::service(service) } else { service })
 }
 
-/// The spec in the request's body, and its warnings. Docker sends no empty list of them.
-fn read_spec(call: &mut Call<'_>) -> Result<(stored::ServiceSpec, Option<Vec<String>>)> {
+/// The spec in the request's body, and its warnings.
+fn read_spec(call: &mut Call<'_>) -> Result<(stored::ServiceSpec, Vec<String>)> {
     let spec: ServiceSpec = call.json()?;
     call.manager()?;
     let mut resolve = |name: &str| match call.manager()?.network(name, false, TIMEOUT).map_err(ApiError::from) {
@@ -186,7 +198,7 @@ fn read_spec(call: &mut Call<'_>) -> Result<(stored::ServiceSpec, Option<Vec<Str
     if let (Runtime::Container(container), Some(auth)) = (&mut spec.task.runtime, call.headers.get("X-Registry-Auth")) {
         container.registry_auth = Sensitive(auth.as_bytes().to_vec());
     }
-    Ok((spec, Some(warnings).filter(|warnings| !warnings.is_empty())))
+    Ok((spec, warnings))
 }
 
 /// Shows this node's address as the virtual IP on the ingress network, and for a service of processes on every network. No

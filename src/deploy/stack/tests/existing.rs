@@ -189,11 +189,11 @@ fn firewalled(keys: &str, old: Option<&Stack>) -> (Stack, String) {
 }
 
 #[test]
-fn the_firewall_applies_to_the_ports_that_are_in_host_mode_by_skeps_choice() {
+fn the_firewall_applies_to_new_ports_in_host_mode() {
     for (keys, label) in [
         ("ports: ['5432:5432', '53:5353/udp']", "5432,53/udp"),
         ("ports: ['192.0.2.1:81:80', '127.0.0.1:82:80']", "81"),
-        ("ports: ['80:80', {target: 81, published: 81, mode: host}]", "80"),
+        ("ports: ['80:80', {target: 81, published: 81, mode: host}]", "80,81"),
         ("ports: ['80:80'], scale: 2", ""),
         ("ports: ['80:80'], deploy: {labels: {skep.firewall: none}}", "none"),
     ] {

@@ -5,13 +5,12 @@ use super::super::{encode, refusal, validate as validate_data};
 use super::{guarded, login, networks, transfers, validate};
 use crate::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
 use crate::control::scope::Scope;
-use crate::encryption;
 use crate::guard::{self, Consent};
 use crate::https::{claims, maintenance};
 use crate::images::names;
 use crate::orchestrator::record::{Rebalance, Record};
 use crate::orchestrator::update;
-use crate::{defaults, maps, records, revisions, settings, volumes};
+use crate::{defaults, encryption, exposure, maps, records, revisions, settings, volumes};
 use skep_base::codec::envelope;
 use skep_base::template;
 use skep_base::types::access::Principal;
@@ -21,7 +20,8 @@ use skep_base::types::object::{
 };
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::harm::{ServiceWrite, outline};
-use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::{Claim, STACK_LABEL};
 use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use skep_base::types::workload::{MAX_DESIRED_TASKS, pushed};
 use skep_base::types::{
@@ -270,7 +270,7 @@ fn create(
     consent: Consent,
     now_ms: u64,
 ) -> Result<Vec<Operation>, Reject> {
-    let spec = checked_spec(state, None, spec)?;
+    let spec = checked_spec(state, None, spec, consent)?;
     let last_execution = (!settings::Settings::of(&spec).defers_first_run()).then_some(Timestamp(now_ms));
     let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution });
     let mut service = Service { id, spec, spec_version: Some(Revision(0)), job_status, ..Service::default() };
@@ -295,7 +295,7 @@ fn replace_spec(
     consent: Consent,
     now_ms: u64,
 ) -> Result<Vec<Operation>, Reject> {
-    let spec = updated_spec(state, old, spec)?;
+    let spec = updated_spec(state, old, spec, consent)?;
     rewrite(state, old, update::begin(state, old, spec, true, now_ms), ServiceWrite::Put, consent)
 }
 
@@ -328,7 +328,12 @@ fn find<'a>(state: &'a State, reference: &str, if_version: Option<Revision>) -> 
 }
 
 /// Adds the swarm's defaults to `spec`, validates it, and resolves the names of its secrets and configs to ids.
-fn checked_spec(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {
+fn checked_spec(
+    state: &State,
+    old: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+    consent: Consent,
+) -> Result<ServiceSpec, Reject> {
     let mut spec = spec.clone();
     // The allocator owns the indices. A client that reads and edits a spec sends them back, so discard them.
     spec.annotations.indices.clear();
@@ -338,6 +343,9 @@ fn checked_spec(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) ->
         spec.task.networks = deprecated;
     }
     defaults::apply(state, old, &mut spec);
+    if !is_restored(state, &spec, consent) {
+        exposure::apply(state, old, &mut spec);
+    }
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
     encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;
@@ -352,8 +360,15 @@ fn checked_spec(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) ->
     Ok(spec)
 }
 
-fn updated_spec(state: &State, old: &Service, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {
-    let mut spec = checked_spec(state, Some(&old.spec), spec)?;
+/// Whether a rollback or an undo writes this spec, which has therefore run. If an undo is taken back, the deploy goes on with
+/// specs that have not.
+fn is_restored(state: &State, spec: &ServiceSpec, consent: Consent) -> bool {
+    let lease = || records::get::<StackLease>(state, spec.annotations.labels.get(STACK_LABEL)?);
+    matches!(consent, Consent::Rollback | Consent::Undo) && lease().is_some_and(|lease| !lease.is_taking_back())
+}
+
+fn updated_spec(state: &State, old: &Service, spec: &ServiceSpec, consent: Consent) -> Result<ServiceSpec, Reject> {
+    let mut spec = checked_spec(state, Some(&old.spec), spec, consent)?;
     let unchangeable = |what: &str| {
         let status = Status::new(Code::InvalidArgument, format!("the {what} of a service cannot be changed"));
         Err(Reject::Precondition(status.with_hint("create another service, and remove this one")))

@@ -122,6 +122,7 @@ pub fn check_service(
     // Check the spec as it will be stored, which is with the swarm's defaults.
     let mut new = new.clone();
     crate::defaults::complete(&swarm.defaults(), old, &mut new);
+    crate::exposure::complete(old, &mut new);
     if let Some(old) = old {
         let old_settings = granted::restricted_settings(&deployer, old);
         let new_settings = granted::restricted_settings(&deployer, &new);
