@@ -71,6 +71,7 @@ mod next_image;
 mod nodes;
 mod orchestration;
 mod outages;
+mod outside;
 mod page;
 mod project;
 mod reach;

@@ -88,11 +88,9 @@ impl Rules for Standby {
     }
 
     /// Lets a client change or end a standby, but not begin one.
-    fn check_write(_: &State, old: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
-        if old.is_none() {
-            return Err(Status::new(Code::FailedPrecondition, "the swarm is not on standby"));
-        }
-        Ok(())
+    fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
+        let old = old.ok_or_else(|| Status::new(Code::FailedPrecondition, "the swarm is not on standby"))?;
+        new.map_or(Ok(()), |new| standby::check_change(old, new))
     }
 
     fn check_report(state: &State, node: NodeId, old: Option<&Self>, new: &Self) -> Result<(), Status> {

@@ -9,11 +9,15 @@
 //!
 //! A manager that refuses a former worker notes in the record that this worker is alive. Its claims then stay on it until
 //! the user has decided.
+//!
+//! The tasks have the real secrets, so they are [cut off](cuts_off) from the outside. The dispatcher sends that fact as a label
+//! of each task, so no node can start a task before it knows. The scheduler holds back a task that no node can cut off.
 
 use crate::constraint::host;
 use crate::records;
 use skep_base::types::object::{NodeState, Service, Task};
 use skep_base::types::workload::backup::Standby;
+use skep_base::types::workload::outside::{DRILL_LABEL, OPEN_DRILL};
 use skep_base::types::{Code, NodeId, Operation, Role, Status};
 use skep_consensus::store::State;
 
@@ -40,6 +44,33 @@ pub const fn notice_of(standby: &Standby) -> &'static str {
 /// Whether the standby keeps the tasks of a service from being started or stopped.
 pub fn holds(state: &State, service: &Service) -> bool {
     get(state).is_some_and(|standby| !standby.admits(Some(service.id)))
+}
+
+/// Whether a task that starts now must not call out.
+pub fn cuts_off(state: &State) -> bool {
+    get(state).is_some_and(|standby| !standby.allows_outside)
+}
+
+/// Returns the task with the label that tells its node whether to cut it off.
+pub fn labelled(state: &State, mut task: Task) -> Task {
+    if cuts_off(state) {
+        task.annotations.labels.insert(DRILL_LABEL.to_owned(), "1".to_owned());
+    } else {
+        task.annotations.labels.remove(DRILL_LABEL);
+    }
+    task
+}
+
+/// Refuses to cut off a swarm whose tasks have been started with a way out. Its processes would go on running.
+pub(super) fn check_change(old: &Standby, new: &Standby) -> Result<(), Status> {
+    let has_started_tasks = old.is_drill || !old.admitted.is_empty();
+    if old.allows_outside && has_started_tasks && !new.allows_outside {
+        let why = "the swarm's tasks have already been started with a way out";
+        return Err(Status::new(Code::FailedPrecondition, why).with_hint(format!(
+            "`{OPEN_DRILL}` goes on; for a drill that is cut off, run `skep uninstall --purge --force` and restore again"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the error with which a swarm on standby refuses a connecting node, or `None` if the node may connect.

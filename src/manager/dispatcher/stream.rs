@@ -18,6 +18,7 @@ use super::sites::{SiteFeed, Sites};
 use super::stops::Stops;
 use super::tunnels::{TunnelFeed, Tunnels};
 use crate::allocator::networks::lacks_addresses;
+use crate::backup::standby;
 use crate::https::mounted;
 use crate::images::names;
 use crate::orchestrator::isolation;
@@ -398,6 +399,7 @@ impl Stream {
 /// Returns the task as its node needs it for a start.
 fn whole(state: &State, task: &Task) -> Box<Task> {
     let task = names::labelled(state, mounted::with_secrets(task.clone()));
+    let task = standby::labelled(state, task);
     Box::new(isolation::applied(volumes::labelled(state, grants::labelled(state, task))))
 }
 

@@ -4,7 +4,7 @@ use super::awaited_restart;
 use super::boot_order;
 use super::first_start;
 use super::isolation;
-use super::record::{Ending, Networking, Origin, Rebalance, Record, Succession};
+use super::record::{Ending, Networking, Origin, Outside, Rebalance, Record, Succession};
 use super::renewal;
 use super::restart;
 use super::returns;
@@ -122,6 +122,7 @@ impl<'p, 'a> Plan<'p, 'a> {
         if is_isolated {
             task.networks.clear();
         }
+        record.outside = Outside::of(self.view.state);
         record.certificates = renewal::for_new_task(self.view, &task);
         task.annotations.labels = record.labels();
         self.batch.push(Operation::Create(task.into()));

@@ -9,14 +9,17 @@
 use std::collections::BTreeMap;
 
 use super::isolation;
+use crate::backup::standby;
 use crate::https::mounted::{self, TaskCertificate};
 use crate::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
 use crate::traffic::AWAITED_LABEL;
 use crate::volumes::{DATA_NODE_LABEL, data_node, hostnames};
 use skep_base::types::object::Task;
+use skep_base::types::workload::outside::DRILL_LABEL;
 use skep_base::types::workload::restart::{RESTART_NODE_LABEL, restart_node};
 use skep_base::types::workload::{GLOBAL_JOB_LABEL, pull};
 use skep_base::types::{NodeId, Revision};
+use skep_consensus::store::State;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
@@ -40,6 +43,7 @@ pub struct Record {
     pub succession: Succession,
     pub rebalance: Rebalance,
     pub networking: Networking,
+    pub outside: Outside,
     /// The task's node was asked to pull the image of the spec with this version.
     pub pull_for: Option<Revision>,
     /// The scheduler takes this node if it can.
@@ -117,6 +121,21 @@ pub enum Networking {
     Isolated,
 }
 
+/// Whether a drill cut tasks off when this one was created. The task is replaced when that changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Outside {
+    #[default]
+    BySpec,
+    CutOff,
+}
+
+impl Outside {
+    /// Returns what a new task gets.
+    pub fn of(state: &State) -> Self {
+        if standby::cuts_off(state) { Self::CutOff } else { Self::BySpec }
+    }
+}
+
 /// What a task waits for after a boot. The last wait stays in its record once it has started. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BootWait {
@@ -178,6 +197,7 @@ impl Record {
             succession: marked(labels, SUCCESSIONS),
             rebalance: marked(labels, REBALANCES),
             networking: marked(labels, NETWORKINGS),
+            outside: marked(labels, OUTSIDES),
             pull_for: number(pull::LABEL).map(Revision),
             preferred_node: preferred_node(task),
             restart_node: restart_node(task),
@@ -228,6 +248,7 @@ impl Record {
             mark_of(self.succession, SUCCESSIONS),
             mark_of(self.rebalance, REBALANCES),
             mark_of(self.networking, NETWORKINGS),
+            mark_of(self.outside, OUTSIDES),
         ];
         labels.extend(marks.into_iter().flatten().map(|key| (key.to_owned(), "1".to_owned())));
         let nodes = [
@@ -285,6 +306,7 @@ const SUCCESSIONS: &Marks<Succession> = &[
 ];
 const REBALANCES: &Marks<Rebalance> = &[(Rebalance::MustMove, "skep.must-move")];
 const NETWORKINGS: &Marks<Networking> = &[(Networking::Isolated, isolation::LABEL)];
+const OUTSIDES: &Marks<Outside> = &[(Outside::CutOff, DRILL_LABEL)];
 
 const SEQUENCE: &str = "skep.sequence";
 const RESTARTS: &str = skep_base::types::workload::image::RESTARTS_LABEL;
@@ -327,6 +349,7 @@ mod tests {
         check(Record { succession: Succession::Stopped, ..Record::default() }, &[("was-stopped", "1")]);
         check(Record { rebalance: Rebalance::MustMove, ..Record::default() }, &[("must-move", "1")]);
         check(Record { networking: Networking::Isolated, ..Record::default() }, &[("isolated", "1")]);
+        check(Record { outside: Outside::CutOff, ..Record::default() }, &[("drill", "1")]);
     }
 
     #[test]

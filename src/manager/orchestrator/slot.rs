@@ -1,7 +1,7 @@
 //! The next step in one slot of a replicated or global service, apart from beginning a paced replacement.
 
 use super::plan::Plan;
-use super::record::{Cause, Rebalance, Record, Succession};
+use super::record::{Cause, Outside, Rebalance, Record, Succession};
 use super::view::{Entry, Slot, View};
 use super::{awaited_restart, early, first_start, global, isolation, probes, renewal, restart, returns, update};
 use crate::allocator::networks;
@@ -69,7 +69,9 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline)
 fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Step {
     let view = plan.view;
     let task = entry.task;
-    let is_outdated = isolation::is_outdated(view.state, task) || has_outdated_ties(view.service, task);
+    let is_outdated = isolation::is_outdated(view.state, task)
+        || has_outdated_ties(view.service, task)
+        || has_outdated_way_out(view, entry);
     if holds::must_stop(view.state, task) || is_outdated {
         plan.retire(task);
         plan.set_record(task, &Record { succession: Succession::Stopped, ..entry.record.clone() });
@@ -87,6 +89,13 @@ fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -
     }
     let has_failed = restart::ended_by_itself(entry) && !record.has_exited_early();
     if view.is_monitored(entry) && has_failed { fail(plan, task, record) } else { Step::Taken }
+}
+
+/// Whether a drill has begun or ceased to cut tasks off since this one was made. A container keeps the network that it began with.
+fn has_outdated_way_out(view: &View<'_>, entry: &Entry<'_>) -> bool {
+    entry.record.outside != Outside::of(view.state)
+        && !entry.task.status.state.is_terminal()
+        && !view.is_lost(entry.task)
 }
 
 /// Whether a task that waits for a node was made before its service changed which volumes are disposable. The task's own

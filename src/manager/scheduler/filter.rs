@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::load::{NodeLoad, host_ports, reservations};
 use crate::allocator::port_name;
+use crate::backup::standby;
 use crate::constraint::{Constraint, has_level, has_platform, platforms};
 use crate::volumes::unpinned::UnpinnedVolume;
 use crate::volumes::{self, Ties};
@@ -18,6 +19,7 @@ use skep_base::types::object::{
 use skep_base::types::workload::DOCKER_EXECUTOR;
 use skep_base::types::workload::devices::Device;
 use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::workload::outside::{CONFINEMENT_LEVEL, OPEN_DRILL, Unconfinable};
 use skep_base::types::workload::volumes::Claim;
 use skep_consensus::store::State;
 
@@ -29,6 +31,8 @@ pub struct Needs<'a> {
     /// The feature levels that the task's labels need of the node, each with the feature's name.
     levels: Vec<(u32, &'static str)>,
     needs_tunnel: bool,
+    /// Why a drill holds the task back.
+    unconfinable: Option<Unconfinable>,
     devices: Vec<Device>,
     pub ties: Ties<'a>,
     /// The constraints of the services that share its volumes, each with the service's name.
@@ -77,6 +81,8 @@ pub enum Obstacle<'a> {
     ExecutorUnavailable(&'a str),
     /// The node's version of skep does not know this label or feature.
     Outdated(&'static str),
+    /// The swarm is a drill, and cannot cut the task off.
+    Drill(Unconfinable),
     Memory {
         free: i64,
         needed: i64,
@@ -102,7 +108,13 @@ impl<'a> Needs<'a> {
         };
         let outdated_copies = volumes::names(task).into_iter().flat_map(copies).collect();
         let avoids_silent_nodes = volumes::keeps_no_data(&task.spec);
-        Self { outdated_copies, avoids_silent_nodes, ..Self::with_ties(state, task, Ties::of(state, task)) }
+        let mut needs =
+            Self { outdated_copies, avoids_silent_nodes, ..Self::with_ties(state, task, Ties::of(state, task)) };
+        if standby::cuts_off(state) {
+            needs.unconfinable = Unconfinable::of(&task.spec);
+            needs.levels.push((CONFINEMENT_LEVEL, "a drill"));
+        }
+        needs
     }
 
     /// What the task needs of a node to which its volumes are brought.
@@ -122,6 +134,7 @@ impl<'a> Needs<'a> {
         Self {
             task,
             needs_tunnel: encryption::needs_tunnel(state, &task.spec, has_ingress_port),
+            unconfinable: None,
             constraints: Constraint::of(&task.spec),
             levels: labels::node_levels(&task.service_annotations.labels).collect(),
             devices: DEVICES.of(&task.service_annotations.labels),
@@ -145,6 +158,7 @@ impl<'a> Needs<'a> {
 
     pub fn obstacle<'o>(&'o self, node: &'o Node, load: &NodeLoad) -> Option<Obstacle<'o>> {
         self.mismatch(node)
+            .or(self.unconfinable.map(Obstacle::Drill))
             .or_else(|| self.unusable_volume(node))
             .or_else(|| self.unavailability(node))
             .or_else(|| self.outdated(node))
@@ -277,6 +291,7 @@ impl<'a> Obstacle<'a> {
             Self::Down { .. } | Self::NotReady | Self::Paused | Self::Drained => "node not available for new tasks",
             Self::NoExecutor(_) | Self::NoLocalRuntime | Self::ExecutorUnavailable(_) => "missing executor",
             Self::Outdated(_) => "outdated version of skep",
+            Self::Drill(_) => "held back by the drill",
             Self::Memory { .. } => "insufficient memory",
             Self::Cpu { .. } => "insufficient CPU",
             Self::Generic { .. } => "insufficient generic resources",
@@ -345,6 +360,9 @@ impl<'a> Obstacle<'a> {
             Self::NoExecutor(name) => format!("{lacks} the {name} executor"),
             Self::ExecutorUnavailable(reason) => format!("cannot start tasks ({reason})"),
             Self::Outdated(label) => format!("{has} a skep too old for {label}"),
+            Self::Drill(task) => {
+                format!("{is} in a drill, which cannot cut off {} (`{OPEN_DRILL}` starts it)", task.noun())
+            }
             Self::Memory { free, needed } => {
                 format!("{has} {at_most}{} MiB of the {} needed", free >> 20, (needed + MIB - 1) >> 20)
             }

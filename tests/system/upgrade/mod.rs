@@ -6,6 +6,7 @@ mod access;
 mod databases;
 mod features;
 mod floor;
+mod outside;
 mod sessions;
 mod site;
 

@@ -32,15 +32,25 @@ pub struct ResumeArgs {
     /// Do not restore this volume: it keeps what its new node has, or starts empty; may be repeated
     #[arg(long, value_name = "VOLUME")]
     pub without: Vec<String>,
-    /// Start the tasks, but order no certificate, take no floating address, send no alert and make no backup
+    /// Start the tasks cut off from the outside, and order no certificate, take no floating address, send no alert and make no backup
     #[arg(long)]
     pub drill: bool,
+    /// Let the tasks of a drill reach the outside, and start those that cannot be cut off
+    #[arg(long, requires = "drill")]
+    pub allow_outside: bool,
     /// Show the plan, and change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
+}
+
+impl ResumeArgs {
+    /// Whether the tasks must not call out.
+    pub const fn cuts_off(&self) -> bool {
+        self.drill && !self.allow_outside
+    }
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {

@@ -14,9 +14,11 @@
 //! | `inspect` | `skep backup inspect` |
 //! | `successors` | which new node takes the place of each former one |
 //! | `sources` | where each volume gets its data from |
+//! | `drill` | what a drill cannot cut off |
 //! | `resume` | `skep backup resume` |
 
 pub mod args;
+mod drill;
 pub mod inspect;
 pub mod opened;
 mod pending_file;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::args::ResumeArgs;
+use super::drill;
 use super::sources::{self, LostVolume, LostVolumes};
 use super::successors::{LostNode, ResumePlan, StandbySwarm, tied_node};
 use crate::workload::service::sites;
@@ -50,10 +51,12 @@ fn resume(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure
     let without = args.without.iter().map(|name| resolve_name(context, name)).collect::<Result<_, _>>()?;
     let args = &ResumeArgs { without, ..args.clone() };
     let plan = swarm.plan(args)?;
+    drill::check_nodes(&swarm, args)?;
+    let held_back = drill::held_back(&swarm, args);
     let volumes = sources::find(context, &swarm, &plan, &args.without)?;
     let rewound = Rewound::find(context, volumes.iter().filter_map(|(name, volume)| Some((name, volume.copy()?))))?;
     show(context, &plan, &volumes)?;
-    for line in rewound.describe() {
+    for line in rewound.describe().into_iter().chain(drill::describe(&held_back)) {
         warn(context.out.json, &clean(&line));
     }
     if args.dry_run {
@@ -61,6 +64,7 @@ fn resume(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure
     }
 
     question::ask(&question(&plan, &volumes, args), args.yes, context.out.json, std::io::stdin().lock())?;
+    change(context, |standby| standby.allows_outside = !args.cuts_off())?;
     rebuild(context, &swarm, &plan, &volumes, &args.without).map_err(|failure| {
         let separator = if failure.hint.is_empty() { "" } else { "; " };
         let hint = format!("{}{separator}{AGAIN}", failure.hint);
@@ -70,13 +74,16 @@ fn resume(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure
     let progress = Progress::new(context.out.json);
     if args.drill {
         change(context, |standby| standby.is_drill = true)?;
-        progress.note("the drill's tasks start; certificates, the floating address, backups and alerts stay off");
+        let reach = if args.cuts_off() { "cut off from the outside" } else { "with a way out" };
+        progress.note(&format!(
+            "the drill's tasks start, {reach}; certificates, the floating address, backups and alerts stay off"
+        ));
     } else {
         context.client.remove_record::<Standby>(Standby::KEY, None, context.timeout)?;
         progress.note("the standby has ended; alerts and heartbeats, which it held, are sent from now on");
         remind_of_dns(context, &swarm.standby)?;
     }
-    await_services(context, &swarm, &plan)?;
+    await_services(context, &swarm, &plan, &held_back)?;
     sites::announce(context, &Filter::default(), true, false);
     rewound.visit_sites(context)
 }
@@ -179,7 +186,9 @@ fn plan_lines(plan: &ResumePlan, volumes: &LostVolumes) -> Vec<String> {
 /// Returns the text that the user must confirm. It names the data that will be replaced, and the volumes that start
 /// empty.
 fn question(plan: &ResumePlan, volumes: &LostVolumes, args: &ResumeArgs) -> String {
-    let effect = if args.drill {
+    let effect = if args.cuts_off() {
+        "This starts the tasks. They answer on their ports and routes, and cannot call other systems."
+    } else if args.drill {
         "This starts all tasks, with the real secrets. They can send mail and call other systems."
     } else {
         "This starts all tasks, and takes over certificates, the floating address, backups and alerts. If the former \
@@ -338,12 +347,17 @@ fn remind_of_dns(context: &mut CommandContext, standby: &Standby) -> Result<(), 
     Ok(())
 }
 
-/// Waits until the services run. It skips jobs, and the services that no node suits.
-fn await_services(context: &mut CommandContext, swarm: &StandbySwarm, plan: &ResumePlan) -> Result<(), Failure> {
+/// Waits until the services run. It skips jobs, and the services that no node suits or that a drill holds back.
+fn await_services(
+    context: &mut CommandContext,
+    swarm: &StandbySwarm,
+    plan: &ResumePlan,
+    held_back: &drill::HeldBack,
+) -> Result<(), Failure> {
     let mut targets = Vec::new();
     for service in &swarm.services {
         let name = &service.spec.annotations.name;
-        if !service.spec.mode.is_job() && !plan.unplaced.contains(name) {
+        if !service.spec.mode.is_job() && !plan.unplaced.contains(name) && !held_back.contains_key(name) {
             targets.push(Target { service: name.clone(), goal: Goal::Tasks, written: None });
         }
     }

@@ -17,6 +17,7 @@ use skep_base::types::workload::backup::database::empty_start_limit_ms;
 use skep_base::types::workload::backup::order::Job;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupState, Cause, Fault, Standby};
+use skep_base::types::workload::outside::Unconfinable;
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::workload::volumes::transfer::{Intent, Plan};
 use skep_base::types::{Code, Expect};
@@ -74,17 +75,17 @@ pub fn load_dumps(context: &mut CommandContext) -> Result<(), Failure> {
 }
 
 /// Returns whether loading the dump of `name` is postponed. That happens only on a swarm on standby, if the volume's
-/// service is stopped or was removed.
+/// service is stopped, was removed, or is held back by a drill.
 ///
 /// The volume then still awaits the dump. It is therefore not backed up, and its next task gets no clients.
 pub(super) fn is_postponed(context: &mut CommandContext, plan: &Plan, name: &str) -> Result<bool, Failure> {
-    if context.client.record::<Standby>(Standby::KEY, false, context.timeout)?.is_none() {
+    let Some(standby) = context.client.record::<Standby>(Standby::KEY, false, context.timeout)? else {
         return Ok(false);
-    }
-    match plan.loaders.get(name) {
-        Some(commands) => is_stopped(context, &commands.service),
-        None => Ok(plan.users.is_empty()),
-    }
+    };
+    let Some(commands) = plan.loaders.get(name) else { return Ok(plan.users.is_empty()) };
+    let loader = context.client.service(&commands.service, false, context.timeout)?.service;
+    let is_held_back = !standby.value.allows_outside && Unconfinable::of(&loader.spec.task).is_some();
+    Ok(is_held_back || is_stopped(context, &commands.service)?)
 }
 
 /// Returns whether a service is stopped by its label, or has no replicas.
