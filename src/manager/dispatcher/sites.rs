@@ -18,7 +18,7 @@ use skep_base::types::workload::Backend;
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Order, is_private};
-use skep_base::types::workload::https::entry::EntryConfig;
+use skep_base::types::workload::https::entry::{EntryConfig, LASTING_RELAYS_LEVEL};
 use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::route::{self, BasicUser, HttpRoute, Outlook, ServiceRoutes};
 use skep_base::types::workload::revision::StackLease;
@@ -134,6 +134,9 @@ impl Sites {
             }
             (Changed::Node { old, new }, Some(settings)) => {
                 self.stale.entries |= old.into_iter().chain(new).any(|node| https::is_entry(settings, node));
+                // The level of any node decides whether the entry nodes reuse their connections through the tunnel.
+                let [old_level, new_level] = [old, new].map(|node| node.and_then(|it| it.description.feature_level()));
+                self.stale.entries |= old_level != new_level;
                 self.stale.all_services |= match (old, new) {
                     (Some(old), Some(new)) => changes_backends(old, new),
                     (Some(_), None) => true,
@@ -309,6 +312,7 @@ fn entry_configs(state: &State, settings: &HttpsSettings) -> BTreeMap<NodeId, En
     if has_floating_ip {
         entry_nodes.extend(nodes.iter().map(|node| (node.id, host(node).to_owned())));
     }
+    let mut levels = state.nodes().filter_map(|node| node.description.feature_level());
     let common = EntryConfig {
         acme_thumbprint: account.map(|account| account.thumbprint).filter(|it| !it.is_empty()),
         ordered_hosts: Some(ordered_hosts(state)),
@@ -321,6 +325,7 @@ fn entry_configs(state: &State, settings: &HttpsSettings) -> BTreeMap<NodeId, En
         is_leaving: false,
         default_certificate: settings.default_certificate.clone(),
         idle_timeout_ms: settings.idle_timeout_ms,
+        relays_survive_upgrades: levels.all(|level| level >= LASTING_RELAYS_LEVEL),
     };
     let config = |node: &&Node| {
         let is_leaving = node.description.is_shutting_down() || (is_drained(node) && has_successor);

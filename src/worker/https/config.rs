@@ -42,10 +42,10 @@ pub fn head(
     let front_lines = front::exemption_lines(&addresses_behind_front(routes), &map_path(Map::Routes));
     let or_behind_front = if front_lines.is_empty() { "" } else { " || is_behind_front" };
 
-    // Connections through the tunnel are not reused. The other node's shim relays those connections, and closes them
-    // during its upgrade. A request that is sent on an idle connection at that moment would be lost.
-    let reuse: &[&str] =
-        if is_tunnelled { &["option http-server-close", "default-server pool-max-conn 0"] } else { &[] };
+    // The other node's shim relays the connections through the tunnel. A shim of 0.8.0 closes them during its upgrade,
+    // and a request on a reused connection would be lost at that moment.
+    let may_reuse = !is_tunnelled || config.relays_survive_upgrades;
+    let reuse: &[&str] = if !may_reuse { &["option http-server-close", "default-server pool-max-conn 0"] } else { &[] };
 
     // The client timeout is the longest timeout of any route, because HAProxy applies it before the route is known.
     // A shorter value would cut a silent stream that its route allows.

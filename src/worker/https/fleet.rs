@@ -20,6 +20,7 @@ use super::table::Table;
 use super::{config, handshakes, log, ports};
 use crate::linux::net::in_namespace;
 use crate::linux::procfs::uptime_ms;
+use crate::network::proxy::{DRAIN_LIMIT, is_local};
 use skep_base::sys::backoff::Backoff;
 use skep_base::sys::error::describe;
 use skep_base::sys::time::wall_ms;
@@ -137,9 +138,7 @@ impl Fleet {
         }
 
         // Stop or update the older processes.
-        if plan.namespace.is_some() {
-            self.end_unencrypted_generations();
-        }
+        self.follow_encryption(plan.namespace.is_some());
         self.follow_holding_formers(routes, binding.dial_from);
 
         // The serving process cannot be updated if its backends are unknown.
@@ -346,16 +345,32 @@ impl Fleet {
         }
     }
 
-    /// Stops the HAProxy processes that run in the host's network namespace, because their requests bypass the tunnel.
-    fn end_unencrypted_generations(&mut self) {
-        if self.serving.as_ref().is_some_and(|serving| serving.binding.dial_from == DialFrom::Host) {
+    /// Drains the HAProxy processes that were started before encryption was turned on or off. They finish their
+    /// requests within [`DRAIN_LIMIT`], and do not stay for idle clients.
+    fn follow_encryption(&mut self, is_encrypted: bool) {
+        // Without a successor, the node would go on sending new requests in the clear.
+        if is_encrypted && self.serving.as_ref().is_some_and(|serving| serving.binding.dial_from == DialFrom::Host) {
             self.retire();
         }
         for former in &mut self.formers {
-            if former.binding.dial_from == DialFrom::Host {
-                former.kill_by(uptime_ms() + UNENCRYPTED_GRACE_MS);
+            let is_outdated = match former.binding.dial_from {
+                DialFrom::Host => is_encrypted,
+                DialFrom::Namespace(_) => !is_encrypted,
+                DialFrom::Nowhere => false,
+            };
+            former.state.has_other_addresses = is_outdated;
+            if is_outdated && !former.state.is_draining && !dials_only_own_node(former) {
+                former.state.is_draining = true;
+                former.state.idle_watch = Some(IdleWatch::urgent());
+                former.kill_by(uptime_ms() + DRAIN_LIMIT.as_millis() as u64);
             }
         }
+    }
+
+    /// Returns the number of connections that hold up a switch of the encryption. A process counts until it has ended.
+    pub fn draining_count(&self) -> u64 {
+        let draining = self.formers.iter().filter(|former| former.state.is_draining);
+        draining.map(|former| former.state.connections.max(1)).sum()
     }
 
     /// Tells the serving HAProxy process to stop gracefully, and moves it to `formers`.
@@ -441,16 +456,10 @@ impl Fleet {
         }
     }
 
-    /// Whether the node's report covers everything that the old HAProxy processes do. The report does not in two cases:
-    ///
-    /// - A process may still send requests, but its servers are unknown because the shim that started it was killed.
-    /// - A process sends requests unencrypted, although the plan asks for the tunnel.
-    pub fn is_accounted_for(&self, plan: &Plan) -> bool {
-        self.formers.iter().all(|former| {
-            let has_unknown_servers = former.state.table.is_none() && former.takes_requests(uptime_ms());
-            let bypasses_tunnel = plan.namespace.is_some() && former.binding.dial_from == DialFrom::Host;
-            !has_unknown_servers && !bypasses_tunnel
-        })
+    /// Whether the node's report covers everything that the old HAProxy processes do. It does not if a process may still
+    /// send requests, and its servers are unknown because the shim that started it was killed.
+    pub fn is_accounted_for(&self) -> bool {
+        self.formers.iter().all(|former| former.state.table.is_some() || !former.takes_requests(uptime_ms()))
     }
 
     /// Returns why HAProxy does not start, or that it keeps crashing.
@@ -461,6 +470,15 @@ impl Fleet {
         let alert = self.crashes.as_ref()?;
         Some(EntryFault { cause: EntryCause::Failed, detail: format!("haproxy keeps ending{alert}") })
     }
+}
+
+/// Whether a process is known to send no request over the network, so that encryption does not concern it.
+fn dials_only_own_node(generation: &Generation) -> bool {
+    let hosts: BTreeSet<_> = generation.servers().map(|(_, server)| server.address.ip()).collect();
+    let is_on_host = generation.binding.dial_from == DialFrom::Host;
+    // A script may ask a login service, whose tasks are not among the servers.
+    let are_all_known = generation.state.table.as_ref().is_some_and(|table| table.script.is_empty());
+    is_on_host && are_all_known && hosts.into_iter().all(is_local)
 }
 
 /// Whether two listeners would compete for the same connections.
@@ -481,7 +499,5 @@ const MAX_RETRY_MS: u64 = 10_000;
 const PORT_RETRY_MS: u64 = 2000;
 /// A generation that has run this long resets the count of failures.
 const STABLE_MS: u64 = 10_000;
-/// How long unencrypted requests may go on after encryption is turned on.
-const UNENCRYPTED_GRACE_MS: u64 = 1000;
 /// How long a stopping HAProxy process gets to close its listeners, before the shim binds their ports again.
 const RELEASE_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);

@@ -89,7 +89,11 @@ pub struct GenerationState {
     pub kill_ms: Option<u64>,
     /// The number of open client connections. The shim updates this number only while the process is stopping.
     pub connections: u64,
-    /// It is set if the process has a long idle timeout.
+    /// Encryption was turned on or off after its start, so it cannot reach the addresses in the plan.
+    pub has_other_addresses: bool,
+    /// The switch of the encryption waits for its end.
+    pub is_draining: bool,
+    /// It is set if the process has a long idle timeout, or is draining.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_watch: Option<IdleWatch>,
 }
@@ -449,7 +453,11 @@ impl Generation {
     /// it has no clients. Every process has the slots freed whose removed servers have finished their requests.
     pub fn observe(&mut self, routes: &RouteConfigs, now_ms: u64) {
         if let Some(retired_ms) = self.state.retired_ms {
-            self.change(|table| table.follow_logins(routes));
+            if self.state.has_other_addresses {
+                self.change(|table| table.turn_away_lacking_login(routes));
+            } else {
+                self.change(|table| table.follow_logins(routes));
+            }
             if !self.takes_requests(now_ms) {
                 // The idle clients have gone, so all outdated backends are closed.
                 self.change(|table| table.turn_away(routes));

@@ -15,6 +15,8 @@ use super::config::KEEP_ALIVE_MS;
 #[serde(default)]
 pub struct IdleWatch {
     timeout_ms: u64,
+    /// The looks begin at once, and last as long as the process.
+    is_urgent: bool,
     /// The time of the last look at the process's requests.
     looked_ms: u64,
     /// The time since which no look has found a request.
@@ -28,11 +30,16 @@ impl IdleWatch {
         Some(Self { timeout_ms, ..Self::default() })
     }
 
+    /// Returns a watch for a process whose end somebody awaits, whatever its idle timeout is.
+    pub fn urgent() -> Self {
+        Self { is_urgent: true, ..Self::default() }
+    }
+
     /// Whether it is time to look at the requests of a process that was told to stop at `retired_ms`. The looks end
     /// when the idle clients have timed out.
     pub fn is_due(&self, retired_ms: u64, now_ms: u64) -> bool {
         let period = retired_ms + KEEP_ALIVE_MS - QUIET_MS..retired_ms + self.timeout_ms;
-        period.contains(&now_ms) && now_ms >= self.looked_ms + LOOK_MS
+        (self.is_urgent || period.contains(&now_ms)) && now_ms >= self.looked_ms + LOOK_MS
     }
 
     /// Takes the result of a look, and returns whether the process should be ended now.
@@ -57,7 +64,10 @@ mod tests {
 
     /// Returns when a process is ended that was told to stop at 0, and has a request until `busy_ms`.
     fn check(timeout_ms: u64, busy_ms: u64) -> Option<u64> {
-        let mut watch = IdleWatch::new(Some(timeout_ms))?;
+        end_time(IdleWatch::new(Some(timeout_ms))?, busy_ms)
+    }
+
+    fn end_time(mut watch: IdleWatch, busy_ms: u64) -> Option<u64> {
         (0..120_000).step_by(250).find(|&now_ms| watch.is_due(0, now_ms) && watch.on_look(now_ms < busy_ms, now_ms))
     }
 
@@ -66,5 +76,11 @@ mod tests {
         assert_eq!(check(65_000, 0), Some(KEEP_ALIVE_MS));
         assert_eq!(check(65_000, 30_000), Some(30_000 + QUIET_MS));
         assert_eq!([check(65_000, 70_000), check(KEEP_ALIVE_MS, 0)], [None; 2]);
+    }
+
+    #[test]
+    fn an_urgent_watch_waits_for_requests_and_not_for_idle_clients() {
+        assert_eq!(end_time(IdleWatch::urgent(), 0), Some(LOOK_MS + QUIET_MS));
+        assert_eq!(end_time(IdleWatch::urgent(), 100_000), Some(100_000 + QUIET_MS));
     }
 }

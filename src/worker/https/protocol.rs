@@ -99,4 +99,6 @@ pub struct Status {
     /// The id of the certificates that the shim holds. `None` tells the daemon to send them again.
     pub certificates_id: Option<u64>,
     pub report: EntryReport,
+    /// The number of connections to other nodes that were opened before encryption was last turned on or off.
+    pub draining_connections: u64,
 }

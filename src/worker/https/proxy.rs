@@ -447,7 +447,7 @@ impl EntryProxy {
         let cannot_start_process = program.is_err() || self.fleet.fault().is_some();
         let has_missed_commands = self.fleet.serving.as_ref().is_some_and(|serving| serving.state.fixed.is_none());
         let follows_servers = !self.is_behind || (cannot_start_process && !has_missed_commands);
-        if follows_servers && self.fleet.is_accounted_for(plan) {
+        if follows_servers && self.fleet.is_accounted_for() {
             self.received.applied = plan.revision;
         }
 
@@ -530,7 +530,12 @@ impl EntryProxy {
         // The daemon must send a plan again that this shim has inherited from an older one.
         let is_plan_complete = self.received.plan_level == Some(FEATURE_LEVEL);
         let plan_id = if is_plan_complete { plan.map(|(id, _)| *id) } else { None };
-        Status { plan_id, certificates_id: self.received.certificates_id, report }
+        Status {
+            plan_id,
+            certificates_id: self.received.certificates_id,
+            report,
+            draining_connections: self.fleet.draining_count(),
+        }
     }
 }
 

@@ -373,6 +373,13 @@ impl Table {
     /// Returns the commands that keep the logins of an old HAProxy process up to date. It must ask only present tasks
     /// of a login service, and must not answer even one more request on a host that has got a new login.
     pub fn follow_logins(&mut self, routes: &RouteConfigs) -> Vec<String> {
+        let mut commands = self.turn_away_lacking_login(routes);
+        commands.extend(self.follow_lookups(routes));
+        commands
+    }
+
+    /// Returns the commands that close the backends of each host that has got a new login.
+    pub fn turn_away_lacking_login(&mut self, routes: &RouteConfigs) -> Vec<String> {
         let closed_hosts = self.hosts_lacking_login(routes);
         let mut commands = Vec::new();
         for (number, backend) in self.backends.iter_mut().enumerate() {
@@ -381,7 +388,6 @@ impl Table {
                 commands.push(backend.turn_away(number));
             }
         }
-        commands.extend(self.follow_lookups(routes));
         commands
     }
 

@@ -100,7 +100,8 @@ pub struct Shares<K: Ord>(Arc<Mutex<Places<K>>>);
 
 #[derive(Debug)]
 struct Places<K> {
-    free: usize,
+    capacity: usize,
+    used: usize,
     held: BTreeMap<K, usize>,
 }
 
@@ -113,7 +114,7 @@ pub struct Permit<K: Ord> {
 
 impl<K: Ord> Shares<K> {
     pub fn new(capacity: usize) -> Self {
-        Self(Arc::new(Mutex::new(Places { free: capacity, held: BTreeMap::new() })))
+        Self(Arc::new(Mutex::new(Places { capacity, used: 0, held: BTreeMap::new() })))
     }
 
     /// `None` if the client has its share.
@@ -123,12 +124,28 @@ impl<K: Ord> Shares<K> {
     {
         let mut places = self.lock();
         let held = places.held.get(&client).copied().unwrap_or(0);
-        if held >= 2 * places.free {
+        let free = places.capacity.saturating_sub(places.used);
+        if held >= 2 * free {
             return None;
         }
-        places.free -= 1;
-        places.held.insert(client.clone(), held + 1);
-        Some(Permit { shares: Self(self.0.clone()), client })
+        Some(self.grant(&mut places, client))
+    }
+
+    /// Takes a place also beyond the client's share, for what exists already.
+    pub fn force(&self, client: K) -> Permit<K>
+    where
+        K: Clone,
+    {
+        self.grant(&mut self.lock(), client)
+    }
+
+    fn grant(&self, places: &mut Places<K>, client: K) -> Permit<K>
+    where
+        K: Clone,
+    {
+        places.used += 1;
+        *places.held.entry(client.clone()).or_default() += 1;
+        Permit { shares: Self(self.0.clone()), client }
     }
 
     fn lock(&self) -> MutexGuard<'_, Places<K>> {
@@ -145,7 +162,7 @@ impl<K: Ord> Permit<K> {
 impl<K: Ord> Drop for Permit<K> {
     fn drop(&mut self) {
         let mut places = self.shares.lock();
-        places.free += 1;
+        places.used -= 1;
         match places.held.get_mut(&self.client) {
             Some(held @ 2..) => *held -= 1,
             _ => drop(places.held.remove(&self.client)),

@@ -263,7 +263,7 @@ impl Server {
             }
             self.proxy.exclude(&(self.supervisor.excluded() | self.containers.excluded()));
             if self.is_done() {
-                self.proxy.pause();
+                self.proxy.finish();
                 self.supervisor.checkpoint();
                 self.networks.stop();
                 self.firewall.stop();
@@ -443,19 +443,21 @@ impl Server {
             if !self.is_stopping && procfs::is_own_program(&self.program) == Some(false) {
                 let Err(error) = self.upgrade(&stream);
                 warn!("cannot execute the new {}: {error}", self.program.display());
+                self.proxy.maintain();
             }
             self.attach(stream);
         }
     }
 
-    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, the DNS sockets, the state of
-    /// HTTPS, the locks of the tasks' directories, and the FIFOs, which lose their contents when nobody has them open.
+    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports with their open connections,
+    /// the DNS sockets, the state of HTTPS, the locks of the tasks' directories, and the FIFOs, which lose their contents when
+    /// nobody has them open.
     fn upgrade(&mut self, daemon: &UnixStream) -> io::Result<std::convert::Infallible> {
         info!("executing the new {}", self.program.display());
         journal::flush();
         self.networks.checkpoint();
         let https = self.https.handover()?;
-        self.proxy.pause();
+        let connections = self.proxy.hand_over();
         self.supervisor.checkpoint();
         let mut command = Command::new(&self.program);
         command.args(Invocation::ConnectedShim { data_dir: &fs::canonicalize("..")?, stays: self.stays }.arguments());
@@ -465,12 +467,14 @@ impl Server {
         let guards = self.guards.values().filter_map(|(guard, _)| guard.descriptor());
         let kept =
             self.supervisor.kept_descriptors().chain(guards).chain(self.proxy.sockets()).chain(dns.descriptors());
-        let kept = kept.chain(https.descriptors.iter().map(OwnedFd::as_fd));
+        let kept = kept.chain(https.descriptors.iter().chain(&connections).map(OwnedFd::as_fd));
         let kept: Vec<_> = kept.chain(self.containers.sockets()).chain([self.lock.as_fd()]).collect();
         // Copies would need as many descriptors again.
         let set = |flags| kept.iter().try_for_each(|descriptor| fcntl_setfd(descriptor, flags));
         let error = set(FdFlags::empty()).map_or_else(io::Error::from, |()| command.exec());
+        let recovered = spawn::recover_from_failed_exec();
         set(FdFlags::CLOEXEC)?;
+        recovered?;
         Err(error)
     }
 

@@ -65,6 +65,8 @@ struct Outputs {
     report: Option<EntryReport>,
     /// Whether the proxy dials through the tunnel. `None` while that is not known.
     is_encrypted: Option<bool>,
+    /// See [`Status::draining_connections`].
+    draining_connections: u64,
 }
 
 impl EntryThread {
@@ -138,7 +140,8 @@ impl EntryThread {
     /// Whether the proxy sends its requests as this setting demands. That is true for a node without a proxy.
     pub fn follows(&self, encryption: Encryption) -> bool {
         let is_entry = lock(&self.shared.inputs).view.is_some();
-        !is_entry || lock(&self.shared.outputs).is_encrypted == Some(encryption == Encryption::On)
+        let outputs = lock(&self.shared.outputs);
+        !is_entry || (outputs.is_encrypted == Some(encryption == Encryption::On) && outputs.draining_connections == 0)
     }
 
     fn wake_thread(&self) {
@@ -340,6 +343,7 @@ impl PlanSender {
     /// known value stays.
     fn publish(&self, report: Option<EntryReport>, is_encrypted: Option<bool>) {
         let mut outputs = lock(&self.shared.outputs);
+        outputs.draining_connections = self.status.draining_connections;
         if report.is_none() {
             outputs.is_encrypted = None;
         } else if is_encrypted.is_some() {

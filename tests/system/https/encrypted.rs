@@ -33,10 +33,7 @@ fn no_request_crosses_the_link_in_the_clear() {
 
     m.skep("cluster update --encrypt-traffic").ok();
     assert!(!is_readable_during(&|| {
-        // The switch may cut requests, as it does for published ports.
-        for load in loads.iter().flat_map(|loads| &loads.0) {
-            let _ = load.failures();
-        }
+        check("the switch to encrypted traffic");
         for version in 2..=4 {
             m.skep(&format!("service update -q --env-add VERSION={version} shop")).ok();
             check("an update with encrypted traffic");

@@ -255,6 +255,14 @@ pub fn make_tree_read_only(tree: BorrowedFd<'_>) -> io::Result<()> {
     }
 }
 
+/// Undoes what a failed `Command::exec` has done to this process: it has replaced standard input, and given `SIGPIPE` its default
+/// action, by which a `splice` to a closed socket would end the process.
+pub fn recover_from_failed_exec() -> io::Result<()> {
+    // SAFETY: the call takes no pointer, and installs no handler.
+    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
+    take_stdin().map(drop)
+}
+
 /// Unblocks all signals in the calling thread. A signal mask is inherited across `exec`.
 pub fn unblock_signals() {
     // SAFETY: all zeroes are a valid `sigset_t`, and the pointers are valid during the calls.

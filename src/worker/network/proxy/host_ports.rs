@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use socket2::Socket;
 
-use super::dialer::Dialer;
-use super::run::{Handle, Meters, Target};
-use super::{CLOSE_PATIENCE, CLOSE_POLL, SHARE_PATIENCE, listener, name};
+use super::handover::Suspended;
+use super::run::{Handle, Meters, Settings, Target};
+use super::{CLOSE_PATIENCE, CLOSE_POLL, listener, name};
 use crate::executor::container::Binding;
 use crate::linux::budget::Budget;
 use skep_base::sys::limits::allow_open_files;
@@ -62,7 +62,7 @@ impl HostPorts {
     fn bind(&mut self, binding: &Binding) -> io::Result<Socket> {
         if self.thread.is_none() {
             let budget = Budget::of((allow_open_files(0) / DESCRIPTOR_DIVISOR).try_into().unwrap_or(usize::MAX));
-            self.thread = Some(Handle::start(Meters::default(), &budget, SHARE_PATIENCE, &Dialer::default())?);
+            self.thread = Some(Handle::start(Meters::default(), &Settings::new(budget), &mut Suspended::default())?);
         }
         listener::bind(binding.protocol, address(binding))
     }

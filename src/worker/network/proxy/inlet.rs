@@ -17,8 +17,9 @@ use std::{fs, io};
 use socket2::Socket;
 
 use super::dialer::{Dialer, within};
-use super::run::{Handle, Meters, Target};
-use super::{FINISH_PATIENCE, Port, SHARE_PATIENCE, listener};
+use super::handover::Suspended;
+use super::run::{Handle, Meters, Settings, Target};
+use super::{FINISH_PATIENCE, Port, listener};
 use crate::linux::budget::{Budget, Claim};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::ObjectId;
@@ -26,6 +27,8 @@ use skep_base::types::ObjectId;
 #[derive(Debug, Default)]
 pub struct Inlet {
     thread: Option<Handle>,
+    /// What is open while there is no thread.
+    pub suspended: Suspended,
     /// Of the namespace that the sockets are in.
     inode: u64,
     listeners: BTreeMap<Port, Listener>,
@@ -68,24 +71,25 @@ impl Inlet {
         self.listeners.values().map(|listener| &listener.socket)
     }
 
-    /// Gives open connections a moment to end. New ones wait in the backlog.
-    pub fn pause(&mut self) {
+    /// Suspends the connections that are still open after `patience`. New ones wait in the backlog.
+    pub fn pause(&mut self, patience: Duration) {
         if let Some(thread) = self.thread.take() {
-            thread.finish(FINISH_PATIENCE);
+            self.suspended = thread.finish(patience);
         }
     }
 
     /// Whether [`Self::serve`] must be called although nothing has changed.
     pub fn is_outdated(&self, dialer: &Dialer) -> bool {
         self.has_failed
-            || self.thread.is_none() && !self.listeners.is_empty()
+            || self.thread.is_none() && !(self.listeners.is_empty() && self.suspended.is_empty())
             || inode(dialer) != self.inode
             || self.listeners.values().any(|listener| listener.close_at.is_some())
     }
 
     /// Other nodes learn a moment later that a port's last task has left this node. Until then their clients go on to
     /// another node.
-    pub fn serve(&mut self, dialer: &Dialer, budget: &Budget, ports: BTreeMap<Port, Backends>) -> io::Result<()> {
+    pub fn serve(&mut self, settings: &Settings, ports: BTreeMap<Port, Backends>) -> io::Result<()> {
+        let Settings { dialer, budget, .. } = settings;
         let now = monotonic();
         let inode = inode(dialer);
         if std::mem::replace(&mut self.inode, inode) != inode {
@@ -111,8 +115,8 @@ impl Inlet {
             table.insert(port, Target { sockets: vec![socket.clone()], service, proxy_protocol: None, backends });
         }
         self.has_failed = true;
-        if self.thread.is_none() && !table.is_empty() {
-            self.thread = Some(Handle::start(Meters::default(), budget, SHARE_PATIENCE, dialer)?);
+        if self.thread.is_none() && !(table.is_empty() && self.suspended.is_empty()) {
+            self.thread = Some(Handle::start(Meters::default(), settings, &mut self.suspended)?);
         }
         if let Some(thread) = &self.thread {
             thread.send(table);
@@ -125,7 +129,7 @@ impl Inlet {
     pub fn close(&mut self) {
         let thread = std::mem::take(self).thread;
         if let Some(thread) = thread {
-            thread.finish(FINISH_PATIENCE);
+            drop(thread.finish(FINISH_PATIENCE));
         }
     }
 }

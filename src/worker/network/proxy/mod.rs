@@ -11,6 +11,9 @@
 //! While the swarm encrypts its traffic, the hop to another node leads through the tunnel, to that node's `inlet`. So does the
 //! hop from an entry node's HAProxy, for which the daemon sends each task as an [`IngressPort`] whose published port is 0.
 //!
+//! Open connections outlive their thread (`handover`). A new thread takes them over after an upgrade of the shim, and when
+//! encryption is turned on or off (`drain`).
+//!
 //! Not here: which tasks a port has (the managers), and the wait before a task is stopped (`task`).
 
 use std::collections::btree_map::Entry;
@@ -44,6 +47,8 @@ use skep_base::types::{NodeId, ObjectId};
 mod balancer;
 mod demand;
 mod dialer;
+mod drain;
+mod handover;
 mod header;
 pub mod host_ports;
 mod inlet;
@@ -59,11 +64,13 @@ mod tests;
 mod udp;
 
 use dialer::Dialer;
+pub use drain::DRAIN_LIMIT;
+use handover::Suspended;
 use inlet::{Backends, Inlet};
 use overload::Overloads;
 pub use pktinfo::turn_on;
 pub use probes::{is_local, own_ip, withhold_handshake};
-use run::{Handle, Meters, Target};
+use run::{Handle, Meters, Settings, Target};
 
 /// A published port.
 type Port = (Protocol, u16);
@@ -75,11 +82,10 @@ pub struct Proxy {
     is_saved: bool,
     /// The last save has failed, and the log says so.
     has_save_failed: bool,
-    budget: Budget,
+    /// Those of the thread. The dialer stays as it is while there is no port, for the sake of the open connections.
+    settings: Settings,
     /// For the sockets.
     claims: Vec<Claim>,
-    /// How long a client waits for a service that has its share of connections.
-    patience: Duration,
     overloads: Overloads,
     sockets: BTreeMap<(Port, IpAddr), Arc<Socket>>,
     errors: BTreeMap<String, String>,
@@ -90,6 +96,8 @@ pub struct Proxy {
     meters: Meters,
     /// Started with the first port.
     thread: Option<Handle>,
+    /// What is open while there is no thread.
+    suspended: Suspended,
     inlet: Inlet,
 }
 
@@ -145,9 +153,8 @@ impl Proxy {
             },
             is_saved: true,
             has_save_failed: false,
-            budget,
+            settings: Settings::new(budget),
             claims: Vec::new(),
-            patience: SHARE_PATIENCE,
             overloads: Overloads::default(),
             own_ip: Ipv4Addr::LOCALHOST.into(),
             sockets: BTreeMap::new(),
@@ -156,15 +163,20 @@ impl Proxy {
             resolver: Resolver::new(Arc::new(wake)),
             meters: Meters::default(),
             thread: None,
+            suspended: Suspended::default(),
             inlet: Inlet::default(),
         }
     }
 
-    /// Serves the ports in the file. A port whose socket is among `inherited` is not bound again.
-    pub fn recover(&mut self, inherited: Vec<OwnedFd>) {
+    /// Serves the ports in the file, and the connections of [`Self::hand_over`]. A port whose socket is among `inherited` is not
+    /// bound again.
+    pub fn recover(&mut self, mut inherited: Vec<OwnedFd>) {
+        self.suspended = Suspended::import(PORTS_HANDOVER, &mut inherited);
+        self.inlet.suspended = Suspended::import(INLET_HANDOVER, &mut inherited);
+        // Without ports, `maintain` resumes the connections.
         let Some(state) = State::load(&self.path) else { return self.save() };
         let ips = state.exposure.ingress_ips(state.listen_ip);
-        for socket in inherited.into_iter().filter_map(|it| self.inlet.adopt(it.into(), &self.budget)) {
+        for socket in inherited.into_iter().filter_map(|it| self.inlet.adopt(it.into(), &self.settings.budget)) {
             if let Some((protocol, address)) = listener::adopt(&socket, &ips) {
                 self.sockets.insert(((protocol, address.port()), address.ip()), Arc::new(socket));
             }
@@ -203,10 +215,6 @@ impl Proxy {
         self.state.ingress_ports = ingress_ports;
         self.is_saved = false;
         let now = self.state.encryption();
-        if (before == Some(Encryption::On)) != (now == Some(Encryption::On)) {
-            // Open connections would go on in the clear, or hang once the tunnel is gone.
-            self.finish_thread();
-        }
         if now <= Some(Encryption::Off) {
             self.inlet.close();
         }
@@ -258,7 +266,8 @@ impl Proxy {
         }
         let has_errors = !self.errors.is_empty() || !refusals.is_empty();
         let is_inlet_outdated = self.inlet.is_outdated(&self.state.dialer(Encryption::Preparing));
-        let is_paused = self.thread.is_none() && self.state.published().next().is_some();
+        let has_work = self.state.published().next().is_some() || !self.suspended.is_empty();
+        let is_paused = self.thread.is_none() && has_work;
         if self.resolver.refresh(self.state.backends()) || has_errors || is_paused || is_inlet_outdated {
             self.apply();
         } else if self.present_own_ip().is_some_and(|ip| ip != self.own_ip) {
@@ -269,19 +278,41 @@ impl Proxy {
         }
     }
 
-    /// Stops accepting, and gives open connections a moment to end. The ports stay bound, so new clients wait in the
-    /// backlog for the next binary, or for [`Self::maintain`].
-    pub fn pause(&mut self) {
-        if !self.is_saved {
-            self.save();
+    /// Stops accepting, and gives open connections a moment to end, before the shim exits.
+    pub fn finish(&mut self) {
+        self.pause(FINISH_PATIENCE);
+    }
+
+    /// Suspends the open connections, and returns the descriptors that carry them to the next binary. That must also inherit
+    /// [`Self::sockets`], where new clients wait in the backlog. If it cannot be executed, [`Self::maintain`] resumes all.
+    pub fn hand_over(&mut self) -> Vec<OwnedFd> {
+        self.pause(HANDOVER_PATIENCE);
+        let mut descriptors = Vec::new();
+        for (name, suspended) in [(PORTS_HANDOVER, &self.suspended), (INLET_HANDOVER, &self.inlet.suspended)] {
+            match suspended.export(name) {
+                Ok(exported) => descriptors.extend(exported),
+                // The old binary would fail each time, so the upgrade must not depend on it.
+                Err(error) => warn!("cannot hand over the open connections of the published ports: {error}"),
+            }
         }
-        self.inlet.pause();
-        self.finish_thread();
+        descriptors
+    }
+
+    /// The number of connections to other nodes that were opened before encryption was last turned on or off.
+    pub fn draining_count(&self) -> u64 {
+        self.meters.draining.get()
     }
 
     /// How this shim and the next one send traffic to other nodes. `None` without ingress ports.
     pub fn encryption(&self) -> Option<Encryption> {
-        self.state.encryption().map(|encryption| if self.has_save_failed { Encryption::Off } else { encryption })
+        let wanted = self.state.encryption()?;
+        Some(match wanted {
+            _ if self.has_save_failed => Encryption::Off,
+            _ if self.draining_count() == 0 => wanted,
+            // The draining connections still take the way of the setting before.
+            Encryption::On => Encryption::Preparing,
+            Encryption::Preparing | Encryption::Off => Encryption::On,
+        })
     }
 
     pub fn has_ports(&self) -> bool {
@@ -320,6 +351,7 @@ impl Proxy {
     /// Makes the sockets and the thread match the ingress ports.
     fn apply(&mut self) {
         self.errors.clear();
+        self.follow_encryption();
         let ips = self.state.exposure.ingress_ips(self.state.listen_ip);
         let mut wanted = BTreeSet::new();
         for (port, ip) in self.state.published().flat_map(|ingress| ips.iter().map(|ip| (port(ingress), *ip))) {
@@ -334,7 +366,7 @@ impl Proxy {
             }
         }
         self.close_others(&wanted);
-        self.claims = vec![self.budget.descriptors.force(self.sockets.len())];
+        self.claims = vec![self.settings.budget.descriptors.force(self.sockets.len())];
         for (port, ip) in wanted {
             if let Err(error) = self.start_thread().and_then(|()| self.bind(port, ip)) {
                 let address = SocketAddr::new(ip, port.1);
@@ -342,11 +374,25 @@ impl Proxy {
                 self.errors.insert(name(port), format!("cannot listen on {address}: {why}"));
             }
         }
+        if !self.suspended.is_empty()
+            && let Err(error) = self.start_thread()
+        {
+            warn!("cannot resume the open connections of the published ports, and will retry: {error}");
+        }
         let overloaded: Vec<Port> = self.overloads.ports().filter(|port| !self.sockets_of(*port).is_empty()).collect();
         self.errors
             .extend(overloaded.iter().map(|port| (name(*port), format!("clients are turned away: {OVERLOADED}"))));
         self.resolver.refresh(self.state.backends());
         self.send_table();
+    }
+
+    /// A thread has one dialer, so a switch of the encryption passes the open connections to a new thread.
+    fn follow_encryption(&mut self) {
+        let dialer = self.state.dialer(Encryption::On);
+        if self.has_ports() && dialer.tunnel != self.settings.dialer.tunnel {
+            self.settings.dialer = dialer;
+            self.pause_thread(Duration::ZERO);
+        }
     }
 
     /// A port that moves between an address and a wildcard cannot be bound until the thread has let go of its old socket.
@@ -370,7 +416,8 @@ impl Proxy {
 
     fn bind(&mut self, port: Port, ip: IpAddr) -> io::Result<()> {
         if let Entry::Vacant(entry) = self.sockets.entry((port, ip)) {
-            let claim = self.budget.descriptors.claim(1).ok_or_else(|| io::Error::other(budget::exhausted()))?;
+            let claim =
+                self.settings.budget.descriptors.claim(1).ok_or_else(|| io::Error::other(budget::exhausted()))?;
             entry.insert(Arc::new(listener::bind(port.0, (ip, port.1).into())?));
             self.claims.push(claim);
         }
@@ -418,15 +465,22 @@ impl Proxy {
 
     fn start_thread(&mut self) -> io::Result<()> {
         if self.thread.is_none() {
-            let dialer = self.state.dialer(Encryption::On);
-            self.thread = Some(Handle::start(self.meters.clone(), &self.budget, self.patience, &dialer)?);
+            self.thread = Some(Handle::start(self.meters.clone(), &self.settings, &mut self.suspended)?);
         }
         Ok(())
     }
 
-    fn finish_thread(&mut self) {
+    fn pause(&mut self, patience: Duration) {
+        if !self.is_saved {
+            self.save();
+        }
+        self.inlet.pause(patience);
+        self.pause_thread(patience);
+    }
+
+    fn pause_thread(&mut self, patience: Duration) {
         if let Some(thread) = self.thread.take() {
-            thread.finish(FINISH_PATIENCE);
+            self.suspended = thread.finish(patience);
         }
     }
 
@@ -435,7 +489,8 @@ impl Proxy {
             self.state.ingress_ports.iter().filter(|it| it.encryption > Encryption::Off && port(it) != RESERVED_PORT);
         // A task's port is taken on its node, so no published port there has that number.
         let ports = ingress_ports.map(|ingress| (inlet_port(ingress), self.split_backends(ingress))).collect();
-        if let Err(error) = self.inlet.serve(&self.state.dialer(Encryption::Preparing), &self.budget, ports) {
+        let settings = Settings { dialer: self.state.dialer(Encryption::Preparing), ..self.settings.clone() };
+        if let Err(error) = self.inlet.serve(&settings, ports) {
             warn!("cannot take published ports' connections from the tunnel, and will retry: {error}");
         }
     }
@@ -530,7 +585,10 @@ const VERSION: u32 = 1;
 const RESERVED_PORT: Port = (Protocol::Udp, TUNNEL_VXLAN_PORT);
 const OVERLOADED: &str =
     "the service has its share of the node's connections; check that its tasks answer and close them";
-const SHARE_PATIENCE: Duration = Duration::from_secs(5);
 const CLOSE_PATIENCE: Duration = Duration::from_millis(250);
 const CLOSE_POLL: Duration = Duration::from_millis(1);
 const FINISH_PATIENCE: Duration = Duration::from_secs(1);
+/// Short requests end before the handover, which saves them if the next binary is of a release that takes over no connections.
+const HANDOVER_PATIENCE: Duration = Duration::from_millis(100);
+const PORTS_HANDOVER: &str = "proxy-ports";
+const INLET_HANDOVER: &str = "proxy-inlet";

@@ -10,10 +10,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsRawFd as _;
 
 use libc::{c_int, cmsghdr, in_pktinfo, in6_pktinfo};
+use serde::{Deserialize, Serialize};
 use socket2::{MsgHdr, SockAddr, Socket};
 
 /// The address that a datagram was sent to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Local {
     pub ip: IpAddr,
     /// The link of a link-local address, else 0.

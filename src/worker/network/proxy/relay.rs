@@ -15,6 +15,7 @@ use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
+use super::handover::{SavedRelay, Store};
 use crate::linux::budget::{Claim, Pool};
 
 /// The events that a relay needs of its sockets.
@@ -33,6 +34,8 @@ pub struct Relay {
     pub has_begun: bool,
     /// Nothing more will be sent.
     pub is_done: bool,
+    /// Data has been read or sent since [`Self::take_progress`].
+    has_progressed: bool,
     /// The last read filled the buffer.
     is_bulk: bool,
     unsent: Vec<u8>,
@@ -57,6 +60,36 @@ struct Pipe {
 }
 
 impl Relay {
+    /// The first event of the source tells again whether it has data, or has closed.
+    pub fn resume(saved: SavedRelay, store: &mut Store, buffers: &Buffers) -> Option<Self> {
+        let SavedRelay { has_begun, is_done, unsent, pipe } = saved;
+        let mut relay = Self { has_begun, is_done, unsent: store.bytes(unsent)?.to_vec(), ..Self::default() };
+        if let Some((reader, writer, count)) = pipe {
+            let pipe = Pipe { reader: store.take(reader)?, writer: store.take(writer)?, _claim: buffers.pool.force(1) };
+            relay.pipe = Some((pipe, count));
+        }
+        Some(relay)
+    }
+
+    pub fn suspend(self, store: &mut Store) -> SavedRelay {
+        SavedRelay {
+            has_begun: self.has_begun,
+            is_done: self.is_done,
+            unsent: store.put_bytes(&self.unsent),
+            pipe: self.pipe.map(|(pipe, count)| (store.put(pipe.reader), store.put(pipe.writer), count)),
+        }
+    }
+
+    /// Returns whether data has moved since the last call.
+    pub const fn take_progress(&mut self) -> bool {
+        std::mem::replace(&mut self.has_progressed, false)
+    }
+
+    /// Whether data waits for the receiver.
+    pub const fn is_blocked(&self) -> bool {
+        !self.is_done && (!self.unsent.is_empty() || self.pipe.is_some())
+    }
+
     /// Sends `bytes` ahead of the source's data.
     pub fn prepend(&mut self, bytes: Vec<u8>) {
         self.unsent = bytes;
@@ -95,6 +128,7 @@ impl Relay {
             Ok(count) => {
                 self.is_bulk = count == block.len();
                 self.has_begun = true;
+                self.has_progressed = true;
                 self.is_readable = self.is_bulk || self.must_drain;
                 // The last data waits for the `shutdown` that follows, and shares its packet.
                 let more = if self.is_ending { SendFlags::MORE } else { SendFlags::empty() };
@@ -133,9 +167,11 @@ impl Relay {
         while !self.unsent.is_empty() {
             let written = sink.write(&self.unsent)?;
             self.unsent = self.unsent.split_off(written);
+            self.has_progressed = true;
         }
         while let Some((pipe, count @ 1..)) = &mut self.pipe {
             *count -= splice(&pipe.reader, None, sink, None, *count, SpliceFlags::NONBLOCK)?;
+            self.has_progressed = true;
         }
         if let Some((pipe, _)) = self.pipe.take() {
             buffers.return_pipe(pipe);

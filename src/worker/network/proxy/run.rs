@@ -14,7 +14,9 @@ use socket2::Socket;
 
 use super::Port;
 use super::dialer::Dialer;
-use super::probes::Probes;
+use super::drain::{self, DrainLimits};
+use super::handover::Suspended;
+use super::probes::{Probes, is_local};
 use super::tcp::{Balancers, Connections};
 use super::udp::Flows;
 use crate::linux::budget::Budget;
@@ -35,16 +37,34 @@ pub struct Target {
     pub backends: Vec<SocketAddr>,
 }
 
+/// What stays the same for the life of a thread.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub budget: Budget,
+    /// How long a client waits for a service that has its share of connections.
+    pub patience: Duration,
+    pub drain: DrainLimits,
+    pub dialer: Dialer,
+}
+
 /// What the thread counts. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Meters {
     pub connections: Gauge,
+    /// Those of the connections that are [draining](super::drain).
+    pub draining: Gauge,
     pub flows: Gauge,
     pub accepted: Counter,
     pub failed: Counter,
     /// Clients that were turned away for lack of room, since [`Self::take_refused`].
     refused: Arc<Mutex<BTreeMap<Port, u64>>>,
     unreachable: Arc<Mutex<BTreeSet<IpAddr>>>,
+}
+
+impl Settings {
+    pub fn new(budget: Budget) -> Self {
+        Self { budget, patience: SHARE_PATIENCE, drain: DrainLimits::default(), dialer: Dialer::default() }
+    }
 }
 
 impl Meters {
@@ -69,6 +89,8 @@ impl Meters {
 pub struct Handle {
     inbox: Latest<Order>,
     waker: Waker,
+    /// Holds what is open while the thread does not serve it: before its first table, and after its end.
+    suspended: Latest<Suspended>,
     thread: Thread,
 }
 
@@ -91,22 +113,23 @@ pub enum Source {
 }
 
 impl Handle {
-    pub fn start(meters: Meters, budget: &Budget, patience: Duration, dialer: &Dialer) -> io::Result<Self> {
+    /// The thread resumes `open` when it gets its first table. After an error, the caller still has `open`.
+    pub fn start(meters: Meters, settings: &Settings, open: &mut Suspended) -> io::Result<Self> {
+        let Settings { budget, dialer, .. } = settings;
+        // This is counted at once, because the node must not report a switch as done before the thread has run.
+        meters.draining.set(drain::begin(open, dialer, settings.drain.total, is_local) as u64);
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), Source::Inbox.token())?;
         let inbox = Latest::default();
+        let suspended = Latest::default();
         meters.unreachable().clear();
         let server = Server {
             inbox: inbox.clone(),
+            suspended: suspended.clone(),
+            has_resumed: false,
             listeners: BTreeMap::new(),
             balancers: Balancers::new(),
-            connections: Connections::new(
-                poll.registry().try_clone()?,
-                meters.clone(),
-                budget,
-                patience,
-                dialer.clone(),
-            ),
+            connections: Connections::new(poll.registry().try_clone()?, meters.clone(), settings),
             flows: Flows::new(poll.registry().try_clone()?, meters.clone(), budget.flows, dialer.clone()),
             probes: Probes::new(poll.registry().try_clone()?, budget.descriptors.clone(), dialer.clone()),
             ready: BTreeSet::new(),
@@ -116,17 +139,20 @@ impl Handle {
             meters,
             poll,
         };
-        Ok(Self { inbox, waker, thread: thread::spawn("proxy", move || server.run())? })
+        let thread = thread::spawn("proxy", move || server.run())?;
+        suspended.put(std::mem::take(open));
+        Ok(Self { inbox, waker, suspended, thread })
     }
 
     pub fn send(&self, table: BTreeMap<Port, Target>) {
         self.order(Order::Serve(table));
     }
 
-    /// Waits for the open connections to end, and closes those that are left after `patience`.
-    pub fn finish(self, patience: Duration) {
+    /// Waits for the open connections to end, and returns those that are left after `patience`.
+    pub fn finish(self, patience: Duration) -> Suspended {
         self.order(Order::Finish(monotonic() + patience));
-        self.thread.join(2 * patience);
+        self.thread.join(patience + JOIN_PATIENCE);
+        self.suspended.take().unwrap_or_default()
     }
 
     fn order(&self, order: Order) {
@@ -184,6 +210,8 @@ impl Source {
 struct Server {
     poll: Poll,
     inbox: Latest<Order>,
+    suspended: Latest<Suspended>,
+    has_resumed: bool,
     listeners: BTreeMap<(Port, u8), Arc<Socket>>,
     balancers: Balancers,
     connections: Connections,
@@ -221,8 +249,34 @@ impl Server {
             if self.probes.on_time(now, &mut self.connections.demand) {
                 self.prefer_reachable();
             }
-            self.meters.connections.set(self.connections.count() as u64);
-            self.meters.flows.set(self.flows.count() as u64);
+            if self.has_resumed {
+                self.meters.connections.set(self.connections.count() as u64);
+                self.meters.draining.set(self.connections.draining_count() as u64);
+                self.meters.flows.set(self.flows.count() as u64);
+            }
+        }
+        if self.has_resumed {
+            let mut open = Suspended::default();
+            open.connections = self.connections.suspend(&mut open.store, monotonic());
+            open.flows = self.flows.suspend(&mut open.store);
+            self.suspended.put(open);
+        }
+    }
+
+    /// Takes over what the previous thread has left open. A search needs its balancer, and a flow its listener.
+    fn resume(&mut self, now: Instant) {
+        self.has_resumed = true;
+        let Some(Suspended { connections, flows, mut store }) = self.suspended.take() else { return };
+        let mut lost = 0;
+        for saved in connections {
+            lost += usize::from(self.connections.resume(saved, &mut store, now).is_none());
+        }
+        for saved in flows {
+            let listeners = self.listeners.range((saved.port, 0)..=(saved.port, u8::MAX)).map(|(_, socket)| socket);
+            lost += usize::from(self.flows.resume(saved, &mut store, listeners, now).is_err());
+        }
+        if lost > 0 {
+            warn!("cannot take over {lost} open connections of the published ports");
         }
     }
 
@@ -236,7 +290,10 @@ impl Server {
     fn on_event(&mut self, event: &Event, now: Instant) {
         match Source::of(event.token()) {
             Source::Inbox => match self.inbox.take() {
-                Some(Order::Serve(table)) => self.serve(table),
+                Some(Order::Serve(table)) => {
+                    self.serve(table);
+                    self.resume(now);
+                }
                 Some(Order::Finish(time)) => {
                     self.finish_at = Some(time);
                     self.retain_listeners(|_, _| false);
@@ -334,6 +391,9 @@ impl Server {
     }
 }
 
+/// A busy machine may take long to run the thread, and a thread that is given up takes its connections with it.
+const JOIN_PATIENCE: Duration = Duration::from_secs(10);
+const SHARE_PATIENCE: Duration = Duration::from_secs(5);
 const KIND_BITS: usize = 3;
 const READS_PER_TURN: usize = 32;
 const STALL_PAUSE: Duration = Duration::from_millis(10);

@@ -15,6 +15,7 @@ use socket2::{SockRef, Socket, Type};
 
 use super::balancer::Balancer;
 use super::dialer::Dialer;
+use super::handover::{SavedBackend, SavedFlow, Store};
 use super::pktinfo::{self, Local, Received};
 use super::run::{Meters, Source};
 use super::tcp::AVOID_REFUSED;
@@ -53,6 +54,8 @@ struct Flow {
     backend: SocketAddr,
     /// Connected to the backend.
     socket: UdpSocket,
+    /// The socket is in the tunnel's namespace.
+    is_in_tunnel: bool,
     /// Goes before each datagram to the backend.
     header: Vec<u8>,
     last_used: Instant,
@@ -73,6 +76,58 @@ impl Flows {
             next_expiry: Instant::default(),
             datagram: vec![0; MAX_DATAGRAM_BYTES],
         }
+    }
+
+    pub fn suspend(self, store: &mut Store) -> Vec<SavedFlow> {
+        let mut saved = Vec::new();
+        for (id, flow) in self.flows {
+            let Key { port, client, local } = flow.key;
+            saved.push(SavedFlow {
+                service: *flow.permit.client(),
+                port,
+                client,
+                local,
+                listener: flow.listener.upgrade().and_then(|listener| address_of(&listener)),
+                backend: SavedBackend {
+                    socket: store.put(flow.socket),
+                    address: flow.backend,
+                    is_in_tunnel: flow.is_in_tunnel,
+                },
+                header: flow.header,
+                is_current: self.by_client.get(&flow.key) == Some(&id),
+            });
+        }
+        saved
+    }
+
+    /// `listeners` are the sockets of the flow's port.
+    pub fn resume<'a>(
+        &mut self,
+        saved: SavedFlow,
+        store: &mut Store,
+        mut listeners: impl Iterator<Item = &'a Arc<Socket>>,
+        now: Instant,
+    ) -> io::Result<()> {
+        let socket = UdpSocket::from(store.take(saved.backend.socket).ok_or(io::ErrorKind::NotFound)?);
+        let id = Source::next_id(&mut self.next_id, |id| self.flows.contains_key(&id));
+        self.registry.register(&mut SourceFd(&socket.as_raw_fd()), Source::Flow(id).token(), Interest::READABLE)?;
+        let key = Key { port: saved.port, client: saved.client, local: saved.local };
+        if saved.is_current {
+            self.by_client.insert(key, id);
+        }
+        let listener = listeners.find(|listener| address_of(listener) == saved.listener);
+        let flow = Flow {
+            key,
+            listener: listener.map(Arc::downgrade).unwrap_or_default(),
+            backend: saved.backend.address,
+            socket,
+            is_in_tunnel: saved.backend.is_in_tunnel,
+            header: saved.header,
+            last_used: now,
+            permit: self.shares.force(saved.service),
+        };
+        self.flows.insert(id, flow);
+        Ok(())
     }
 
     /// Forwards one datagram of a client. One that cannot be sent is dropped.
@@ -155,12 +210,13 @@ impl Flows {
         self.registry
             .register(&mut SourceFd(&socket.as_raw_fd()), Source::Flow(id).token(), Interest::READABLE)
             .ok()?;
-        let asked = local.map(|local| local.ip).or_else(|| Some(listener.local_addr().ok()?.as_socket()?.ip()))?;
+        let asked = local.map(|local| local.ip).or_else(|| Some(address_of(listener)?.ip()))?;
         let header = header::encode(balancer.proxy_protocol, Protocol::Udp, client, (asked, port.1).into());
         let listener = Arc::downgrade(listener);
         // An earlier flow of the client stays until it expires, for the answers that its backend still owes.
         self.by_client.insert(key, id);
-        self.flows.insert(id, Flow { key, listener, backend, socket, header, last_used: now, permit });
+        let is_in_tunnel = self.dialer.tunnel_to(backend.ip()).is_some();
+        self.flows.insert(id, Flow { key, listener, backend, socket, is_in_tunnel, header, last_used: now, permit });
         Some(id)
     }
 
@@ -190,6 +246,10 @@ impl Flows {
         self.flows.retain(|_, flow| is_kept(flow));
         self.by_client.retain(|_, id| self.flows.contains_key(id));
     }
+}
+
+fn address_of(listener: &Socket) -> Option<SocketAddr> {
+    listener.local_addr().ok()?.as_socket()
 }
 
 const MAX_DATAGRAM_BYTES: usize = 65_535;

@@ -40,7 +40,13 @@ pub struct EntryConfig {
     /// See [`HttpsSettings::trusted_headers`](super::HttpsSettings::trusted_headers).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trusted_headers: Option<BTreeSet<String>>,
+    /// Every node has [`LASTING_RELAYS_LEVEL`], so the connections through the tunnel may be reused.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub relays_survive_upgrades: bool,
 }
+
+/// From this feature level on, a shim keeps the connections that it relays from the tunnel while it executes a new binary.
+pub const LASTING_RELAYS_LEVEL: u32 = 10;
 
 /// What an entry node reports about its proxy. Each change is a write to the store, so the report holds no counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,12 +16,14 @@ use super::balancer::Balancer;
 use super::demand::Demand;
 use super::dialer::Dialer;
 use super::relay::{Buffers, INTEREST, Relay};
-use super::run::{Meters, Source};
+use super::run::{Meters, Settings, Source};
 use super::{Port, header};
-use crate::linux::budget::{Budget, Permit, Shares};
+use crate::linux::budget::{Permit, Shares};
 use skep_base::sys::time::Instant;
 use skep_base::types::ObjectId;
 use skep_base::types::object::Protocol;
+
+mod saving;
 
 pub type Balancers = BTreeMap<Port, Balancer>;
 
@@ -41,6 +43,11 @@ pub struct Connections {
     /// Since when clients wait at a port whose service has its share.
     waiting: BTreeMap<Port, Instant>,
     patience: Duration,
+    /// When each [draining](super::drain) connection is reset.
+    draining: BTreeMap<usize, Instant>,
+    next_drain_check: Instant,
+    /// A draining connection is closed after a silence of this length.
+    idle_limit: Duration,
     buffers: Buffers,
     meters: Meters,
     pub demand: Demand,
@@ -52,8 +59,10 @@ struct Connection {
     backend: Option<TcpStream>,
     /// Until a backend has accepted. Nothing is read from the client meanwhile, so another backend can always be tried.
     search: Option<Search>,
-    /// The host of the backend that has accepted.
-    host: Option<IpAddr>,
+    /// The backend that has accepted.
+    accepted_by: Option<SocketAddr>,
+    /// The socket of `backend` is in the tunnel's namespace.
+    is_in_tunnel: bool,
     upstream: Relay,
     downstream: Relay,
     /// Names the service.
@@ -62,6 +71,16 @@ struct Connection {
     half_closed_at: Option<Instant>,
     /// See [`Connections::doubt`].
     is_doubted: bool,
+    silence: Silence,
+    /// The client was the last to send data.
+    awaits_answer: bool,
+}
+
+/// How long no data has moved. An [`Instant`] cannot lie before the start of this binary, so it has two parts.
+#[derive(Clone, Copy, Debug)]
+struct Silence {
+    since: Instant,
+    earlier: Duration,
 }
 
 #[derive(Debug)]
@@ -77,11 +96,44 @@ struct Search {
     give_up: Instant,
 }
 
+impl Connection {
+    /// Whether it is between two requests, as far as a proxy that knows no protocol can tell.
+    fn is_idle(&self, limit: Duration, now: Instant) -> bool {
+        let is_busy = self.search.is_some() || self.awaits_answer || self.downstream.is_blocked();
+        !is_busy && self.silence.length(now) >= limit
+    }
+}
+
+impl Silence {
+    const fn begin(now: Instant) -> Self {
+        Self { since: now, earlier: Duration::ZERO }
+    }
+
+    fn length(self, now: Instant) -> Duration {
+        self.earlier + now.since(self.since)
+    }
+}
+
+impl Search {
+    fn begin(port: Port, client: SocketAddr, now: Instant) -> Self {
+        Self {
+            port,
+            client,
+            backend: None,
+            proxy_protocol: None,
+            timer: now,
+            connect_timeout: FIRST_CONNECT_TIMEOUT,
+            give_up: now + SEARCH_TIMEOUT,
+        }
+    }
+}
+
 impl Connections {
-    pub fn new(registry: Registry, meters: Meters, budget: &Budget, patience: Duration, dialer: Dialer) -> Self {
+    pub fn new(registry: Registry, meters: Meters, settings: &Settings) -> Self {
+        let budget = &settings.budget;
         Self {
             registry,
-            dialer,
+            dialer: settings.dialer.clone(),
             connections: FxHashMap::default(),
             next_id: 0,
             timers: BTreeSet::new(),
@@ -89,7 +141,10 @@ impl Connections {
             shares: Shares::new(budget.connections),
             half_closed: BTreeSet::new(),
             waiting: BTreeMap::new(),
-            patience,
+            patience: settings.patience,
+            draining: BTreeMap::new(),
+            next_drain_check: Instant::default(),
+            idle_limit: settings.drain.idle,
             buffers: Buffers::new(budget.pipes),
             meters,
             demand: Demand::default(),
@@ -100,8 +155,17 @@ impl Connections {
         self.connections.len()
     }
 
+    pub fn draining_count(&self) -> usize {
+        self.draining.len()
+    }
+
     pub fn deadline(&self) -> Option<Instant> {
-        if self.unfinished.is_empty() { self.timers.first().map(|(time, _)| *time) } else { Some(Instant::default()) }
+        if !self.unfinished.is_empty() {
+            return Some(Instant::default());
+        }
+        let search = self.timers.first().map(|(time, _)| *time);
+        let drain = (!self.draining.is_empty()).then_some(self.next_drain_check);
+        search.into_iter().chain(drain).min()
     }
 
     /// Accepts one client, or makes room for one. With `QuotaExceeded` the client waits in the backlog.
@@ -115,28 +179,22 @@ impl Connections {
         let id = Source::next_id(&mut self.next_id, |id| self.connections.contains_key(&id));
         self.registry.register(&mut client, Source::Client(id).token(), INTEREST)?;
         self.meters.accepted.add(1);
-        let search = Search {
-            port,
-            client: address,
-            backend: None,
-            proxy_protocol: None,
-            timer: now,
-            connect_timeout: FIRST_CONNECT_TIMEOUT,
-            give_up: now + SEARCH_TIMEOUT,
-        };
         let (upstream, downstream) = Default::default();
         self.connections.insert(
             id,
             Connection {
                 client,
                 backend: None,
-                search: Some(search),
-                host: None,
+                search: Some(Search::begin(port, address, now)),
+                accepted_by: None,
+                is_in_tunnel: false,
                 upstream,
                 downstream,
                 permit,
                 half_closed_at: None,
                 is_doubted: false,
+                silence: Silence::begin(now),
+                awaits_answer: false,
             },
         );
         self.try_next(id, balancers, now);
@@ -181,7 +239,7 @@ impl Connections {
         self.note_event(id, event.is_read_closed(), now);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.upstream.on_event(event);
-        self.pump(id, event.is_error());
+        self.pump(id, event.is_error(), now);
     }
 
     pub fn on_backend(&mut self, id: usize, event: &Event, balancers: &mut Balancers, now: Instant) {
@@ -193,8 +251,8 @@ impl Connections {
         }
         connection.downstream.on_event(event);
         if !is_searching {
-            self.pump(id, false);
-        } else if !self.begin(id, balancers) {
+            self.pump(id, false, now);
+        } else if !self.begin(id, balancers, now) {
             // The event was for an earlier attempt.
             return;
         }
@@ -214,7 +272,27 @@ impl Connections {
             }
         }
         for id in std::mem::take(&mut self.unfinished) {
-            self.pump(id, false);
+            self.pump(id, false, now);
+        }
+        if !self.draining.is_empty() && now >= self.next_drain_check {
+            self.next_drain_check = now + DRAIN_CHECK_INTERVAL;
+            self.end_drained(now);
+        }
+    }
+
+    /// Ends the draining connections that are idle or overdue.
+    fn end_drained(&mut self, now: Instant) {
+        for (id, limit) in self.draining.clone() {
+            let Some(connection) = self.connections.get(&id) else { continue };
+            if now >= limit {
+                self.close(id, true);
+            } else if connection.is_idle(self.idle_limit, now) {
+                // The client may still be reading the last answer. The backend must not send another byte.
+                if let Some(backend) = &connection.backend {
+                    reset_on_close(backend);
+                }
+                self.close(id, false);
+            }
         }
     }
 
@@ -249,9 +327,13 @@ impl Connections {
 
     /// Connects to the next backend. If all have failed recently, pauses first.
     fn try_next(&mut self, id: usize, balancers: &mut Balancers, now: Instant) {
-        let Some(Connection { search: Some(search), backend: stream, .. }) = self.connections.get_mut(&id) else {
+        let Some(Connection { search: Some(search), backend: stream, is_in_tunnel, .. }) =
+            self.connections.get_mut(&id)
+        else {
             return;
         };
+        // Only an attempt from before a switch of the encryption drains.
+        self.draining.remove(&id);
         let balancer = if now < search.give_up { balancers.get_mut(&search.port) } else { None };
         let Some(balancer) = balancer else {
             self.meters.failed.add(1);
@@ -273,19 +355,20 @@ impl Connections {
         }
         self.timers.remove(&(search.timer, id));
         search.backend = next;
+        *is_in_tunnel = next.is_some_and(|backend| self.dialer.tunnel_to(backend.ip()).is_some());
         search.proxy_protocol = balancer.proxy_protocol;
         let timer = now + if next.is_some() { search.connect_timeout } else { RETRY_PAUSE };
         search.timer = timer;
         // A backend on this node has answered already. Its handshake ends before the next one begins, or a burst of clients
         // would all pass its check for a full backlog.
-        if !self.begin(id, balancers) {
+        if !self.begin(id, balancers, now) {
             self.timers.insert((timer, id));
         }
     }
 
     /// If the backend has accepted, ends the search and relays what the client has sent. Returns whether it has.
-    fn begin(&mut self, id: usize, balancers: &mut Balancers) -> bool {
-        let Some(Connection { client, backend: Some(stream), search, host, upstream, .. }) =
+    fn begin(&mut self, id: usize, balancers: &mut Balancers, now: Instant) -> bool {
+        let Some(Connection { client, backend: Some(stream), search, accepted_by, upstream, .. }) =
             self.connections.get_mut(&id)
         else {
             return false;
@@ -294,7 +377,7 @@ impl Connections {
             return false;
         };
         self.timers.remove(&(search.timer, id));
-        *host = Some(backend.ip());
+        *accepted_by = Some(backend);
         self.demand.on_open(backend.ip());
         if let Some(balancer) = balancers.get_mut(&search.port) {
             balancer.on_success(backend);
@@ -304,7 +387,7 @@ impl Connections {
         }
         // The client's first event may be yet to come.
         upstream.is_readable = true;
-        self.pump(id, false);
+        self.pump(id, false, now);
         if let Some(Connection { backend: Some(stream), upstream, .. }) = self.connections.get(&id)
             && !upstream.has_begun
         {
@@ -314,16 +397,23 @@ impl Connections {
         true
     }
 
-    fn pump(&mut self, id: usize, has_client_failed: bool) {
-        let Some(Connection { client, backend: Some(backend), search: None, upstream, downstream, .. }) =
-            self.connections.get_mut(&id)
-        else {
+    fn pump(&mut self, id: usize, has_client_failed: bool, now: Instant) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let Connection { client, backend: Some(backend), search: None, upstream, downstream, .. } = connection else {
             if has_client_failed {
                 self.close(id, true);
             }
             return;
         };
-        match (upstream.pump(client, backend, &mut self.buffers), downstream.pump(backend, client, &mut self.buffers)) {
+        let sent = upstream.pump(client, backend, &mut self.buffers);
+        let answered = downstream.pump(backend, client, &mut self.buffers);
+        let has_client_sent = upstream.take_progress();
+        let has_backend_sent = downstream.take_progress();
+        if has_client_sent || has_backend_sent {
+            connection.silence = Silence::begin(now);
+            connection.awaits_answer = has_client_sent;
+        }
+        match (sent, answered) {
             (Err(_), _) | (_, Err(_)) => self.close(id, true),
             _ if upstream.is_done && downstream.is_done => self.close(id, false),
             _ if upstream.is_done && has_client_failed => self.close(id, true),
@@ -338,19 +428,24 @@ impl Connections {
         if let Some(search) = &connection.search {
             self.timers.remove(&(search.timer, id));
         }
-        if let Some(host) = connection.host {
-            self.demand.on_close(host);
+        if let Some(backend) = connection.accepted_by {
+            self.demand.on_close(backend.ip());
         }
+        self.draining.remove(&id);
         if let Some(time) = connection.half_closed_at {
             self.half_closed.remove(&(*connection.permit.client(), time, id));
         }
         if is_reset {
             for stream in connection.backend.iter().chain([&connection.client]) {
-                // The socket is closed either way.
-                let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
+                reset_on_close(stream);
             }
         }
     }
+}
+
+fn reset_on_close(stream: &TcpStream) {
+    // The socket is closed either way.
+    let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
 }
 
 fn connect(dialer: &Dialer, backend: SocketAddr, id: usize, registry: &Registry) -> io::Result<TcpStream> {
@@ -379,6 +474,7 @@ fn set_doubted(socket: &Socket, is_doubted: bool) -> io::Result<()> {
     if is_doubted { socket.set_tcp_keepalive(&at_once) } else { configure(socket) }
 }
 
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a client waits for a backend that accepts: enough for a lone task to be replaced.

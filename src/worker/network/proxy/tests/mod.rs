@@ -9,6 +9,8 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::NodeId;
 use skep_base::types::workload::Backend;
 
+mod surviving;
+
 const PATIENCE: Duration = Duration::from_secs(30);
 const PUBLISHED: u16 = 18_080;
 const OTHER: u16 = 18_081;
@@ -36,9 +38,9 @@ impl Fixture {
 
     /// Publishes two services. The first may hold two connections or flows, and nobody waits for room.
     fn publish_two(&mut self, protocol: Protocol, [first, second]: [SocketAddr; 2]) {
-        self.proxy.budget.connections = 3;
-        self.proxy.budget.flows = 3;
-        self.proxy.patience = Duration::ZERO;
+        self.proxy.settings.budget.connections = 3;
+        self.proxy.settings.budget.flows = 3;
+        self.proxy.settings.patience = Duration::ZERO;
         self.proxy.publish(
             self.ip,
             vec![ingress_port(protocol, PUBLISHED, &[first]), ingress_port(protocol, OTHER, &[second])],
@@ -69,7 +71,7 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        self.proxy.pause();
+        self.proxy.pause(Duration::ZERO);
     }
 }
 
@@ -161,7 +163,7 @@ fn a_paused_proxy_serves_again_after_its_maintenance() {
     let mut fixture = Fixture::new();
     let (backend, address) = fixture.listen();
     fixture.publish(Protocol::Tcp, None, &[address]);
-    fixture.proxy.pause();
+    fixture.proxy.finish();
     fixture.proxy.maintain();
     fixture.check(&backend);
 }
@@ -199,7 +201,8 @@ fn the_next_proxy_takes_over_the_ports_and_the_waiting_clients() {
     let (backend, address) = fixture.listen();
     fixture.publish(Protocol::Tcp, None, &[]);
     fixture.publish(Protocol::Tcp, None, &[address]);
-    fixture.proxy.pause();
+    // A shim of 0.8.0 passes only the listeners.
+    fixture.proxy.finish();
     let mut client = fixture.connect();
     let inherited = fixture.proxy.sockets().map(|socket| socket.try_clone_to_owned().unwrap()).collect();
     let path = fixture.dir.path().join("routes");
@@ -295,7 +298,7 @@ fn the_udp_clients_of_one_service_do_not_end_the_flows_of_another() {
 #[test]
 fn a_port_that_finds_no_descriptor_says_which_limit_to_raise() {
     let mut fixture = Fixture::new();
-    let all = fixture.proxy.budget.descriptors.force(1024);
+    let all = fixture.proxy.settings.budget.descriptors.force(1024);
     fixture.publish(Protocol::Tcp, None, &[]);
     assert!(fixture.proxy.errors()["18080/tcp"].contains("LimitNOFILE"));
     drop(all);
