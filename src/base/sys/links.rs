@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::{IpNet, Ipv4Net};
 
 use crate::sys::error::describe;
-use crate::sys::netlink::{Netlink, array, attribute, text, value};
+use crate::sys::netlink::{Netlink, array, attribute, text, text_attribute, value};
 
 /// The label of the swarm's floating address, if that is an IPv4 address.
 pub const FLOATING_LABEL: &str = "skep:floating";
@@ -80,6 +80,14 @@ pub fn remove_address(link: u32, address: IpNet) -> io::Result<()> {
     };
     let header = [[family as u8, address.prefix_len(), 0, 0], link.to_ne_bytes()].concat();
     Netlink::route()?.change(libc::RTM_DELADDR, &[header, attribute(libc::IFA_LOCAL, &ip)].concat())
+}
+
+/// Whether the kernel can make WireGuard links. The question needs no privilege, and makes the kernel load the module
+/// (`ctrl_getfamily` in net/netlink/genetlink.c).
+pub fn has_wireguard() -> bool {
+    let header = vec![libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0];
+    let request = [header, text_attribute(libc::CTRL_ATTR_FAMILY_NAME as u16, "wireguard")].concat();
+    Netlink::generic().and_then(|socket| socket.get(libc::GENL_ID_CTRL as u16, &request, |_| Some(()))).is_ok()
 }
 
 fn dump_addresses(is_wanted: impl Fn(&[u8]) -> bool) -> io::Result<Vec<(u32, IpNet)>> {

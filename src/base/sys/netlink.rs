@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::net::netlink::{NETFILTER, SOCK_DIAG, SocketAddrNetlink};
+use rustix::net::netlink::{GENERIC, NETFILTER, SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::sockopt::{Timeout, set_socket_send_buffer_size_force, set_socket_timeout};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 
@@ -29,6 +29,11 @@ impl Netlink {
     /// For lists of sockets.
     pub fn sock_diag() -> io::Result<Self> {
         Self::open(Some(SOCK_DIAG))
+    }
+
+    /// For the families that modules register by name.
+    pub fn generic() -> io::Result<Self> {
+        Self::open(Some(GENERIC))
     }
 
     fn open(protocol: Option<Protocol>) -> io::Result<Self> {

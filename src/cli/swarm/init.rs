@@ -37,7 +37,7 @@ pub struct InitArgs {
     name: Option<String>,
     #[command(flatten)]
     sources: SourceArgs,
-    /// Install the packages that containers and HTTPS need on the machine
+    /// Install the packages that containers, HTTPS and encrypted traffic need on the machine
     #[arg(long)]
     install_packages: bool,
     /// A destination for ssh; the user is root, or may use sudo

@@ -23,6 +23,7 @@ use crate::setup::options::{self, Flags};
 use crate::setup::registries::RegistrySettings;
 use crate::setup::{OWN_BINARY, VERSION, is_newer, paths};
 use crate::{run, socket_links};
+use skep_base::sys::links;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, QueryKind, RaftState, ReportedState, StatusReport};
 use skep_base::types::object::Sensitive;
@@ -177,7 +178,8 @@ impl Installation {
         })
     }
 
-    /// Each new node is offered HAProxy, because it may become an entry node. An upgrade brings it only on request.
+    /// Each new node is offered HAProxy and WireGuard, because it may become an entry node and get a peer. An upgrade brings
+    /// them only on request.
     fn add_packages(&mut self, args: &InstallArgs, for_containers: &[Package]) -> Result<(), Failure> {
         let is_new = self.before.is_new && self.flags.get("executor") != Some("none");
         let mut for_https = requirements::missing_for_https(args.https || is_new, args.floating, Path::new("/"));
@@ -187,7 +189,17 @@ impl Installation {
         if args.backup {
             packages::add_restic(self.json);
         }
-        let is_installed = packages::offer(&[for_containers, &for_https].concat(), args.install_packages, self.json)?;
+        let mut for_encryption = Vec::new();
+        if is_new || args.install_packages {
+            for_encryption = requirements::missing_for_encryption(&self.flags, links::has_wireguard, Path::new("/"));
+            for_encryption.retain(|package| !for_containers.contains(package));
+        }
+        let is_installed = packages::offer_with(
+            &[for_containers, &for_https].concat(),
+            &for_encryption,
+            args.install_packages,
+            self.json,
+        )?;
         self.has_new_packages = is_installed && !for_containers.is_empty();
         if let Some(fault) = requirements::fault_of_crun(&self.flags) {
             self.has_new_packages |= packages::add_runc(&fault, args.install_packages || is_installed, self.json);
@@ -590,8 +602,6 @@ Or save the output of `skep token show --role worker` on that machine, and run t
     skep install --join {address} --token-file FILE
 If other machines reach this one at another address:
     skep install --advertise ADDRESS
-To encrypt the traffic of tasks between machines, install wireguard-tools on each, and run:
-    skep cluster update --encrypt-traffic
 To serve sites over HTTPS:
     skep https enable --email ADDRESS
 To back up the swarm and its volumes, with restic from `skep install --backup` on each machine:

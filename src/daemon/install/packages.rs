@@ -1,5 +1,6 @@
 //! Installs what is missing with the machine's package manager, if the operator agrees. `uninstall` removes no package.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::process::Command;
@@ -23,49 +24,90 @@ pub enum Package {
     Haproxy,
     Keepalived,
     Restic,
+    WireguardTools,
+    WireguardGo,
 }
 
-/// Returns whether the packages were installed. If not, a warning has the command.
+/// What a node wants a package for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Purpose {
+    Containers,
+    Https,
+    Backups,
+    Encryption,
+}
+
+/// Returns whether the packages were installed. If not, a message has the command.
 pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<bool, Failure> {
+    offer_with(packages, &[], is_requested, json)
+}
+
+/// As [`offer`], with one question for `others` and for what only the tunnel between nodes needs.
+pub fn offer_with(
+    others: &[Package],
+    for_encryption: &[Package],
+    is_requested: bool,
+    json: bool,
+) -> Result<bool, Failure> {
+    let packages = &[others, for_encryption].concat();
     if packages.is_empty() {
         return Ok(false);
     }
     let is_in_use = |manager: &&Manager| manager.databases.iter().any(|path| Path::new(path).exists());
     let found = MANAGERS.iter().filter(is_in_use).find_map(|it| Some((it, find_program(it.program).ok()?)));
-    let names: Vec<_> = packages.iter().map(|package| package.name(found.as_ref().map(|it| it.0))).collect();
+    let known = found.as_ref().map(|it| it.0);
+    let names: Vec<_> = packages.iter().map(|package| package.name(known)).collect();
     let list = names.join(" ");
-    let restart = as_root("systemctl restart skep");
-    let command = found.as_ref().map(|(manager, _)| manager.command(packages));
-    let is_for_https = |package: &Package| matches!(package, Package::Haproxy | Package::Keepalived);
-    let (is_only_https, needs) = match packages.iter().filter(|it| is_for_https(it)).count() {
-        0 => (false, "Containers need"),
-        count if count == packages.len() => (true, "HTTPS needs"),
-        _ => (false, "Containers and HTTPS need"),
-    };
-    let is_agreed = || is_requested || !json && agrees(&format!("{needs} the packages {list}. Install them? [Y/n]"));
+    let mut purposes: BTreeSet<Purpose> = others.iter().map(|package| package.purpose()).collect();
+    if !for_encryption.is_empty() {
+        purposes.insert(Purpose::Encryption);
+    }
+    let is_agreed = || is_requested || !json && agrees(&question(&purposes, &list));
     let agreed = if found.is_some() && is_agreed() { found } else { None };
     let Some((manager, program)) = agreed else {
-        match (is_only_https, command) {
-            _ if packages == [Package::Restic] => warn(json, "no package manager is known here to install restic"),
-            (true, None) => warn(json, &format!("before this node serves HTTPS, install the packages {list}")),
-            (true, Some(command)) => progress(json, &format!("before this node serves HTTPS, run `{command}`")),
-            (false, None) => warn(json, &format!("{NO_CONTAINERS}: install the packages {list}, and run `{restart}`")),
-            (false, Some(command)) => {
-                let remedy = format!("run `{command}` and `{restart}`, or `skep install --install-packages`");
-                warn(json, &format!("{NO_CONTAINERS}: {remedy}"));
-            }
+        if let Some(first) = purposes.iter().find(|purpose| **purpose != Purpose::Encryption) {
+            name_missing(*first, others, known, json);
+        }
+        if !for_encryption.is_empty() {
+            name_missing(Purpose::Encryption, for_encryption, known, json);
         }
         return Ok(false);
     };
     progress(json, &format!("installing the packages {list}"));
     manager.install(&program, packages, json)?;
     // Debian starts a service with the package, but the shim runs these programs itself.
-    for (_, name) in packages.iter().zip(names).filter(|(package, _)| is_for_https(package)) {
+    for (_, name) in packages.iter().zip(names).filter(|(package, _)| package.purpose() == Purpose::Https) {
         if let Err(failure) = systemd::systemctl(&["disable", "--now", &format!("{name}.service")]) {
             warn(json, &failure.message);
         }
     }
     Ok(true)
+}
+
+fn question(purposes: &BTreeSet<Purpose>, list: &str) -> String {
+    let names: Vec<_> = purposes.iter().map(|purpose| purpose.name()).collect();
+    format!("This node needs the packages {list}, for {}. Install them? [Y/n]", names.join(", "))
+}
+
+/// Says what the node cannot do without these packages, and how to get them.
+fn name_missing(purpose: Purpose, packages: &[Package], manager: Option<&Manager>, json: bool) {
+    let names: Vec<_> = packages.iter().map(|package| package.name(manager)).collect();
+    let list = names.join(" ");
+    let restart = as_root("systemctl restart skep");
+    match (purpose, manager.map(|manager| manager.command(packages))) {
+        (Purpose::Backups, _) => warn(json, "no package manager is known here to install restic"),
+        (Purpose::Https, None) => warn(json, &format!("before this node serves HTTPS, install the packages {list}")),
+        (Purpose::Https, Some(command)) => progress(json, &format!("before this node serves HTTPS, run `{command}`")),
+        (Purpose::Encryption, None) => progress(json, &format!("{BEFORE_ENCRYPTION}, install the packages {list}")),
+        (Purpose::Encryption, Some(command)) => progress(json, &format!("{BEFORE_ENCRYPTION}, run `{command}`")),
+        (Purpose::Containers, None) => {
+            warn(json, &format!("{NO_CONTAINERS}: install the packages {list}, and run `{restart}`"));
+        }
+        (Purpose::Containers, Some(command)) => {
+            let remedy = format!("run `{command}` and `{restart}`, or `skep install --install-packages`");
+            warn(json, &format!("{NO_CONTAINERS}: {remedy}"));
+        }
+    }
 }
 
 /// Asks root at a terminal whether to install HAProxy, if it is missing. A local cluster works without it, but has no sites.
@@ -107,11 +149,32 @@ pub fn add_runc(fault: &str, is_requested: bool, json: bool) -> bool {
     offer(&[Package::Runc], true, json).inspect_err(|failure| warn(json, &failure.message)).unwrap_or(false)
 }
 
+impl Purpose {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Containers => "containers",
+            Self::Https => "HTTPS",
+            Self::Backups => "backups",
+            Self::Encryption => "encrypted traffic",
+        }
+    }
+}
+
 impl Package {
+    const fn purpose(self) -> Purpose {
+        match self {
+            Self::Crun | Self::Runc | Self::Iproute | Self::Nftables | Self::Catatonit => Purpose::Containers,
+            Self::Haproxy | Self::Keepalived => Purpose::Https,
+            Self::Restic => Purpose::Backups,
+            Self::WireguardTools | Self::WireguardGo => Purpose::Encryption,
+        }
+    }
+
     /// Says what the package is for, if the installation goes on without it.
     const fn optional_use(self) -> Option<&'static str> {
         match self {
             Self::Catatonit => Some("only services with `init` need it"),
+            Self::WireguardTools | Self::WireguardGo => Some("only a swarm of several machines needs it"),
             _ => None,
         }
     }
@@ -135,6 +198,8 @@ impl Package {
             Self::Haproxy => "haproxy",
             Self::Keepalived => "keepalived",
             Self::Restic => "restic",
+            Self::WireguardTools => "wireguard-tools",
+            Self::WireguardGo => "wireguard-go",
         }
     }
 }
@@ -155,9 +220,9 @@ struct Manager {
 }
 
 impl Manager {
-    /// Returns what a person types. It leaves out the optional packages, because one unknown name fails the whole command.
+    /// Returns what a person types. It leaves out catatonit, which some distributions lack, because one unknown name fails the whole command.
     fn command(&self, packages: &[Package]) -> String {
-        let needed = packages.iter().filter(|package| package.optional_use().is_none());
+        let needed = packages.iter().filter(|package| **package != Package::Catatonit);
         let names: Vec<_> = needed.map(|package| package.name(Some(self))).collect();
         as_root(&format!("{} {} {}", self.program, self.install, names.join(" ")))
     }
@@ -241,6 +306,7 @@ fn agrees(question: &str) -> bool {
 const LOCK_PATIENCE: Duration = Duration::from_secs(600);
 const LOCK_POLL: Duration = Duration::from_secs(2);
 const NO_CONTAINERS: &str = "this node cannot run containers yet";
+const BEFORE_ENCRYPTION: &str = "before this node shares encrypted traffic with another";
 const RPM_DATABASES: &[&str] = &["/var/lib/rpm", "/usr/lib/sysimage/rpm"];
 const MANAGERS: [Manager; 4] = [
     Manager {

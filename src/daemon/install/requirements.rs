@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::firewall;
 use super::packages::Package;
 use crate::setup::options::Flags;
 use skep_base::sys::files::{Disk as _, RealDisk};
@@ -40,8 +41,7 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
         }
         _ => return missing,
     }
-    let tools = [("ip", Package::Iproute), ("nft", Package::Nftables)].into_iter();
-    missing.packages.extend(tools.filter(|(program, _)| !machine.has(program)).map(|(_, package)| package));
+    missing.packages.extend(machine.missing_network_tools());
     // Only `--init` needs it, so it is not offered alone.
     let lacks_runtime = missing.packages.iter().any(|package| matches!(package, Package::Crun | Package::Runc));
     let lacks_init = lacks_runtime && !machine.has("catatonit");
@@ -80,6 +80,22 @@ pub fn missing_for_https(wants_proxy: bool, wants_floating: bool, root: &Path) -
     let programs = [(wants_proxy, "haproxy", Package::Haproxy), (wants_floating, "keepalived", Package::Keepalived)];
     let lacks = |(is_wanted, program, package)| (is_wanted && !Machine(root).has(program)).then_some(package);
     programs.into_iter().filter_map(lacks).collect()
+}
+
+/// What the node lacks for the tunnel between nodes. `has_module` says whether the kernel has WireGuard.
+pub fn missing_for_encryption(flags: &Flags, has_module: impl FnOnce() -> bool, root: &Path) -> Vec<Package> {
+    if flags.get("executor") == Some("none") || firewall::listens_on_loopback(flags) {
+        return Vec::new();
+    }
+    let machine = Machine(root);
+    let mut missing = machine.missing_network_tools();
+    if !machine.has("wg") {
+        missing.push(Package::WireguardTools);
+    }
+    if !machine.has("wireguard-go") && !has_module() {
+        missing.push(Package::WireguardGo);
+    }
+    missing
 }
 
 struct Machine<'a>(&'a Path);
@@ -126,6 +142,12 @@ impl Machine<'_> {
             (true, false) if has_old_crun => Some(Package::Runc),
             _ => None,
         }
+    }
+
+    /// Overlays and the tunnel need both.
+    fn missing_network_tools(&self) -> Vec<Package> {
+        let tools = [("ip", Package::Iproute), ("nft", Package::Nftables)].into_iter();
+        tools.filter(|(program, _)| !self.has(program)).map(|(_, package)| package).collect()
     }
 
     fn lacks_memory_controller(&self) -> bool {
@@ -201,6 +223,18 @@ mod tests {
         assert_eq!(check("--containers builtin", &["run/docker.sock", "bin/ip", "bin/nft"]), "[Crun, Catatonit]");
         assert_eq!(check("", &["etc/os-release:VERSION_CODENAME=jammy", "bin/ip", "bin/nft"]), "[Runc, Catatonit]");
         assert_eq!([check("--executor process", &[]), check("--containers none", &[])], ["[]", "[]"]);
+    }
+
+    #[test]
+    fn wireguard_is_missing_only_on_a_node_that_may_share_traffic() {
+        let root = tempfile::tempdir().unwrap();
+        let check = |flags: &str, has_module: bool| {
+            let flags = Flags::of_run(shlex::split(flags).unwrap()).unwrap();
+            format!("{:?}", missing_for_encryption(&flags, || has_module, root.path()))
+        };
+        assert_eq!(check("", true), "[Iproute, Nftables, WireguardTools]");
+        assert_eq!(check("--executor process", false), "[Iproute, Nftables, WireguardTools, WireguardGo]");
+        assert_eq!([check("--executor none", false), check("--listen 127.0.0.1", false)], ["[]", "[]"]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub struct InstallArgs {
     /// anything as root
     #[arg(long, value_name = "GROUP", conflicts_with = "socket_group")]
     pub group: Option<String>,
-    /// Install the packages that containers need, and on a new node HAProxy, without asking
+    /// Install the packages that containers and encrypted traffic need, and on a new node HAProxy, without asking
     #[arg(long)]
     pub install_packages: bool,
     /// Prepare an entry node for `skep https enable`: install HAProxy, and open ports 80 and 443 in ufw or firewalld

@@ -54,7 +54,7 @@ pub struct AddArgs {
     role: RoleArg,
     #[command(flatten)]
     sources: SourceArgs,
-    /// Install the packages that containers and HTTPS need on each machine
+    /// Install the packages that containers, HTTPS and encrypted traffic need on each machine
     #[arg(long)]
     install_packages: bool,
     /// What to do with this machine's mirrors, insecure registries and certificates of registries [default: add; none for a

@@ -11,7 +11,7 @@
 //! Not here: the forwarding of the packets of containers (`worker::network`).
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -308,6 +308,12 @@ fn resolve(address: &str) -> Vec<IpAddr> {
 pub(super) fn complete(text: &str) -> String {
     let bare = text.split_once("://").map_or(text, |(_, rest)| rest.trim_end_matches('/'));
     address::complete("", bare, Some(address::DEFAULT_PORT), false).unwrap_or_default()
+}
+
+/// Whether no other machine can reach the node.
+pub fn listens_on_loopback(flags: &Flags) -> bool {
+    let listen = flags.get("listen").map(complete).unwrap_or_default();
+    listen.starts_with("localhost:") || listen.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
 }
 
 #[cfg(test)]

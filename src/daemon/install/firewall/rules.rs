@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::complete;
+use super::{complete, listens_on_loopback};
 use crate::setup::options::Flags;
 use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
 use skep_base::types::workload::{addresses, tunnel};
@@ -79,10 +78,10 @@ pub fn wanted(
 
 /// A worker gets the port of a manager too, because it may be promoted.
 fn of_swarm(flags: &Flags, sources: &BTreeSet<Source>, spared: &BTreeSet<u16>) -> BTreeSet<Rule> {
-    let listen = flags.get("listen").map(complete).unwrap_or_default();
-    if listen.starts_with("localhost:") || listen.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback()) {
+    if listens_on_loopback(flags) {
         return BTreeSet::new();
     }
+    let listen = flags.get("listen").map(complete).unwrap_or_default();
     let one = |from, port, protocol| Rule { from, first: port, last: port, protocol };
     let mut rules = BTreeSet::from([one(None, address::port(&listen).unwrap_or(address::DEFAULT_PORT), Protocol::Tcp)]);
     if flags.get("executor") == Some("none") {
