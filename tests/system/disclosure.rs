@@ -54,6 +54,7 @@ fn encrypted_networks_are_listed_as_such_and_an_attachable_one_is_warned_of() {
     let Some(lan) = Lan::start() else { return };
     let m = lan.host("m");
     m.start_node("--executor none");
+    m.skep("cluster update --encrypt-traffic=false").ok();
     let warns = |flags| m.skep(&format!("network create {flags}")).stderr.contains("root on any node can join");
     assert_eq!(["--attachable a", "-o encrypted b", "--attachable -o encrypted c"].map(warns), [false, false, true]);
     let encrypted = || m.skep("network ls --format '{{.Name}} {{.Encrypted}}' | sed -n 's/ true//p' | xargs").ok();

@@ -94,6 +94,10 @@ pub enum FindingKey {
     Network(ObjectId),
     /// The encrypted traffic between the nodes.
     Tunnel,
+    /// All nodes that should have a tunnel, and cannot.
+    MissingTunnels,
+    /// The swarm's choice whether to encrypt its traffic.
+    PlainTraffic,
     /// The sites of a service, if they are down for all visitors.
     Site(ObjectId),
     /// The sites of a service, if they are down for some visitors.
@@ -204,6 +208,8 @@ pub enum Cause {
     NoAddress,
     /// Encrypted traffic does not pass between two nodes.
     TunnelFault,
+    /// A node cannot encrypt traffic, and so takes no part in it.
+    NoTunnel,
     /// A proxy in front of a site seems to get only redirects or refusals.
     ProxyStuck,
     /// `skep route pause` has paused a site.
@@ -256,6 +262,8 @@ pub enum Cause {
     UnpinnedVolume,
     /// Two servers of a known database write to the same files.
     SecondServer,
+    /// A swarm from before 0.9.0 does not encrypt its traffic, and nobody has chosen that.
+    PlainTraffic,
     /// No second node has the image of some services, so their failover depends on a registry.
     NoSpareImage,
     /// The weekly check cannot find out whether some services have the newest image of their tag.
@@ -398,6 +406,8 @@ impl FindingKey {
         let Some((prefix, rest)) = text.split_once('/') else {
             let plain_keys = [
                 Self::Tunnel,
+                Self::MissingTunnels,
+                Self::PlainTraffic,
                 Self::AllSites,
                 Self::EntryNodes,
                 Self::Repository,
@@ -464,6 +474,8 @@ impl fmt::Display for FindingKey {
             Self::Stack(name) => write!(f, "stack/{name}"),
             Self::Network(service) => write!(f, "network/{service}"),
             Self::Tunnel => f.write_str("tunnel"),
+            Self::MissingTunnels => f.write_str("missing-tunnels"),
+            Self::PlainTraffic => f.write_str("plain-traffic"),
             Self::Site(service) => write!(f, "site/{service}"),
             Self::PartialSite(service) => write!(f, "partial-site/{service}"),
             Self::Proxy(service) => write!(f, "proxy/{service}"),
@@ -526,6 +538,8 @@ impl Cause {
             Self::NodeDown | Self::ManagerRolledBack | Self::ManagerBehind => AlertKind::NodeDown,
             Self::EntryFault | Self::PortUnavailable | Self::NoAddress | Self::TunnelFault => AlertKind::Network,
             Self::ProxyStuck | Self::GuardIgnored | Self::LoginOpen | Self::SitePaused => AlertKind::Network,
+            Self::NoTunnel => AlertKind::Network,
+            Self::PlainTraffic => AlertKind::Maintenance,
             Self::ReplicasMissing => AlertKind::ReplicasMissing,
             Self::CrashLoop => AlertKind::CrashLoop,
             Self::SiteFlaps | Self::LinkFlaps | Self::HealthFlaps | Self::MemoryKills => AlertKind::Flapping,
@@ -571,6 +585,7 @@ impl Cause {
             | Self::LoginOpen => Impact::Notice,
             Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => Impact::Notice,
             Self::KeyExpires | Self::SitePaused | Self::UnpinnedVolume => Impact::Notice,
+            Self::PlainTraffic => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
             Self::ProxyStuck => Impact::Notice,
             _ => Impact::Degraded,
@@ -628,6 +643,8 @@ mod tests {
             (FindingKey::Stack("shop".to_owned()), "stack/shop"),
             (FindingKey::Network(id), "network/ID"),
             (FindingKey::Tunnel, "tunnel"),
+            (FindingKey::MissingTunnels, "missing-tunnels"),
+            (FindingKey::PlainTraffic, "plain-traffic"),
             (FindingKey::Site(id), "site/ID"),
             (FindingKey::PartialSite(id), "partial-site/ID"),
             (FindingKey::Proxy(id), "proxy/ID"),

@@ -5,7 +5,7 @@
 ## up
 
 up() {
-    local managers='' workers='' example=yes founders=no machines=no flags=() wanted=() first name
+    local managers='' workers='' example=yes founders=no machines=no is_new=no flags=() wanted=() first name
     while [ $# -gt 0 ]; do
         case "$1" in
             --workers)
@@ -45,6 +45,7 @@ up() {
     fi
     mkdir -p "$own"
     end_orphans
+    [ -n "$(names)" ] || is_new=yes
     choose_kind "$machines"
     remember_flags "${flags[@]}"
     [[ -n $managers || -n $(names m) ]] || managers=3
@@ -55,6 +56,10 @@ up() {
     start_all "${wanted[@]}"
 
     first=$(manager_name) || die "no manager has a leader" "\`$self status\` shows which nodes run"
+    # The links between the machines never leave this one, so they need no WireGuard.
+    if [ "$is_new" = yes ] && has_machines; then
+        skep "$first" cluster update --encrypt-traffic=false >/dev/null || die "cannot turn off the encryption of traffic"
+    fi
     # Only root can make a key, so the caller of sudo could not get one later.
     if [[ -n ${SUDO_UID:-} || -f $own/context ]]; then
         # An old release has no users.

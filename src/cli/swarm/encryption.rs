@@ -1,7 +1,7 @@
 //! `skep cluster update --encrypt-traffic`, and the other settings of the tunnels.
 //!
 //! Turning it on or off takes two writes. Between them every node has a tunnel and still takes plain traffic, so the nodes need
-//! not switch at one instant.
+//! not switch at one instant. A swarm that needs no tunnels for now only stores the setting.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +19,16 @@ use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::output::{tell, warn};
-use skep_manager::encryption::{carries_traffic, faults, laggards, lasting_obstacle, peer, refuse_if_any};
+use skep_manager::encryption::{
+    carries_traffic, faults, laggards, lasting_obstacle, peer, refuse_if_any, spans_machines,
+};
 use skep_transport::client::Written;
 
 #[derive(Clone, Debug, Args)]
 #[group(skip)]
 #[command(group = ArgGroup::new("forcible").args(["encrypt_traffic", "rotate_traffic_keys"]).multiple(true))]
 pub struct EncryptionArgs {
-    /// Encrypt all overlays, and published ports between nodes, with WireGuard; `--encrypt-traffic=false` turns this off
+    /// Encrypt overlays, routes and published ports between nodes with WireGuard, as a new swarm does; `--encrypt-traffic=false` turns this off
     #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings")]
     encrypt_traffic: Option<bool>,
     /// Encrypt traffic although some nodes cannot reach each other in the tunnel, or rotate the keys although a node does not answer
@@ -66,9 +68,13 @@ pub fn change(
     }
     let before = rollout.settings()?.encryption;
     let wanted = args.encrypt_traffic.map(|is_on| if is_on { Encryption::On } else { Encryption::Off });
+    let mut change =
+        EncryptionChange { encryption: wanted, rotates_keys: args.rotate_traffic_keys, path_mtu: args.path_mtu };
+    if rollout.has_no_tunnels_to_change(before)? {
+        return rollout.write(change, if_version);
+    }
     let first = wanted.filter(|wanted| *wanted != before).map(|_| Encryption::Preparing);
-    let change =
-        EncryptionChange { encryption: first, rotates_keys: args.rotate_traffic_keys, path_mtu: args.path_mtu };
+    change.encryption = first.or(wanted);
     let mut written = rollout.write(change, if_version)?;
     let to = |encryption| EncryptionChange { encryption: Some(encryption), ..EncryptionChange::default() };
     match first.and(wanted) {
@@ -87,7 +93,9 @@ pub fn change(
                 rollout
                     .warn(&format!("node {} seems to be behind NAT, where plain traffic cannot reach it", peer.name));
             }
-            return rollout.write(to(Encryption::Off), None);
+            let written = rollout.write(to(Encryption::Off), None)?;
+            // After a switch that was interrupted, only a write from `Off` stores the choice.
+            return if before == Encryption::On { Ok(written) } else { rollout.write(to(Encryption::Off), None) };
         }
         None => {}
     }
@@ -116,6 +124,13 @@ fn with_outcome(mut failure: Failure, outcome: &str) -> Failure {
 }
 
 impl Rollout<'_> {
+    /// Whether no node has a key, and none has to prepare for a switch.
+    fn has_no_tunnels_to_change(&mut self, before: Encryption) -> Result<bool, Failure> {
+        let nodes = self.nodes()?;
+        let has_keys = nodes.iter().any(|node| peer(node).is_some());
+        Ok(!has_keys && (before == Encryption::On || !spans_machines(nodes.iter())))
+    }
+
     /// Only its daemon can tell a node's shim the new keys of its peers.
     fn check_key_holders(&mut self, is_forced: bool) -> Result<(), Failure> {
         let holders: BTreeMap<_, _> =

@@ -16,7 +16,6 @@ use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_base::types::{Kind, Object};
 use skep_manager::allocator::links;
 use skep_manager::constraint::{host, host_of};
-use skep_manager::dispatcher::node_list;
 use skep_manager::encryption;
 use skep_node::PortNotes;
 use skep_transport::client::Client;
@@ -40,8 +39,6 @@ pub struct AddressFacts {
     pub subnet_conflicts: Vec<String>,
     /// A message for each other network whose subnet overlaps a node's route.
     pub hidden_routes: Vec<String>,
-    /// The warning and its remedy, if tasks talk without encryption between public addresses.
-    pub plain_public_traffic: Option<(String, &'static str)>,
     pub is_ipv6_only: bool,
     /// The nodes whose advertised address was rejected, as (host name, advertised address, address in use).
     pub refused: Vec<(String, String, String)>,
@@ -84,19 +81,20 @@ impl AddressFacts {
         }
         let own = client.hello().node_id;
         facts.tunnel_faults = encryption::faults(nodes.iter(), |one, other| one != own && other != own);
-        let is_on =
+        let encrypts =
             |it: &Object| matches!(it, Object::Cluster(it) if TunnelSettings::of(it).encryption == Encryption::On);
-        if client.list(Kind::Cluster, &Filter::default(), true, timeout).unwrap_or_default().iter().any(is_on) {
+        let is_on =
+            client.list(Kind::Cluster, &Filter::default(), true, timeout).unwrap_or_default().iter().any(encrypts);
+        if is_on && encryption::spans_machines(nodes.iter()) {
             facts.tunnel_faults.extend(encryption::laggards(nodes.iter()));
-            let others = nodes.iter().filter(|node| node.id != own && encryption::carries_traffic(node));
-            facts.tunnel_faults.extend(others.filter_map(|node| {
-                let name = &node.description.hostname;
-                let why = node.description.tunnel_obstacle()?;
-                let hint = "until it can, its published ports reach no other node".to_owned();
-                Some((format!("node {name} cannot encrypt traffic: {why}"), hint))
-            }));
-        } else {
-            facts.plain_public_traffic = node_list::of(nodes.iter(), Encryption::Off).plain_public_traffic();
+            // The shim speaks for this node once it has been asked for a tunnel.
+            let is_listed = |node: &&Node| node.id != own || facts.tunnel.is_none();
+            for node in nodes.iter().filter(is_listed).filter(|node| encryption::carries_traffic(node)) {
+                let Some(why) = node.description.tunnel_error() else { continue };
+                let text = format!("node {} cannot encrypt traffic: {why}", node.description.hostname);
+                let hint = "until it can, it runs and forwards no published port, route or overlay";
+                facts.tunnel_faults.push((text, hint.to_owned()));
+            }
         }
         for node in nodes.iter().filter(|node| node.id != own && node.status.state == NodeState::Ready) {
             facts.nodes.insert(host(node).to_owned(), None);

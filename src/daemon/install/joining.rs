@@ -126,7 +126,7 @@ fn test_own_paths(patience: Duration, json: bool) -> Result<(), Failure> {
         whole.nodes.order_by_key(|node| node.id != own);
         let test = PathTest { tag: OsEntropy.next_u64(), senders: BTreeSet::new(), list: paths::participants(&whole) };
         let reports = BTreeMap::from([(own, skep_worker::network::paths::exchange::run(&test, own))]);
-        Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), whole, is_incomplete: false })
+        Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), is_incomplete: false })
     };
     let last = paths::repeat(round, patience, json)?;
     paths::conclude(&last, json)

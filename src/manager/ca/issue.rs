@@ -6,6 +6,7 @@ use super::expiry::check_renewal;
 use super::{
     awaits_approval, check_description, new_node, node_of, node_of_change, not_issued, renewed, sign, signer, starting,
 };
+use crate::encryption;
 use skep_base::pki::{self, JoinToken, same_secret};
 use skep_base::sys::entropy::Entropy;
 use skep_base::types::api::IssueRequest;
@@ -68,7 +69,8 @@ impl From<u64> for Clock {
 /// # Errors
 /// - `InvalidArgument`: the request or token is invalid.
 /// - `NotFound`: the node was removed.
-/// - `FailedPrecondition`: the certificate expired too long ago, or the token is expired or used up.
+/// - `FailedPrecondition`: the certificate expired too long ago, the token is expired or used up, or the join would
+///   take work from a member that cannot encrypt.
 /// - `Unavailable`: the cluster does not exist yet, or the certificate cannot be signed yet.
 /// - Any error from `permit`.
 pub fn issue(
@@ -197,6 +199,7 @@ fn admit(
     if !accepted {
         node.spec.membership = MembershipState::Pending;
     }
+    encryption::check_newcomer(state, &node)?;
     let create = Operation::Create(Object::Node(Box::new(node)));
     let operations = token.map(Operation::UseToken).into_iter().chain([create]).collect();
     Ok(Decision::Propose(change(request, now_ms, operations)))

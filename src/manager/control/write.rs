@@ -6,7 +6,8 @@ use skep_base::codec::digest128;
 use skep_base::types::api::{Answer, Write, WriteRequest};
 use skep_base::types::error::{Code, Status};
 use skep_base::types::object::{
-    Annotations, Config, ConfigSpec, Extension, Kind, Meta, PackedResource, Secret, SecretSpec, Sensitive, Token,
+    Annotations, Config, ConfigSpec, Extension, Kind, MembershipState, Meta, PackedResource, Secret, SecretSpec,
+    Sensitive, Token,
 };
 use skep_base::types::{
     Change, ChangeId, Expect, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Role, Selector,
@@ -18,6 +19,7 @@ use skep_transport::net::requests::Step;
 use super::Feed;
 use super::cluster::{self, NewSettings};
 use super::{encode, nodes, refusal, repeat, rotate, tokens, validate};
+use crate::encryption;
 
 /// What to do with a write.
 #[derive(Debug)]
@@ -167,6 +169,9 @@ fn operations(
         }
         Write::ApproveNode { node } => update(state, request, Kind::Node, node, |object| {
             let Object::Node(node) = object else { return Ok(()) };
+            if node.spec.membership == MembershipState::Pending {
+                encryption::check_newcomer(state, node)?;
+            }
             tokens::approve(node, now_ms);
             Ok(())
         }),

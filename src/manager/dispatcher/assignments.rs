@@ -247,7 +247,7 @@ impl<K: Copy + Ord> Assignments<K> {
                 self.woken.insert(key);
             }
         }
-        if Tunnels::depend_on(change) && self.tunnels.take().is_some() {
+        if self.tunnels.take_if(|tunnels| tunnels.depend_on(change)).is_some() {
             self.woken.extend(self.streams.keys());
         }
         if self.node_list.follow(change) || super::silence::changes_heartbeats(change) {

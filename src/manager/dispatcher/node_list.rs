@@ -66,7 +66,7 @@ impl SharedList {
     fn get(&mut self, state: &State) -> &Arc<str> {
         self.0.get_or_insert_with(|| {
             let fits = state.nodes().nth(MAX_NODES).is_none();
-            let list = fits.then(|| of(state.nodes(), encryption::settings(state).encryption));
+            let list = fits.then(|| of(state.nodes(), encryption::chosen_settings(state).encryption));
             serde_json::to_string(&list).expect("the list has no map, so it is always JSON").into()
         })
     }

@@ -7,6 +7,7 @@ use crate::constraint::host;
 use crate::controller::Changed;
 use crate::encryption;
 use skep_base::types::NodeId;
+use skep_base::types::object::{Node, NodeState};
 use skep_base::types::workload::tunnel::{Peer, TunnelSettings};
 use skep_base::types::workload::wire::Assignment;
 use skep_consensus::store::State;
@@ -17,6 +18,8 @@ pub(super) struct Tunnels {
     /// `None` while nothing is encrypted.
     settings: Option<TunnelSettings>,
     peers: BTreeMap<NodeId, Peer>,
+    /// The swarm encrypts all traffic, but needs no tunnels for that yet.
+    is_idle: bool,
 }
 
 /// What one stream has sent.
@@ -28,22 +31,39 @@ pub(super) struct TunnelFeed {
 
 impl Tunnels {
     pub fn of(state: &State) -> Self {
+        let settings = encryption::settings(state);
+        let is_idle = settings != encryption::chosen_settings(state);
         if !encryption::is_wanted(state) {
-            return Self::default();
+            return Self { is_idle, ..Self::default() };
         }
         let peers = state.nodes().filter_map(|node| Some((node.id, encryption::peer(node)?)));
-        Self { settings: Some(encryption::settings(state)), peers: peers.collect() }
+        Self { settings: Some(settings), peers: peers.collect(), is_idle }
     }
 
-    /// Whether an event may change [`Self::of`].
-    pub fn depend_on(change: Changed<'_>) -> bool {
+    /// Whether an event may change what the nodes must be told.
+    pub fn depend_on(&self, change: Changed<'_>) -> bool {
         match change {
             Changed::Cluster => true,
+            Changed::Network { old: None, .. } if self.is_idle => true,
             Changed::Network { old, new } => old.into_iter().chain(new).any(|network| network.spec.is_encrypted()),
-            Changed::Node { old, new } => old.and_then(encryption::peer) != new.and_then(encryption::peer),
-            Changed::Task { .. } | Changed::Service { .. } | Changed::Record { .. } => false,
+            Changed::Node { old, new } => {
+                let may_change_need = self.is_idle || self.settings.is_some();
+                may_change_need && old.map(place) != new.map(place)
+                    || old.and_then(encryption::peer) != new.and_then(encryption::peer)
+            }
+            Changed::Service { old, new } => {
+                self.is_idle && new.is_some_and(encryption::is_proxied) && !old.is_some_and(encryption::is_proxied)
+            }
+            Changed::Task { .. } | Changed::Record { .. } => false,
         }
     }
+}
+
+/// What the swarm's need for tunnels takes from a node.
+fn place(node: &Node) -> impl PartialEq {
+    let links: Vec<_> = node.description.link_addresses().collect();
+    let is_down = node.status.state == NodeState::Down;
+    (encryption::carries_traffic(node), host(node), links, is_down, node.description.tunnel_error())
 }
 
 impl TunnelFeed {

@@ -365,6 +365,8 @@ fn describe_end(alert: &Alert) -> String {
         Cause::PortUnavailable => format!("the ports of {name} are open again"),
         Cause::NoAddress => format!("{name} has got its addresses"),
         Cause::TunnelFault => "encrypted traffic passes between the nodes again".to_owned(),
+        Cause::NoTunnel => "no node lacks what encrypted traffic needs any more".to_owned(),
+        Cause::PlainTraffic => "no traffic between the nodes is unencrypted by default any more".to_owned(),
         Cause::SiteFlaps | Cause::LinkFlaps | Cause::HealthFlaps => format!("{name} {is} stable again"),
         Cause::MemoryKills => format!("{name} no longer runs out of memory"),
         Cause::UpdatePaused | Cause::RolledBack | Cause::DeployUnfinished => {

@@ -32,6 +32,8 @@ pub(super) fn reason(view: &View<'_>, tasks: &[&Task]) -> Option<String> {
             | Obstacle::VolumeHeld(_) => return None,
             // The node has yet to look for it.
             Obstacle::Device(path) if node.description.has_device(path).is_none() => return None,
+            // The node has yet to make its key.
+            Obstacle::NoTunnel(_) if node.description.tunnel_error().is_none() => return None,
             _ => groups.entry(obstacle.group_key()).or_default().push(obstacle),
         }
     }

@@ -15,6 +15,7 @@ use skep_base::types::founding::Founding;
 use skep_base::types::object::{CaSettings, Cluster, NodeDescription, NodeState, Profile};
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::network::PoolStart;
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_base::types::{
     Change, ChangeId, ClusterId, Lineage, NodeId, Object, Operation, Outcome, RaftId, Revision, Term, Timestamp,
 };
@@ -73,6 +74,7 @@ pub fn create_swarm(
     node.status.state = NodeState::Ready;
     node.status.addr = advertise.to_owned();
     let mut cluster = Cluster::new(cluster_id, founding.root_ca, file.profile);
+    TunnelSettings { encryption: Encryption::On, ..TunnelSettings::default() }.write_to(&mut cluster);
     if founders > 0 || file.profile == Profile::Sdcard {
         // Such boxes may lie in a warehouse for years, and nobody is there to approve them afterwards.
         cluster.spec.ca.expired_grace_ms = CaSettings::UNLIMITED_GRACE.as_millis() as u64;

@@ -210,7 +210,7 @@ fn attempt(
         }
         Phase::Joining => {
             let waiting = waits.then_some(&mut waiting as _);
-            join_begin(&config, &dir, &mut file, &sockets, progress, unlock.as_ref(), waiting)?
+            join_begin(&config, &options, &dir, &mut file, &sockets, progress, unlock.as_ref(), waiting)?
         }
         Phase::Member if file.fenced.is_some() => Opened { keys: node_keys(&dir, &file, unlock.as_ref())?, log: None },
         Phase::Member => {
@@ -419,8 +419,10 @@ fn begin(config: &Config, dir: &DataDir) -> Result<NodeFile, StartError> {
     Ok(file)
 }
 
+#[expect(clippy::too_many_arguments, reason = "it is one step of `start`, whose values it shares")]
 fn join_begin(
     config: &Config,
+    options: &Options,
     dir: &DataDir,
     file: &mut NodeFile,
     sockets: &Sockets,
@@ -437,7 +439,13 @@ fn join_begin(
         Some(keys) => keys,
         None => {
             let addr = file.join.clone().unwrap_or_default();
-            let description = describe(config.name.as_deref());
+            let mut description = describe(config.name.as_deref());
+            // The managers must know now whether the node will carry the traffic of tasks, which may need a tunnel.
+            description.update_facts(|facts| {
+                for executor in &options.executors {
+                    facts.executors.insert(executor.name().to_owned(), Err("it is starting".to_owned()));
+                }
+            });
             progress.set_status_text(format!("starting to join {addr}"));
             let _startup_server = open_startup_server(config, sockets, progress)?;
             join::certificate(dir, file, &addr, config.token.as_ref(), description, progress, while_waiting)?

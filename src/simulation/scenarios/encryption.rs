@@ -1,10 +1,12 @@
 //! What nodes are told, and which get tasks, when traffic is encrypted.
 
 use super::*;
+use skep_base::types::finding::{Cause, Impact};
 use skep_base::types::workload::tunnel::{Encryption, End, Report};
 use skep_base::types::workload::wire::EncryptionChange;
 use skep_base::types::{NodeId, Status};
 use skep_manager::allocator::networks;
+use skep_manager::control::findings;
 
 /// Returns a swarm with a network `secret` that is encrypted.
 fn with_secret(nodes: u128) -> World {
@@ -85,9 +87,58 @@ fn all_traffic_is_encrypted_only_when_every_node_can_follow_and_a_new_node_then_
 
     world.add_node();
     world.run(5000);
-    assert_eq!(world.node(4).ingress_ports[0].encryption, Encryption::On);
+    assert!(world.node(4).ingress_ports.is_empty(), "it cannot forward without a key");
     report(&mut world, 4, 1500, None);
     assert_eq!((world.node(4).ingress_ports[0].encryption, peers(&mut world, 4)), (Encryption::On, vec![1]));
     set(&mut world, Encryption::Off).unwrap();
     assert_eq!((world.node(4).ingress_ports[0].encryption, world.node(4).tunnel.is_none()), (Encryption::Off, true));
+}
+
+fn findings(world: &World) -> Vec<(Cause, Impact)> {
+    findings::read(&world.state(), world.wall_ms()).findings.iter().map(|it| (it.cause, it.impact)).collect()
+}
+
+#[test]
+fn an_older_swarm_has_a_notice_until_an_admin_chooses_either_value() {
+    for choice in [Encryption::Off, Encryption::On] {
+        let mut world = World::new(1, 2);
+        let mut cluster = world.state().cluster().unwrap().clone();
+        cluster.spec.annotations.labels.clear();
+        world.commit(vec![skep_base::types::Operation::Update(cluster.into())]);
+        assert_eq!(findings(&world), [(Cause::PlainTraffic, Impact::Notice)]);
+
+        // A switch that fails chooses nothing.
+        set(&mut world, Encryption::Preparing).unwrap();
+        set(&mut world, Encryption::Off).unwrap();
+        assert_eq!(findings(&world), [(Cause::PlainTraffic, Impact::Notice)]);
+
+        for node in [1, 2] {
+            report(&mut world, node, 1500, None);
+        }
+        set(&mut world, choice).unwrap();
+        assert_eq!(findings(&world), []);
+        set(&mut world, Encryption::Preparing).unwrap();
+        set(&mut world, Encryption::Off).unwrap();
+        assert_eq!(findings(&world), []);
+    }
+}
+
+#[test]
+fn a_lone_node_needs_no_tunnel_and_keeps_the_one_that_a_second_node_has_brought() {
+    let mut world = settled(1, &Spec::replicated("a", 1).publish(PublishMode::Ingress, 80));
+    set(&mut world, Encryption::On).unwrap();
+    assert_eq!((world.node(1).ingress_ports[0].encryption, world.node(1).tunnel.is_none()), (Encryption::Off, true));
+
+    world.add_node();
+    world.run(5000);
+    assert_eq!((world.node(1).ingress_ports[0].encryption, world.node(2).ingress_ports.len()), (Encryption::On, 0));
+    report(&mut world, 1, 1500, None);
+    report(&mut world, 2, 1500, Some("install wireguard-go"));
+    assert_eq!(findings(&world), [(Cause::NoTunnel, Impact::Degraded)]);
+
+    world.remove_node(2);
+    world.settle();
+    assert_eq!(world.node(1).ingress_ports[0].encryption, Encryption::On);
+    report(&mut world, 1, 1500, Some("install wireguard-go"));
+    assert_eq!((world.node(1).ingress_ports[0].encryption, findings(&world)), (Encryption::Off, vec![]));
 }

@@ -16,6 +16,7 @@ use skep_base::types::log::Command;
 use skep_base::types::object::*;
 use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::tunnel::TunnelSettings;
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWrite, WorkloadWriteRequest};
 use skep_base::types::*;
 use skep_consensus::apply::{self, Applier};
@@ -122,7 +123,10 @@ impl World {
             streams: 0,
         };
         world.change_leader(0);
-        world.commit(vec![Operation::Create(Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan).into())]);
+        let mut cluster = Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan);
+        // The simulated nodes build no tunnels, so the swarm is one that has turned encryption off.
+        TunnelSettings::mark_chosen(&mut cluster);
+        world.commit(vec![Operation::Create(cluster.into())]);
         for _ in 0..nodes {
             world.add_node();
         }

@@ -42,8 +42,13 @@ impl TunnelView {
         }
     }
 
-    pub fn ingress_ports<'a>(&self, ports: impl Iterator<Item = &'a IngressPort>) -> Vec<IngressPort> {
-        ports.map(|port| port.clone().with_encryption(self.encryption())).collect()
+    /// A node that must encrypt and has no key opens only the ports that have a task on the node itself. A client of another
+    /// port would wait in vain, and a load balancer would take the node for healthy.
+    pub fn ingress_ports(&self, node: NodeId, mut ports: Vec<IngressPort>) -> Vec<IngressPort> {
+        if self.encryption() == Encryption::On && !self.peers.contains_key(&node) {
+            ports.retain(|port| port.backends.iter().any(|backend| backend.node == node));
+        }
+        ports.into_iter().map(|port| port.with_encryption(self.encryption())).collect()
     }
 
     /// Only the nodes that share traffic with this one are its peers.
@@ -79,6 +84,13 @@ impl TunnelView {
         })
     }
 
+    /// Whether the proxy of an entry node must reach these backends through the tunnel. While all of them are on the node itself,
+    /// it waits until the node has a key. So the first node serves without a pause while a join makes it build its tunnel.
+    pub fn carries_routes<'a>(&self, node: NodeId, mut backends: impl Iterator<Item = &'a Backend>) -> bool {
+        self.encryption() == Encryption::On
+            && (self.peers.contains_key(&node) || backends.any(|backend| backend.node != node))
+    }
+
     /// All nodes use the least that any has, because a sender's MTU must suit the receiver.
     pub fn mtu(&self) -> u32 {
         let limits = self.peers.values().map(|peer| peer.end.link_mtu).chain(self.settings.and_then(|it| it.path_mtu));
@@ -103,6 +115,17 @@ mod tests {
         let mut state = view.state(NodeId(1), std::iter::empty(), backends.iter()).unwrap();
         view.keep_former_peers(&mut state);
         (state.peers.keys().map(|node| node.0).collect(), state.former_keys.into_iter().collect())
+    }
+
+    #[test]
+    fn routes_wait_for_the_tunnel_only_while_they_stay_on_the_node() {
+        let settings = Some(TunnelSettings { encryption: Encryption::On, ..TunnelSettings::default() });
+        let mut view = TunnelView { settings, ..TunnelView::default() };
+        let backends = [1, 2].map(|node| Backend::new(ObjectId(node), NodeId(node), String::new(), 80));
+        assert!(!view.carries_routes(NodeId(1), backends[..1].iter()));
+        assert!(view.carries_routes(NodeId(1), backends.iter()));
+        view.peers.insert(NodeId(1), Peer::default());
+        assert!(view.carries_routes(NodeId(1), backends[..1].iter()));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::network::tunnel_view::TunnelView;
 use skep_base::types::object::{Protocol, Sensitive};
 use skep_base::types::workload::https::entry::EntryConfig;
 use skep_base::types::workload::https::route::ServiceRoutes;
@@ -91,18 +92,18 @@ impl HttpsView {
 
     /// Returns what the node must serve, if that may have changed and is complete. `Some(None)` means that the node is
     /// not an entry node.
-    pub fn take_entry(&mut self, encryption: Encryption) -> Option<Option<EntryView>> {
+    pub fn take_entry(&mut self, node: NodeId, tunnel: &TunnelView) -> Option<Option<EntryView>> {
         if !self.has_changed {
             return None;
         }
         let entry = match &self.config {
             None => None,
-            Some(config) => Some(EntryView {
-                revision: self.revision?,
-                config: config.clone(),
-                services: self.services.keys().map(|id| self.with_unlisted(*id)).collect(),
-                is_encrypted: encryption == Encryption::On,
-            }),
+            Some(config) => {
+                let revision = self.revision?;
+                let services: Vec<_> = self.services.keys().map(|id| self.with_unlisted(*id)).collect();
+                let is_encrypted = tunnel.carries_routes(node, services.iter().flat_map(|service| service.dialled()));
+                Some(EntryView { revision, config: config.clone(), services, is_encrypted })
+            }
         };
         self.has_changed = false;
         Some(entry)
@@ -200,13 +201,13 @@ mod tests {
         let mut view = HttpsView::default();
         view.set_config(Some("{}"));
         set_tasks(&mut view, &[(10, 2)]);
-        assert_eq!(view.take_entry(Encryption::Off), None);
+        assert_eq!(view.take_entry(OWN, &TunnelView::default()), None);
         view.set_revision(Revision(5));
-        let entry = view.take_entry(Encryption::Off).unwrap().unwrap();
+        let entry = view.take_entry(OWN, &TunnelView::default()).unwrap().unwrap();
         assert_eq!((entry.revision, entry.services.len()), (Revision(5), 1));
-        assert_eq!(view.take_entry(Encryption::Off), None);
+        assert_eq!(view.take_entry(OWN, &TunnelView::default()), None);
         view.reset(OWN);
-        assert_eq!(view.take_entry(Encryption::Off), Some(None));
+        assert_eq!(view.take_entry(OWN, &TunnelView::default()), Some(None));
     }
 
     #[test]

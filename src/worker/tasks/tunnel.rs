@@ -10,6 +10,7 @@ use super::reach;
 use crate::executor::access::Helpers;
 use crate::network::driver::NetworksClient;
 use crate::network::state::{TunnelState, TunnelStatus};
+use crate::network::tunnel::requirements;
 use crate::shim::layout::Layout;
 use skep_base::sys::error::describe;
 use skep_base::sys::metrics::{Gauge, Metrics};
@@ -86,8 +87,13 @@ impl Tunnel {
         }
     }
 
+    /// Before the node has a tunnel, the report says what it would lack. The managers can then refuse a join that needs one.
     pub fn report(&self) -> Report {
-        lock(&self.shared.report).clone()
+        let mut report = lock(&self.shared.report).clone();
+        if report.end.is_none() && report.error.is_none() {
+            report.error = requirements::foresee().err();
+        }
+        report
     }
 }
 

@@ -80,7 +80,19 @@ impl Lan {
     /// `None` if the machine lacks root or a program.
     #[track_caller]
     pub fn start() -> Option<Self> {
-        let programs = ["busybox", "catatonit", "crun", "curl", "docker-registry", "ip", "nft", "nsenter", "runc"];
+        let programs = [
+            "busybox",
+            "catatonit",
+            "crun",
+            "curl",
+            "docker-registry",
+            "ip",
+            "nft",
+            "nsenter",
+            "runc",
+            "wg",
+            "wireguard-go",
+        ];
         if !needs::condition(rustix::process::geteuid().is_root(), "root") || !programs.into_iter().all(needs::tool) {
             return None;
         }

@@ -390,6 +390,7 @@ send_markers() {
 }
 
 the_link_shows_a_marker() {
+    ssh vm1 skep cluster update --encrypt-traffic=false --timeout 10m
     iptables -t mangle -A PREROUTING -i eth1 -m string --algo bm --string marker-text
     iptables -t mangle -A POSTROUTING -o eth1 -m string --algo bm --string marker-text
     send_markers

@@ -12,6 +12,7 @@ fn no_request_crosses_the_link_in_the_clear() {
     };
     let Some(site) = Site::enable(&swarm, A_DAY) else { return };
     let m = site.manager();
+    m.skep("cluster update --encrypt-traffic=false").ok();
     let outside = site.outside();
     site.serve_containers("shop", "--replicas 3 --update-parallelism 0");
     site.serve_processes("chat", "--constraint node.hostname==h2");

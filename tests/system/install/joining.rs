@@ -69,7 +69,8 @@ fn nodes_in_different_subnets_admit_each_other_and_a_later_one_until_it_leaves()
     let mut laptop = machine(&lan, "laptop");
     laptop.patience = PATIENCE;
     admit_over_ssh(&laptop, &[&m1, &m2, &m3, &w]);
-    sh(&m1, "skep install").ok();
+    // Only plain traffic needs ports that are open to the other nodes alone.
+    sh(&m1, "skep install; skep cluster update --encrypt-traffic=false").ok();
     let add = format!("skep --socket ssh://root@{} node add --role manager root@{}", m1.address, m2.address);
     says(&sh(&laptop, &add), 0, &["two managers are less available than one", "tested 2 paths"]);
 
@@ -136,7 +137,7 @@ fn machines_with_only_ipv6_form_a_swarm_whose_containers_reach_each_other() {
     }
     says(&sh(&m1, "skep install"), 0, &["a manager at [2001:db8::1]:4242", "nothing outside the swarm"]);
     let added = sh(&m1, "skep node add --role manager root@2001:db8::2");
-    says(&added, 0, &["tested 2 paths", "crosses a public network unencrypted"]);
+    says(&added, 0, &["tested 2 paths"]);
     w.write("token", sh(&m1, "skep token show --role worker").ok());
     says(&sh(&w, "skep install --join 2001:db8::1 --token-file token"), 0, &["w is ready", "tested 2 paths"]);
     create_web(&m1, 3);
@@ -146,7 +147,7 @@ fn machines_with_only_ipv6_form_a_swarm_whose_containers_reach_each_other() {
 
 #[test]
 #[ignore = "slow: it installs two machines"]
-fn a_worker_behind_nat_is_told_so_when_it_joins() {
+fn a_worker_behind_nat_is_told_so_when_it_joins_a_swarm_without_encryption() {
     let Some(lan) = Lan::start() else { return };
     let [m, w] = ["m", "w"].map(|name| routed_machine(&lan, name));
     let rules = format!(
@@ -159,7 +160,7 @@ fn a_worker_behind_nat_is_told_so_when_it_joins() {
         w.address
     );
     lan.outside.sh_with_input("nft -f -", rules.as_bytes()).ok();
-    sh(&m, "skep install").ok();
+    sh(&m, "skep install; skep cluster update --encrypt-traffic=false").ok();
     w.write("token", sh(&m, "skep token show --role worker").ok());
     let joined = sh(&w, &format!("skep install --join {} --token-file token", m.address));
     says(&joined, 0, &["w is ready", "NAT seems to hide w", "--encrypt-traffic"]);

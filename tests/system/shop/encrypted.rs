@@ -80,8 +80,11 @@ pub fn prepare() -> Option<Swarm> {
         .then(|| Swarm::prepare([CRUN, Containers::Engine, RUNC]))?
 }
 
+/// A swarm that has turned the encryption of all traffic off.
 pub fn form() -> Option<Shop> {
-    Shop::form(prepare()?, Listen::Manager)
+    let shop = Shop::form(prepare()?, Listen::Manager)?;
+    encrypt(&shop, false).ok();
+    Some(shop)
 }
 
 pub fn encrypt(shop: &Shop, is_on: bool) -> Ended {

@@ -57,7 +57,9 @@ fn check(containers: [Containers; 3]) {
 }
 
 fn start(containers: [Containers; 3]) -> Option<Shop> {
-    Shop::form(Swarm::prepare(containers)?, Listen::All)?.deploy()
+    let shop = Shop::form(Swarm::prepare(containers)?, Listen::All)?;
+    shop.manager().skep("cluster update --encrypt-traffic=false").ok();
+    shop.deploy()
 }
 
 /// `--listen` does not limit published ports.

@@ -107,6 +107,19 @@ impl TunnelSettings {
         }
     }
 
+    /// Whether the swarm encrypts, or an admin has chosen that it should not. Neither is so in a swarm from before 0.9.0 until
+    /// `--encrypt-traffic` is given.
+    #[doc(hidden)]
+    pub fn is_chosen(cluster: &Cluster) -> bool {
+        cluster.spec.annotations.labels.contains_key(CHOSEN_LABEL) || Self::of(cluster).encryption == Encryption::On
+    }
+
+    /// Stores that the setting is meant as it is.
+    #[doc(hidden)]
+    pub fn mark_chosen(cluster: &mut Cluster) {
+        cluster.spec.annotations.labels.insert(CHOSEN_LABEL.to_owned(), "true".to_owned());
+    }
+
     pub fn write_to(self, cluster: &mut Cluster) {
         let values = [
             (ENCRYPTION_LABEL, (self.encryption != Encryption::Off).then(|| self.encryption.name().to_owned())),
@@ -215,6 +228,8 @@ pub mod off_the_wire {
 }
 
 const ENCRYPTION_LABEL: &str = "skep.encrypt-traffic";
+/// It is a label of its own, because it must outlast `Preparing`.
+const CHOSEN_LABEL: &str = "skep.encrypt-traffic.chosen";
 const GENERATION_LABEL: &str = "skep.traffic-key-generation";
 const PATH_MTU_LABEL: &str = "skep.path-mtu";
 

@@ -160,7 +160,11 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
         return Err(failure.with_hint(format!("{hint}repeat this command, which skips the nodes that are done")));
     }
     let level = level.map_or("is not known".to_owned(), |level| format!("is {level}"));
-    let text = format!("upgraded to skep {version}; the feature level {level}\ndocs/releases/ lists what has changed");
+    let mut text =
+        format!("upgraded to skep {version}; the feature level {level}\ndocs/releases/ lists what has changed");
+    if !swarm.has_chosen_encryption {
+        text.push_str(CHOOSE_ENCRYPTION);
+    }
     conclude(context, &report, &text)
 }
 
@@ -242,6 +246,11 @@ fn conclude(context: &mut CommandContext, report: &Value, text: &str) -> Ended {
     DONE
 }
 
+const CHOOSE_ENCRYPTION: &str = "
+A new swarm encrypts the traffic between its nodes, and this one does not. If their network is safe already, say so:
+    skep cluster update --encrypt-traffic=false
+Otherwise run `skep install --install-packages` on each node, which adds WireGuard, and then:
+    skep cluster update --encrypt-traffic";
 const DONE_STATE: &str = "upgraded";
 const PATIENCE: Duration = Duration::from_secs(300);
 const COLUMNS: [(&str, &str); 5] =

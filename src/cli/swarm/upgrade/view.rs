@@ -24,6 +24,8 @@ pub struct Swarm {
     pub members: Vec<Member>,
     /// What forbids the restart of any daemon for now, such as a deploy that is under way.
     pub activities: Vec<Failure>,
+    /// Whether the swarm encrypts its traffic, or an admin has chosen that it should not.
+    pub has_chosen_encryption: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -101,7 +103,9 @@ impl Swarm {
             };
             members.push(Member::of(&node, seat));
         }
-        Ok(Self { id: cluster.id, level: cluster.feature_level, commit: status.commit, members, activities })
+        let has_chosen_encryption = TunnelSettings::is_chosen(&cluster);
+        let level = cluster.feature_level;
+        Ok(Self { id: cluster.id, level, commit: status.commit, members, activities, has_chosen_encryption })
     }
 
     pub fn member(&self, id: NodeId) -> Result<&Member, Failure> {

@@ -78,8 +78,7 @@ pub(super) fn node_addresses(facts: &Facts) -> Vec<Found> {
             "correct --listen or --advertise on that node",
         )
     });
-    let plain = facts.addresses.plain_public_traffic.iter().flat_map(|(text, hint)| warn(text, *hint));
-    found.chain(plain).collect()
+    found.collect()
 }
 
 /// Whether the node is running. The port settings that the node saved on disk (`PortNotes`) are current only then.

@@ -52,7 +52,7 @@ pub fn test_all(client: &mut Client, joined: &BTreeSet<NodeId>, patience: Durati
         let is_early = monotonic().since(began) < CONNECT_PATIENCE;
         let lacks_reports = test.list.nodes.len() > 1 && reports.len() < test.senders.len();
         let is_incomplete = is_early && (joined.iter().any(is_late) || lacks_reports);
-        Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), whole, is_incomplete })
+        Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), is_incomplete })
     };
     let last = repeat(round, patience, json)?;
     if let Some(untested) = last.verdict.untested() {
@@ -72,8 +72,6 @@ pub fn warn_of_two_managers(managers: usize, json: bool) {
 
 /// The result of one test.
 pub struct Round {
-    /// All nodes, also those that took no part.
-    pub whole: NodeList,
     pub verdict: Verdict,
     /// A node that will soon be able to take part could not yet.
     pub is_incomplete: bool,
@@ -102,9 +100,6 @@ pub fn repeat(
 }
 
 pub fn conclude(last: &Round, json: bool) -> Result<(), Failure> {
-    if let Some((warning, remedy)) = last.whole.plain_public_traffic() {
-        warn(json, &format!("{warning}; {remedy}"));
-    }
     if let Some(warning) = last.verdict.behind_nat() {
         warn(json, &warning);
     }

@@ -56,7 +56,11 @@ impl Verdict {
                 && let Some(error) = &sender.tunnel_error
             {
                 let fault = format!("{} cannot encrypt traffic: {error}", sender.name);
-                verdict.others.insert((fault, "`skep doctor` on that node says what it lacks"));
+                verdict.others.insert((
+                    fault,
+                    "on that node run `skep install --install-packages`, or else \
+                    on a manager `skep cluster update --encrypt-traffic=false`",
+                ));
             }
             for probe in reports.get(&sender.id).into_iter().flat_map(|report| &report.probes) {
                 if let Some(target) = tested.get(probe.target) {

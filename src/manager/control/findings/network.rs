@@ -7,9 +7,10 @@ use crate::encryption;
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
 use skep_base::types::object::{Node, NodeState, Service};
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_consensus::store::State;
 
-/// Adds a verdict on the ports and addresses of each service, and one on the tunnel.
+/// Adds a verdict on the ports and addresses of each service, and those on the encryption of traffic.
 pub(super) fn judge(round: &mut Round<'_>) {
     let state = round.state;
     let ready: Vec<&Node> = state.nodes().filter(|node| node.status.state == NodeState::Ready).collect();
@@ -22,6 +23,8 @@ pub(super) fn judge(round: &mut Round<'_>) {
         round.conclude(FindingKey::Network(service.id), changed_ms, finding);
     }
     round.conclude(FindingKey::Tunnel, nodes_changed_ms, tunnel_fault(state));
+    round.conclude(FindingKey::MissingTunnels, nodes_changed_ms, missing_tunnels(state, &ready));
+    round.conclude_undated(FindingKey::PlainTraffic, plain_traffic(state));
 }
 
 /// Describes the service's first published port that cannot be opened on at least one of `nodes`.
@@ -72,4 +75,44 @@ fn tunnel_fault(state: &State) -> Option<Finding> {
     let hint = "`skep doctor --all` names them".to_owned();
     let finding = Finding::new(Cause::TunnelFault, Subject::default(), summary, hint);
     Some(Finding { detail: format!("{text}; {advice}"), ..finding })
+}
+
+/// Describes the nodes that cannot encrypt, in a swarm whose traffic all takes the tunnel.
+fn missing_tunnels(state: &State, ready: &[&Node]) -> Option<Finding> {
+    if encryption::settings(state).encryption != Encryption::On {
+        return None;
+    }
+    let mut names = Vec::new();
+    let mut reasons = Vec::new();
+    for node in ready.iter().filter(|node| encryption::carries_traffic(node)) {
+        if let Some(why) = node.description.tunnel_error() {
+            names.push(node.description.hostname.as_str());
+            reasons.push(format!("{}: {why}", node.description.hostname));
+        }
+    }
+    let summary = match names[..] {
+        [] => return None,
+        [only] => {
+            format!("node {only} cannot encrypt traffic, so it runs and forwards no published port, route or overlay")
+        }
+        _ => format!(
+            "the nodes {} cannot encrypt traffic, so they run and forward no published port, route or overlay",
+            list(&names)
+        ),
+    };
+    let hint = "`skep install --install-packages` adds WireGuard on a node, and `skep doctor` there says what else it lacks; \
+                `skep cluster update --encrypt-traffic=false` sends all traffic unencrypted";
+    let finding = Finding::new(Cause::NoTunnel, Subject::default(), summary, hint.to_owned());
+    Some(Finding { detail: reasons.join("; "), ..finding })
+}
+
+/// Asks a swarm from before 0.9.0 to choose. It never switches by itself, because the tunnel's port may be closed.
+fn plain_traffic(state: &State) -> Option<Finding> {
+    if TunnelSettings::is_chosen(state.cluster()?) || !encryption::spans_machines(state.nodes()) {
+        return None;
+    }
+    // The summary may be shown in public, so it does not advertise that the traffic can be read.
+    let summary = "nobody has chosen how the traffic between the nodes is protected".to_owned();
+    let finding = Finding::new(Cause::PlainTraffic, Subject::default(), summary, encryption::HOW_TO_CHOOSE.to_owned());
+    Some(Finding { detail: "published ports, routes and overlays cross the network unencrypted".to_owned(), ..finding })
 }

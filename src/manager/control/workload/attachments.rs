@@ -83,7 +83,8 @@ fn attach(
         return refuse(Code::FailedPrecondition, message, "`skep doctor` says what its docker executor lacks");
     }
     let is_encrypted = network.spec.is_encrypted() || encryption::settings(state).encryption == Encryption::On;
-    if is_encrypted && let Some(why) = state.node(node).and_then(|node| node.description.tunnel_obstacle()) {
+    // A node that has no key yet will have one in a moment, because the swarm's first network may be seconds old.
+    if is_encrypted && let Some(why) = state.node(node).and_then(|node| node.description.tunnel_error()) {
         let message = format!("network {} is encrypted, and this node cannot encrypt traffic: {why}", network.name());
         return refuse(Code::FailedPrecondition, message, "see `skep doctor`, and try again");
     }

@@ -217,6 +217,11 @@ pub fn check_requirements(who_needs: &str) -> Result<(), String> {
     if !rustix::thread::capabilities(None).is_ok_and(|sets| sets.effective.contains(needed)) {
         return Err(format!("{who_needs} root: the node's shim lacks CAP_NET_ADMIN or CAP_SYS_ADMIN"));
     }
+    check_programs(who_needs)
+}
+
+/// The part of [`check_requirements`] that does not depend on the calling process.
+pub fn check_programs(who_needs: &str) -> Result<(), String> {
     for (program, package) in [("ip", "iproute2"), ("bridge", "iproute2"), ("nft", "nftables")] {
         find_program(program).map_err(|_| format!("{who_needs} `{program}`: install {package} on the node"))?;
     }

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use super::key::Key;
 use super::peers::{self, Dump, Peers};
+use super::requirements::{NO_WIREGUARD, PROGRAM};
 use crate::linux::net::{self, in_namespace, ip};
 use crate::linux::programs::run;
-use crate::network::overlay;
 use crate::network::overlay::Hosts;
 use crate::network::overlay::names::{TUNNEL_PREFIX, tunnel_device, tunnel_namespace, tunnel_path};
 use crate::network::state::TunnelState;
@@ -131,18 +131,6 @@ impl Device {
     }
 }
 
-/// Says what the node lacks, and which package has it.
-pub fn check_requirements(node: NodeId) -> Result<(), String> {
-    overlay::check_requirements("encryption needs")?;
-    find_program("wg").map_err(|_| "it lacks `wg`: install wireguard-tools".to_owned())?;
-    if find_program(PROGRAM).is_ok() {
-        return Ok(());
-    }
-    let name = tunnel_device(node);
-    net::attempt("ip", &format!("link delete dev {name}\n"));
-    ip(&format!("link add name {name} type wireguard\nlink delete dev {name}\n")).map_err(|_| NO_WIREGUARD.to_owned())
-}
-
 /// Whether a child of the shim is the `wireguard-go` of a tunnel, and not something that a task has left behind.
 pub fn is_own_process(pid: i32) -> bool {
     let is_root = fs::metadata(format!("/proc/{pid}")).is_ok_and(|process| process.uid() == 0);
@@ -194,8 +182,6 @@ fn is_configured(link: &Link, state: &TunnelState) -> bool {
 }
 
 const SYSCTLS: [(&str, &str); 2] = [("ipv4/ip_forward", "0"), ("ipv6/conf/all/disable_ipv6", "1")];
-const PROGRAM: &str = "wireguard-go";
-const NO_WIREGUARD: &str = "its kernel has no WireGuard: install wireguard-go";
 /// Where `wireguard-go` listens for `wg`.
 const SOCKET_DIR: &str = "/var/run/wireguard";
 const EXIT_PATIENCE: Duration = Duration::from_secs(5);

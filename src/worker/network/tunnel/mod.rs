@@ -37,6 +37,7 @@ mod device;
 mod key;
 mod peers;
 mod probes;
+pub mod requirements;
 
 pub use device::is_own_process;
 use device::{Device, Namespace};
@@ -214,7 +215,7 @@ impl Tunnel {
         // First, so that the next shim knows of everything that this one builds.
         self.is_saved = self.is_saved || save(&self.files.tunnel(), state);
         if !self.is_capable {
-            device::check_requirements(state.node)?;
+            requirements::check()?;
             self.is_capable = true;
         }
         if self.key.as_ref().is_none_or(|key| key.generation != state.settings.key_generation) {

@@ -135,6 +135,10 @@ impl Machine {
                 // The least MTU may have changed.
                 self.tunnel_changed = true;
                 self.overlays_changed = true;
+                if node == self.node.id {
+                    self.https.mark_changed();
+                    self.ingress_ports_changed = true;
+                }
                 self.tunnel.peers.remove(&node);
                 self.tunnel.peers.extend(peer.map(|peer| (node, peer)));
             }

@@ -445,12 +445,14 @@ impl Machine {
             effects.push(Effect::Tunnel(state.map(Box::new)));
         }
         if std::mem::take(&mut self.ingress_ports_changed) {
-            let mut ports = self.tunnel.ingress_ports(self.ingress_ports.values().flatten());
+            let mut ports: Vec<_> = self.ingress_ports.values().flatten().cloned().collect();
             self.add_unlisted_backends(&mut ports);
+            let mut ports = self.tunnel.ingress_ports(self.node.id, ports);
             ports.extend(self.https.inlets(self.node.id, encryption));
             effects.push(Effect::Publish(ports));
         }
-        effects.extend(self.https.take_entry(encryption).map(|entry| Effect::Entry(entry.map(Box::new))));
+        effects
+            .extend(self.https.take_entry(self.node.id, &self.tunnel).map(|entry| Effect::Entry(entry.map(Box::new))));
         if std::mem::take(&mut self.peers_changed) {
             let hosts =
                 || self.peers.values().flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>();

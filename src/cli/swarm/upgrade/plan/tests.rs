@@ -18,7 +18,7 @@ fn swarm(names: &str) -> Swarm {
         executors: BTreeMap::from([("process".to_owned(), true)]),
     };
     let members = names.split(' ').enumerate().map(member).collect();
-    Swarm { id: ClusterId(7), level: 9, commit: Index(9), members, activities: Vec::new() }
+    Swarm { id: ClusterId(7), level: 9, commit: Index(9), members, activities: Vec::new(), has_chosen_encryption: true }
 }
 
 /// One for each node. The first is this machine.

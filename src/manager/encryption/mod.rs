@@ -1,6 +1,7 @@
 //! The managers' part in encrypted traffic: which tasks need a tunnel, which nodes can have one, and the swarm's setting.
 //!
-//! The setting goes from `Off` to `On` through `Preparing`, and only when every node has said that it is prepared.
+//! A new swarm begins with `On`. In a swarm of several machines the setting goes from `Off` to `On` through `Preparing`, and only
+//! when every node has said that it is prepared. `On` takes effect once traffic can leave a machine (`need`).
 //!
 //! Not here: the tunnel itself (`worker::network::tunnel`), and what nodes are told (`dispatcher`).
 
@@ -10,7 +11,9 @@ use std::net::IpAddr;
 use crate::allocator::networks;
 use crate::constraint::host;
 use crate::settings;
-use skep_base::types::object::{MembershipState, Node, NodeState, PublishMode, Service, ServiceSpec, TaskSpec};
+use skep_base::types::object::{
+    Cluster, MembershipState, Network, Node, NodeState, PublishMode, Service, ServiceSpec, TaskSpec,
+};
 use skep_base::types::workload::addresses::AddressCheck;
 use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::network::HOST_NETWORK_ID;
@@ -20,8 +23,22 @@ use skep_base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use skep_base::types::{Code, NodeId, Selector, Status};
 use skep_consensus::store::State;
 
-pub fn settings(state: &State) -> TunnelSettings {
+mod need;
+
+pub use need::{check_newcomer, is_proxied, spans_machines};
+
+/// The settings as they are stored.
+pub fn chosen_settings(state: &State) -> TunnelSettings {
     state.cluster().map(TunnelSettings::of).unwrap_or_default()
+}
+
+/// The settings that the nodes follow now.
+pub fn settings(state: &State) -> TunnelSettings {
+    let mut settings = chosen_settings(state);
+    if settings.encryption == Encryption::On && !need::is_needed(state) {
+        settings.encryption = Encryption::Off;
+    }
+    settings
 }
 
 /// Whether nodes must make keys.
@@ -30,10 +47,23 @@ pub fn is_wanted(state: &State) -> bool {
 }
 
 pub fn needs_tunnel(state: &State, task: &TaskSpec, has_ingress_port: bool) -> bool {
-    let overlays = task.networks.iter().filter(|it| it.target != HOST_NETWORK_ID && task.executor() == DOCKER_EXECUTOR);
-    let mut overlays = overlays.filter_map(|it| state.network(it.target)).peekable();
-    (has_ingress_port || overlays.peek().is_some()) && settings(state).encryption == Encryption::On
-        || overlays.any(|network| network.spec.is_encrypted())
+    (has_ingress_port || uses_overlay(state, task)) && settings(state).encryption == Encryption::On
+        || overlays(state, task).any(|network| network.spec.is_encrypted())
+}
+
+fn overlays<'a>(state: &'a State, task: &'a TaskSpec) -> impl Iterator<Item = &'a Network> {
+    let attached = task.networks.iter().filter(|it| it.target != HOST_NETWORK_ID && task.executor() == DOCKER_EXECUTOR);
+    attached.filter_map(|it| state.network(it.target))
+}
+
+fn uses_overlay(state: &State, task: &TaskSpec) -> bool {
+    overlays(state, task).next().is_some()
+}
+
+/// The port of a route counts.
+fn has_ingress_port(spec: &ServiceSpec) -> bool {
+    let endpoint = settings::routes::task_endpoint(spec);
+    endpoint.iter().flat_map(|it| &it.spec.ports).any(|port| port.publish_mode == PublishMode::Ingress)
 }
 
 /// Whether the node lacks its address in the swarm, or connects from another one.
@@ -76,10 +106,29 @@ pub fn lasting_obstacle(node: &Node) -> Option<&str> {
     node.description.tunnel_error()
 }
 
-pub fn changed_settings(state: &State, change: &EncryptionChange) -> Result<TunnelSettings, Status> {
-    let mut settings = settings(state);
+/// The outcome of an [`EncryptionChange`].
+#[derive(Clone, Copy, Debug)]
+pub struct ChangedSettings {
+    settings: TunnelSettings,
+    is_chosen: bool,
+}
+
+impl ChangedSettings {
+    pub fn write_to(self, cluster: &mut Cluster) {
+        self.settings.write_to(cluster);
+        if self.is_chosen {
+            TunnelSettings::mark_chosen(cluster);
+        }
+    }
+}
+
+pub fn changed_settings(state: &State, change: &EncryptionChange) -> Result<ChangedSettings, Status> {
+    let mut settings = chosen_settings(state);
     let wanted = change.encryption.unwrap_or(settings.encryption);
-    if wanted > settings.encryption {
+    // The way back from `Preparing` is no choice, because a switch that has failed ends so too.
+    let chooses_off = change.encryption == Some(Encryption::Off) && settings.encryption == Encryption::Off;
+    let is_chosen = chooses_off || settings.encryption == Encryption::On;
+    if wanted > settings.encryption && spans_machines(state.nodes()) {
         let obstacle = |node: &Node| {
             let is_prepared = node.description.tunnel_report().follows.is_some_and(|it| it.0 > Encryption::Off);
             let unprepared = (wanted == Encryption::On && !is_prepared).then_some("it has not prepared yet");
@@ -97,7 +146,7 @@ pub fn changed_settings(state: &State, change: &EncryptionChange) -> Result<Tunn
         }
         settings.path_mtu = Some(mtu).filter(|mtu| mtu < PATH_MTUS.end());
     }
-    Ok(settings)
+    Ok(ChangedSettings { settings, is_chosen })
 }
 
 /// Takes the names of the nodes that cannot follow, each with the reason.
@@ -126,8 +175,7 @@ pub fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
 
 /// What `service why` says of the tunnels that the service's traffic takes.
 pub fn explain(state: &State, service: &Service) -> Vec<String> {
-    let endpoint = settings::routes::task_endpoint(&service.spec);
-    let has_port = endpoint.iter().flat_map(|it| &it.spec.ports).any(|port| port.publish_mode == PublishMode::Ingress);
+    let has_port = has_ingress_port(&service.spec);
     let task = &service.spec.task;
     let is_all_encrypted = settings(state).encryption == Encryption::On;
     let mut texts = Vec::new();
@@ -186,4 +234,7 @@ pub fn faults<'a>(
     found.into_values().collect()
 }
 
+/// The advice for a swarm in which nobody has chosen whether to encrypt.
+pub const HOW_TO_CHOOSE: &str = "run `skep install --install-packages` on each node, and then `skep cluster update \
+    --encrypt-traffic`; if the nodes' network is safe already, run `skep cluster update --encrypt-traffic=false`";
 const NAMED_NODES: usize = 5;
