@@ -23,6 +23,8 @@ pub struct Guest {
     router: Option<PathBuf>,
     /// `VM_SWITCH` of `scripts/vm`.
     switch: Option<PathBuf>,
+    /// `VM_SUITE` of `scripts/vm`.
+    suite: Option<&'static str>,
 }
 
 impl Guest {
@@ -41,6 +43,17 @@ impl Guest {
         guest
     }
 
+    /// Boots the guests 1 and 2 with Debian 12, which has ufw.
+    pub fn start_behind_ufw(mirror: &Mirror) -> [Self; 2] {
+        let start = |number| {
+            let mut guest = Self::new(number, Kind::LivedIn { mirror_port: mirror.port });
+            guest.suite = Some("bookworm");
+            guest.boot_anew();
+            guest
+        };
+        [1, 2].map(start)
+    }
+
     /// As [`Self::start`], but in a public subnet of its own behind the router.
     #[track_caller]
     pub fn start_rented(number: u8, mirror: &Mirror, router: &Router) -> Self {
@@ -57,6 +70,7 @@ impl Guest {
         [1, 2, 3].map(|number| {
             let mut guest = Self::new(number, Kind::LivedIn { mirror_port: mirror.port });
             guest.switch = Some(switch.sockets().to_owned());
+            guest.suite = Some("bookworm");
             guest.boot_anew();
             guest
         })
@@ -85,6 +99,7 @@ impl Guest {
             kind: Kind::Board,
             router: Some(lan.outside.path().to_owned()),
             switch: None,
+            suite: None,
         };
         guest.vm(&["down", "--wipe"]).ok();
         guest.boot();
@@ -169,7 +184,15 @@ impl Guest {
 
     fn new(number: u8, kind: Kind) -> Self {
         let address = format!("198.51.100.{number}");
-        Self { name: format!("vm{number}"), address, id: number.to_string(), kind, router: None, switch: None }
+        Self {
+            name: format!("vm{number}"),
+            address,
+            id: number.to_string(),
+            kind,
+            router: None,
+            switch: None,
+            suite: None,
+        }
     }
 
     #[track_caller]
@@ -198,7 +221,10 @@ impl Guest {
             command.env("VM_ROUTER", sockets);
         }
         if let Some(sockets) = &self.switch {
-            command.env("VM_SWITCH", sockets).env("VM_SUITE", "bookworm").env("VM_CPUS", "1");
+            command.env("VM_SWITCH", sockets).env("VM_CPUS", "1");
+        }
+        if let Some(suite) = self.suite {
+            command.env("VM_SUITE", suite);
         }
         command.arg(&self.id).args(arguments).stdin(Stdio::null());
         command

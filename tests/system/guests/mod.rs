@@ -1,6 +1,7 @@
 //! A first swarm on two lived-in virtual machines, as a user with sudo and without Docker. [`scenarios`] has the guests with Docker.
 
 mod boxes;
+mod encrypted;
 mod rented;
 mod scenarios;
 
@@ -140,7 +141,7 @@ fn released_binary(commit: &str) -> PathBuf {
 /// What the operator does before `skep install`.
 fn prepare(guest: &Guest) {
     guest.put(&binary(), "/home/op/skep");
-    guest.op("command -v crun || { sudo apt-get update; sudo apt-get install -y crun iproute2 nftables; }").ok();
+    guest.op("command -v crun || { sudo apt-get update; sudo apt-get install -y crun iproute2 nftables wireguard-tools; }").ok();
     let settings = r#"{"registry-mirrors": ["http://mirror.local:5000"]}"#;
     guest.op(&format!("sudo mkdir -p /etc/skep; echo '{settings}' | sudo tee /etc/skep/registries.json")).ok();
     guest.until("curl -fsm 10 mirror.local:5000/v2/");
