@@ -77,6 +77,7 @@ fn doctor_tells_a_blocked_forward_chain_from_closed_ports_and_a_low_mtu() {
     let w = lan.host("w");
     m.start_node(BUILTIN);
     w.join(&m, "worker", BUILTIN);
+    m.skep("cluster update --encrypt-traffic=false").ok();
     m.skep("network create net").ok();
     create(&m, "web", "--network net --constraint node.hostname==w -p 81:80", SERVER);
     create(&m, "client", "--network net --constraint node.hostname==m", "sleep 1000");

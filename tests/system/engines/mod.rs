@@ -26,6 +26,8 @@ impl App {
     fn start() -> Option<Self> {
         let swarm = Swarm::prepare([Containers::Engine; 3])?;
         swarm.form("worker");
+        // These tests are about the ports of plain traffic, and expect no namespace to outlast the stack.
+        swarm.hosts[0].skep("cluster update --encrypt-traffic=false").ok();
         Self::start_on(swarm)
     }
 

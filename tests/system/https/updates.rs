@@ -87,6 +87,7 @@ fn an_entry_node_without_its_daemon_follows_updates_also_when_it_is_down_or_encr
     };
     let Some(site) = Site::enable(&swarm, A_DAY) else { return };
     let [m, _, h3] = &swarm.hosts;
+    m.skep("cluster update --encrypt-traffic=false").ok();
     site.serve_containers("shop", "--replicas 2 --update-parallelism 0 --constraint node.hostname!=h3");
     site.serve_processes("pinned", "--constraint node.hostname==h3");
     m.skep("service update -q --route-add host=pinned.test,port=80,allow=10.0.0.0/8 pinned").ok();

@@ -272,4 +272,5 @@ const SEEDS_PER_BUCKET: u64 = 5;
 const PATIENCE: Duration = Duration::from_secs(400);
 const FIREWALL_FOR_ALL: &str = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw
     sed -i 's/^LOGLEVEL=.*/LOGLEVEL=off/' /etc/ufw/ufw.conf
-    ufw allow 80,443,4242/tcp";
+    ufw allow 80,443,4242/tcp
+    ufw allow 4243/udp";

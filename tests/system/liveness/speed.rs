@@ -22,7 +22,7 @@ fn of_noticing_a_lost_node() {
         m1.until_eq("w", visit);
         std::thread::sleep(Duration::from_secs(7));
     };
-    let is_left_out = || m1.sh("grep -q 'on its task ports' data/shim/unreachable").code == Some(0);
+    let is_left_out = || m1.sh("grep -q 'in the tunnel' data/shim/unreachable").code == Some(0);
 
     await_both_tasks();
     lan.set_link(w, "down");
