@@ -145,7 +145,7 @@ fn plan_and_ask(
     for risk in &rollback.risks {
         warn(json, &clean(risk));
     }
-    protections::confirm(json, &rollback.plan.lost_protections, "", Consent::Given)?;
+    protections::confirm_losses(json, &rollback.exposures, "", Consent::Given)?;
 
     let services = services_of(context, Some(stack))?;
     let paused: BTreeSet<String> =

@@ -18,9 +18,8 @@ use crate::command::exit::Failure;
 use crate::command::output::{tell, warn};
 use crate::command::protections::{self, Consent};
 use crate::command::question::ask;
-use crate::stack::{Action, Change, Rollback, Step, Warnings};
+use crate::stack::{Action, Change, Loss, Rollback, Step, Warnings};
 use skep_base::types::Code;
-use skep_base::types::workload::https::route::protection::Loss;
 use skep_base::types::workload::revision::{Purpose, StackHistory, StackLease, StackRevision};
 
 /// How `skep stack rollback` rolls a stack back.
@@ -84,7 +83,7 @@ pub fn run(
 #[derive(Default)]
 struct Confirmed {
     risks: Vec<String>,
-    losses: Vec<String>,
+    exposures: Vec<Loss>,
 }
 
 impl Confirmed {
@@ -108,15 +107,14 @@ impl Confirmed {
         }
         self.risks.clone_from(&rollback.risks);
 
-        let all_losses = &rollback.plan.lost_protections;
-        let losses: Vec<Loss> =
-            all_losses.iter().filter(|loss| !self.losses.contains(&loss.to_string())).cloned().collect();
+        let exposures: Vec<Loss> =
+            rollback.exposures.iter().filter(|exposure| !self.exposures.contains(exposure)).cloned().collect();
         let hint = format!(
-            "to keep the site private, deploy the older version with that option; to open it, add `--to {to} --yes`"
+            "to keep the site private, deploy the older version with its present routes and ports; to open it, add `--to {to} --yes`"
         );
         let consent = Consent::of(context, Some(stack), is_assumed, Consent::Missing { hint: &hint })?;
-        protections::confirm(json, &losses, "Roll back all the same?", consent)?;
-        self.losses = all_losses.iter().map(Loss::to_string).collect();
+        protections::confirm_losses(json, &exposures, "Roll back all the same?", consent)?;
+        self.exposures.clone_from(&rollback.exposures);
         Ok(())
     }
 }

@@ -11,10 +11,8 @@ use super::queries::{read_history, swarm};
 use super::wait::{WaitOptions, Waiter};
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
-use crate::command::protections::{self, Consent};
 use crate::stack::{Action, DeployPlan, Rollback, Step, Warnings, name_list};
 use skep_base::types::ObjectId;
-use skep_base::types::workload::https::route::protection::describe;
 use skep_base::types::workload::readiness::Delay;
 use skep_manager::verdict::procedure::Reason;
 use skep_transport::client::ClientError;
@@ -75,13 +73,9 @@ impl Undo<'_> {
         }
 
         // The deploy's `--yes` does not count here, because its user has meant to add the protection.
-        let question = format!("The deploy has failed. Roll back to revision {to} all the same?");
-        let losses = &rollback.plan.lost_protections;
-        // If the mark cannot be read, the stack counts as protected.
-        let consent =
-            Consent::of(context, Some(stack), false, Consent::Missing { hint: "" }).unwrap_or(Consent::Required);
-        if protections::confirm(context.out.json, losses, &question, consent).is_err() {
-            return Err(Obstacle::NeedsPerson(format!("in revision {to}, {}; {by_hand}", describe(losses))));
+        let harms = swarm(context).harms_of(&rollback.plan)?;
+        if let Some(exposure) = harms.iter().find(|harm| harm.is_exposure()) {
+            return Err(Obstacle::NeedsPerson(format!("in revision {to}, {exposure}; {by_hand}")));
         }
         Ok(rollback)
     }

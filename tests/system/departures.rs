@@ -19,7 +19,8 @@ fn a_task_that_stops_at_once_loses_no_connection_and_waits_for_a_node_that_lags(
 
     let clients = swarm.containers("client");
     let address = clients[0].addresses("web").remove(0);
-    let rules = h1.sh("ip netns exec $(ip netns | cut -d' ' -f1 | grep -v -e task -e tunnel) nft list table ip skep").ok();
+    let rules =
+        h1.sh("ip netns exec $(ip netns | cut -d' ' -f1 | grep -v -e task -e tunnel) nft list table ip skep").ok();
     assert!(rules.contains("dnat to ip daddr . numgen inc mod 3 map @tasks"), "{rules}");
     assert!(rules.contains(&format!("{address} . 0x00000002 : 10.")), "{rules}");
     let load = |client: &Container<'_>| Load::start(client.network(), &format!("{address}:80/hostname"));

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use skep::client::Client;
-use skep::types::object::{ContainerSpec, Runtime, ServiceMode, ServiceSpec};
+use skep::types::object::{ContainerSpec, PortConfig, Runtime, ServiceMode, ServiceSpec};
 use skep_base::types::workload::harm::Harm;
+use skep_base::types::workload::https::route::exposure::Exposure;
 
 use self::Attempt::*;
 use crate::frame::{Host, IMAGE, Lan, REGISTRY};
@@ -94,6 +95,70 @@ fn row(harm: &Harm) -> (&'static str, Vec<Attempt>) {
             ],
         ),
         Harm::OlderImage { .. } => ("which a later image has opened", vec![Rollback("upgraded")]),
+        Harm::Exposure(exposure) => row_of_route(exposure),
+    }
+}
+
+fn row_of_route(exposure: &Exposure) -> (&'static str, Vec<Attempt>) {
+    match exposure {
+        Exposure::Opened { .. } => (
+            "and is open to everybody",
+            vec![
+                Edit("port=80,allow=10.0.0.0/8", "port=80"),
+                Edit(
+                    ", skep.route.admin: 'host=STACK.test,path=/admin,port=81,allow=::1'",
+                    ", skep.route.new: 'new.STACK.test:81'",
+                ),
+                Both("update -d --label-add skep.route=shop.test:80 shop_site"),
+                Both("create -d --name returned --label skep.route=removed.test:80 IMAGE"),
+                Skep("update -d --yes --route-rm shop.test --route-add shop.test:80 shop_site"),
+                Library("site", |spec| label(spec, "skep.route", "shop.test:80")),
+                Rollback("closed"),
+            ],
+        ),
+        Exposure::Weakened { .. } => (
+            "and is protected only by",
+            vec![
+                Edit("allow=10.0.0.0/8", "forward-auth=http://sso/v"),
+                Both("update -d --label-add skep.route=host=shop.test,port=80,forward-auth=http://sso/v shop_site"),
+                Library("site", |spec| label(spec, "skep.route", "host=shop.test,port=80,forward-auth=http://sso/v")),
+                Rollback("tightened"),
+            ],
+        ),
+        Exposure::Alias { .. } => (
+            "leads to the same port and path as",
+            vec![
+                Edit("labels: {", "labels: {skep.route.www: 'www.STACK.test:80', "),
+                Both("update -d --label-add skep.route.www=www.shop.test:80 shop_site"),
+                Library("site", |spec| label(spec, "skep.route.www", "www.shop.test:80")),
+                Rollback("aliased"),
+            ],
+        ),
+        Exposure::Bypass { .. } => (
+            "without the auth=, forward-auth= or allow= of",
+            vec![
+                Edit("site: {", "site: {ports: ['8080:80'], "),
+                Both("update -d --publish-add 8080:80 shop_site"),
+                Both("create -d --name direct --network host --label skep.route=host=d.test,port=81,allow=::1 IMAGE"),
+                Library("site", |spec| {
+                    let port = PortConfig { target_port: 80, ..PortConfig::default() };
+                    spec.endpoint.get_or_insert_default().ports.push(port);
+                }),
+                Rollback("published"),
+            ],
+        ),
+        Exposure::IgnoredSetting { .. } => (
+            "skep does not act on",
+            vec![
+                Edit("app: {", "app: {labels: {skep.route: 'app.STACK.test:80', caddy.basicauth.ann: x}, "),
+                Both("create -d --name moved_in --label skep.route=m.test:80 --label caddy.basicauth.ann=x IMAGE"),
+                Library("app", |spec| {
+                    label(spec, "skep.route", "m.test:80");
+                    label(spec, "caddy.basicauth.ann", "x");
+                }),
+                Rollback("proxied"),
+            ],
+        ),
     }
 }
 
@@ -123,7 +188,9 @@ fn each_harm_is_refused_through_each_interface_and_its_hint_works() {
     host.sh("skep up --yes -c shop.yaml shop").refused(3, &["several replicas"]);
     write_file(&host, "shop", &FILE.replace("app: {", "renamed: {"));
     host.sh("skep up -c shop.yaml shop").refused(3, &["which the files no longer have", "--prune"]);
-    for service in ["twin", "swapped", "moved", "upgraded"] {
+    write_file(&host, "shop", &FILE.replace("port=80,allow=10.0.0.0/8", "port=80"));
+    host.sh("skep up --yes -c shop.yaml shop").refused(3, &["open to everybody", "host=shop.test,port=80,public=true"]);
+    for service in ["twin", "swapped", "moved", "upgraded", "closed", "tightened", "aliased", "published", "proxied"] {
         host.skep(&format!("service rollback -d --yes {service}")).ok();
     }
     host.skep("service rm twin").ok();
@@ -135,6 +202,14 @@ fn each_harm_is_refused_through_each_interface_and_its_hint_works() {
     let labelled = format!("files: {{deploy: {{labels: {{{}}}}}, ", hinted[1]);
     write_file(&host, "shop", &only("app").replace("app: {", &labelled));
     host.sh("skep up -d -c shop.yaml staging").ok();
+
+    for change in ["--publish-add 8080:80", "--route-add www.shop.test:80", "--route-add shop.test:80"] {
+        let refusal = host.skep(&format!("service update -d {change} shop_site")).stderr;
+        let hinted = refusal.split('`').nth(1).unwrap();
+        let route = hinted.split('"').nth(1).unwrap();
+        let port = if change.contains("publish") { change } else { "" };
+        host.skep(&format!("service update -d {port} --route-add {route} shop_site")).ok();
+    }
 }
 
 /// Deploys [`FILE`] as `shop` with `skep up` and as `yard` with `skep stack deploy`, and gives some services a past to
@@ -156,7 +231,24 @@ fn prepare(host: &Host) {
         for name in swapped moved upgraded; do create $name --mount src=$name,dst=/data IMAGE sleep 1000; done
         update --mount-rm /data --mount-add src=later,dst=/data swapped
         update --mount-rm /data --mount-add src=moved,dst=/later moved
-        update --image REGISTRY/postgres upgraded";
+        update --image REGISTRY/postgres upgraded
+        site() { create $1 --replicas 0 --label skep.route=host=$1.test,port=80,$2 IMAGE; }
+        for name in removed tightened aliased published; do site $name allow=::1; done
+        site closed public=true
+        site proxied compress=false
+        skep service rm removed
+        update --route-add host=closed.test,port=80,allow=::1 closed
+        update --route-add host=tightened.test,port=80,allow=::1,forward-auth=http://sso/v -d tightened
+        # A rollback returns to a way around without its option only if that option was removed meanwhile.
+        update --route-add host=www.aliased.test,port=80,public=true aliased
+        update --route-add www.aliased.test:80 aliased
+        update --route-rm www.aliased.test aliased
+        update --route-add host=published.test,port=80,allow=::1,bypass=true --publish-add 8081:80 published
+        update --route-add host=published.test,port=80,allow=::1 published
+        update --publish-rm 80 published
+        update --route-add host=proxied.test,port=80,public=true --label-add caddy.basicauth.ann=x proxied
+        update --route-add proxied.test:80 proxied
+        update --label-rm caddy.basicauth.ann proxied";
     host.sh(&format!("set -e; {}", expand(script))).ok();
 }
 
@@ -228,6 +320,10 @@ fn double(spec: &mut ServiceSpec) {
     spec.mode = ServiceMode::Replicated { replicas: 2 };
 }
 
+fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+    spec.annotations.labels.insert(key.to_owned(), value.to_owned());
+}
+
 fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
     let Runtime::Container(container) = &mut spec.task.runtime else { panic!("the service has no container") };
     container
@@ -237,6 +333,8 @@ const FILE: &str = "\
 services:
   db: {image: 'REGISTRY/postgres', command: postgres, stop_signal: KILL, volumes: ['rows:/var/lib/postgresql/data']}
   app: {image: 'IMAGE', command: sleep 1000, stop_signal: KILL, volumes: ['files:/files']}
+  site: {image: 'IMAGE', deploy: {replicas: 0}, labels: {skep.route: 'host=STACK.test,port=80,allow=10.0.0.0/8', \
+    skep.route.admin: 'host=STACK.test,path=/admin,port=81,allow=::1'}}
 volumes: {rows: {name: STACK-rows}, files: {name: STACK-files}}
 ";
 /// Each stack, with the command that deploys it.

@@ -31,8 +31,8 @@ fn a_protected_stack_asks_before_it_loses_something() {
         ("skep stop web", "cannot stop shop_web"),
         ("skep service rm shop_web", "cannot remove shop_web"),
         ("KEY= skep up", "the value of KEY"),
-        ("ROUTE=a.test:80 skep up", "allow="),
-        ("skep service update --label-add skep.route=a.test:80 web", "allow="),
+        ("ROUTE=host=a.test,port=80,forward-auth=http://sso/v skep up", "allow="),
+        ("skep service update --label-add skep.route=host=a.test,port=80,forward-auth=http://sso/v web", "allow="),
         ("git checkout -q HEAD~; KEY=other skep up", "is older"),
     ] {
         run(script).refused_with_hint(3, &["is protected", reason, "--yes"]);

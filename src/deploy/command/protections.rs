@@ -1,6 +1,6 @@
 //! Shows what a change takes away, and has it confirmed with one question.
 //!
-//! A script must confirm a risk to data as a person does. Of some other changes, such as dropping `auth=`, it is only
+//! A script must confirm a risk to data as a person does. Of some other changes, such as dropping a host, it is only
 //! warned, unless an admin has protected the stack. [`who_confirms`] has the rule for each kind of loss.
 
 use std::io::{IsTerminal as _, stderr, stdin};
@@ -12,7 +12,6 @@ use super::output::warn;
 use super::question::ask;
 use crate::stack::{Loss, LossKind, NAMESPACE_LABEL, name_list};
 use skep_base::types::object::ServiceSpec;
-use skep_base::types::workload::https::route::protection;
 use skep_base::types::workload::one_off::is_run_only;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::{Code, Status};
@@ -23,8 +22,6 @@ use skep_transport::client::ClientError;
 pub enum Consent<'a> {
     /// Nobody is asked, as with `--yes` or in a dry run.
     Given,
-    /// The flags name the change. A person is still asked, and a script goes on.
-    Implied,
     /// The hint tells a script how to make the change on purpose. If it is empty, the kind of the loss gives one.
     Missing { hint: &'a str },
     /// The stack is protected, and the command has no `--yes`.
@@ -74,16 +71,10 @@ pub fn confirm_services(json: bool, verb: &str, services: &[ServiceSpec], protec
     Ok(())
 }
 
-/// Calls [`confirm_losses`] for the protections that routes lose.
-pub fn confirm(json: bool, lost: &[protection::Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
-    let losses: Vec<Loss> = lost.iter().map(Loss::from).collect();
-    confirm_losses(json, &losses, question, consent)
-}
-
 /// Warns of the losses, and returns whether the command may go on. `question` is put to a person.
 pub fn confirm_losses(json: bool, losses: &[Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
     let is_person = !json && stdin().is_terminal() && stderr().is_terminal();
-    let to_confirm: Vec<&Loss> = losses.iter().filter(|loss| needs_answer(loss.kind, consent, is_person)).collect();
+    let to_confirm: Vec<&Loss> = losses.iter().filter(|loss| needs_answer(loss.kind, consent)).collect();
     let Some(first) = to_confirm.first() else {
         warn_of(json, losses, matches!(consent, Consent::Missing { .. }));
         return Ok(());
@@ -110,8 +101,6 @@ pub fn confirm_losses(json: bool, losses: &[Loss], question: &str, consent: Cons
 /// Says who must confirm a loss.
 enum Confirmer {
     Everybody,
-    /// A person is asked. A script must confirm only in a protected stack.
-    Person,
     EverybodyIfProtected,
     Nobody,
 }
@@ -119,22 +108,20 @@ enum Confirmer {
 const fn who_confirms(kind: LossKind) -> Confirmer {
     match kind {
         LossKind::Data
-        | LossKind::Login
+        | LossKind::Protection
         | LossKind::MissingEnvFile
         | LossKind::OtherEnvFile
         | LossKind::Variable
         | LossKind::Secret => Confirmer::Everybody,
-        LossKind::Protection => Confirmer::Person,
         LossKind::Setting => Confirmer::EverybodyIfProtected,
         LossKind::Route => Confirmer::Nobody,
     }
 }
 
-const fn needs_answer(kind: LossKind, consent: Consent<'_>, is_person: bool) -> bool {
+const fn needs_answer(kind: LossKind, consent: Consent<'_>) -> bool {
     match (who_confirms(kind), consent) {
         (Confirmer::Nobody, _) | (_, Consent::Given) => false,
-        (_, Consent::Required) | (Confirmer::Everybody, Consent::Missing { .. }) => true,
-        (Confirmer::Everybody | Confirmer::Person, _) => is_person,
+        (_, Consent::Required) | (Confirmer::Everybody, _) => true,
         (Confirmer::EverybodyIfProtected, _) => false,
     }
 }
@@ -145,7 +132,7 @@ fn warn_of(json: bool, losses: &[Loss], suggests_protection: bool) {
     for loss in losses {
         match loss.kind {
             LossKind::Setting => settings.push(loss),
-            LossKind::Login | LossKind::Protection => warn(json, &format!("with this change, {}", loss.text)),
+            LossKind::Protection => warn(json, &format!("with this change, {}", loss.text)),
             _ => warn(json, &loss.text),
         }
     }
@@ -162,9 +149,7 @@ fn describe<'a>(losses: impl Iterator<Item = &'a Loss>) -> String {
 const fn hint_for(kind: LossKind) -> &'static str {
     match kind {
         LossKind::Data => "if that is what you want, add --yes; to stay with the former source, write it in the file",
-        LossKind::Login | LossKind::Protection => {
-            "to keep the site private, keep that option in its route; to open it, add --yes"
-        }
+        LossKind::Protection => "keep that option in its route; to drop it, add --yes",
         LossKind::MissingEnvFile => {
             "bring that file, name it with --env-file, or keep the values with `skep env`; to go without them, add --yes"
         }
@@ -186,26 +171,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_loss_is_confirmed_by_a_script_a_person_or_only_in_a_protected_stack() {
-        let missing = Consent::Missing { hint: "" };
+    fn each_loss_is_confirmed_always_or_only_in_a_protected_stack() {
         for (kind, expected) in [
-            (LossKind::Data, [true, true, true]),
-            (LossKind::Login, [true, true, true]),
-            (LossKind::MissingEnvFile, [true, true, true]),
-            (LossKind::OtherEnvFile, [true, true, true]),
-            (LossKind::Variable, [true, true, true]),
-            (LossKind::Secret, [true, true, true]),
-            (LossKind::Protection, [false, true, true]),
-            (LossKind::Setting, [false, false, true]),
-            (LossKind::Route, [false, false, false]),
+            (LossKind::Data, [true, true]),
+            (LossKind::Protection, [true, true]),
+            (LossKind::MissingEnvFile, [true, true]),
+            (LossKind::OtherEnvFile, [true, true]),
+            (LossKind::Variable, [true, true]),
+            (LossKind::Secret, [true, true]),
+            (LossKind::Setting, [false, true]),
+            (LossKind::Route, [false, false]),
         ] {
-            let callers = [(missing, false), (missing, true), (Consent::Required, false)];
-            assert_eq!(
-                callers.map(|(consent, is_person)| needs_answer(kind, consent, is_person)),
-                expected,
-                "{kind:?}"
-            );
-            assert!(!needs_answer(kind, Consent::Given, true) && !needs_answer(kind, Consent::Implied, false));
+            let consents = [Consent::Missing { hint: "" }, Consent::Required];
+            assert_eq!(consents.map(|consent| needs_answer(kind, consent)), expected, "{kind:?}");
+            assert!(!needs_answer(kind, Consent::Given));
         }
     }
 }

@@ -1,14 +1,13 @@
-//! Keeps a deploy from leaving a protected route open to everybody for a while, or unnoticed.
+//! Keeps a deploy from leaving a protected route open to everybody for a while.
 //!
 //! Moving a route from one service to another takes two writes. Between the writes, the route's requests go to a less
 //! specific route, which might be unprotected. If the deploy fails at that point, the route stays unprotected.
 
 use super::ServiceDefinition;
-use super::step::{Operation, Step};
+use skep_base::types::Status;
 use skep_base::types::object::{Service, ServiceSpec};
-use skep_base::types::workload::https::route::protection::{self, Loss, fallback};
+use skep_base::types::workload::https::route::protection::fallback;
 use skep_base::types::workload::https::route::{self, HttpRoute};
-use skep_base::types::{Kind, Status};
 
 /// Refuses to move a protected route to another service if an unprotected route would get its requests meanwhile.
 ///
@@ -75,21 +74,8 @@ fn refusal(service: &ServiceDefinition, protected: &HttpRoute, former_holder: &s
     let open = open.address();
     let why =
         format!("while the protected route {moved} moves here from {former_holder}, {open} would serve it to all");
-    let hint = format!("deploy once with its auth= or allow= on {open} too, then move it, and then open {open} again");
+    let hint = format!(
+        "deploy once with its auth= or allow= on {open} too, then move it, and then open {open} again with public=true"
+    );
     service.location.error(why).with_hint(hint)
-}
-
-/// Returns the protections that routes lose if `steps` are taken. `deployed` has all services of the swarm.
-pub(super) fn losses(steps: &[Step], deployed: &[Service]) -> Vec<Loss> {
-    let mut before = Vec::new();
-    let mut after = Vec::new();
-    for step in steps.iter().filter(|step| step.kind == Kind::Service) {
-        before.extend(deployed.iter().find(|service| Some(service.id) == step.id).map(|service| &service.spec));
-        match &step.operation {
-            Operation::CreateService(service) | Operation::UpdateService(service) => after.push(&service.spec),
-            Operation::Remove => {}
-            _ => after.extend(deployed.iter().find(|service| Some(service.id) == step.id).map(|service| &service.spec)),
-        }
-    }
-    protection::losses(&before, &after)
 }

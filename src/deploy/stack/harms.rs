@@ -3,9 +3,8 @@
 use super::step::Action;
 use super::{DeployPlan, Loss, LossKind, Rollback, Swarm};
 use skep_base::types::Kind;
-use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::harm::{self, Harm, Remedy, ServiceWrite, outline};
-use skep_manager::volumes::written::mounts;
+use skep_manager::guard;
 use skep_transport::client::ClientError;
 
 impl Swarm<'_> {
@@ -18,30 +17,37 @@ impl Swarm<'_> {
         self.client.harms(writes, self.timeout)
     }
 
-    /// Adds the second writers of a rollback to the risks that its user confirms. Its plan has the other risks to data.
+    /// Adds the second writers and the exposures of a rollback to what its user confirms. Its plan has the other risks
+    /// to data.
     pub fn judge_rollback(&mut self, rollback: &mut Rollback) -> Result<(), ClientError> {
         let harms = self.harms_of(&rollback.plan)?;
         if let Some(refusal) = harm::refusal(harms.iter().filter(|harm| harm.remedy() == Remedy::Never)) {
             return Err(ClientError::Refused(refusal));
         }
-        rollback.risks.extend(harms.iter().filter(|harm| harm.remedy() == Remedy::Label).map(Harm::to_string));
+        for harm in &harms {
+            if harm.is_exposure() {
+                rollback.exposures.push(harm.into());
+            } else if harm.remedy() == Remedy::Label {
+                rollback.risks.push(harm.to_string());
+            }
+        }
         Ok(())
     }
 }
 
 impl DeployPlan {
     /// Returns the writes that the guard must judge together, in their order. The list is empty if no service that is
-    /// written has a mount, before or afterwards.
+    /// written has a mount, a route or a setting for another proxy, before or afterwards.
     pub fn guarded_writes(&self) -> Vec<ServiceWrite> {
-        let has_mounts = |spec: &ServiceSpec| !mounts(spec).is_empty();
+        let put = if self.is_rollback { ServiceWrite::Restore } else { ServiceWrite::Put };
         let mut writes = Vec::new();
         for step in self.steps.iter().filter(|step| step.kind == Kind::Service) {
             let former = self.former_specs.get(&step.name);
-            if !former.into_iter().chain(step.written_spec()).any(has_mounts) {
+            if !former.into_iter().chain(step.written_spec()).any(guard::concerns) {
                 continue;
             }
             if let Some(spec) = step.written_spec() {
-                writes.push(ServiceWrite::Put(outline(spec)));
+                writes.push(put(outline(spec)));
             } else if step.action() == Action::Remove {
                 writes.push(ServiceWrite::Remove(step.name.clone()));
             }
@@ -63,7 +69,7 @@ impl DeployPlan {
             let Harm::LeavesData { data, .. } = harm else { return true };
             !data.path.as_ref().is_some_and(|path| storage.moved_paths.iter().any(|moved| path.starts_with(moved)))
         });
-        storage.is_notable |= !harms.is_empty();
+        storage.is_notable |= harms.iter().any(|harm| !harm.is_exposure());
         if harms.iter().all(|harm| harm.remedy() == Remedy::Confirmation) {
             storage.losses.extend(harms.iter().map(Loss::from));
         } else {
@@ -74,6 +80,7 @@ impl DeployPlan {
 
 impl From<&Harm> for Loss {
     fn from(harm: &Harm) -> Self {
-        Self { kind: LossKind::Data, text: harm.to_string() }
+        let kind = if harm.is_exposure() { LossKind::Protection } else { LossKind::Data };
+        Self { kind, text: harm.to_string() }
     }
 }

@@ -1,6 +1,6 @@
 //! The one list of what a change takes away. `command::protections` shows the list, and has it confirmed.
 //!
-//! `storage` finds the data that is left behind, and `guards` the protections that routes lose. This module adds the
+//! The manager's guard finds the data that is left behind, and the protections that routes lose. This module adds the
 //! routes, and what follows from comparing a deploy's inputs with those of the last deploy. No text here has the value
 //! of a variable.
 
@@ -11,7 +11,7 @@ use super::step::{Action, Operation};
 use super::{DeployPlan, Stack};
 use skep_base::types::Kind;
 use skep_base::types::object::ServiceSpec;
-use skep_base::types::workload::https::route::{self, protection};
+use skep_base::types::workload::https::route;
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::variables::configures_client;
 
@@ -27,9 +27,7 @@ pub struct Loss {
 pub enum LossKind {
     /// A service may no longer find or read its pinned data.
     Data,
-    /// A route loses `forward-auth=`.
-    Login,
-    /// A route loses `auth=` or `allow=`.
+    /// A route loses a protection, or gets a way around it.
     Protection,
     /// A variable loses its value, because the env file that gave it is missing.
     MissingEnvFile,
@@ -45,13 +43,6 @@ pub enum LossKind {
     Route,
 }
 
-impl From<&protection::Loss> for Loss {
-    fn from(lost: &protection::Loss) -> Self {
-        let kind = if lost.is_of_login() { LossKind::Login } else { LossKind::Protection };
-        Self { kind, text: lost.to_string() }
-    }
-}
-
 impl DeployPlan {
     pub fn has_changes(&self) -> bool {
         self.steps.iter().any(|step| step.action() != Action::Keep)
@@ -60,7 +51,6 @@ impl DeployPlan {
     /// Returns what this deploy of `stack` takes away. `former` has the inputs of the last deploy, if they are recorded.
     pub fn losses(&self, stack: &Stack, former: Option<&DeployInputs>) -> Vec<Loss> {
         let mut losses = self.storage.losses.clone();
-        losses.extend(self.lost_protections.iter().map(Loss::from));
         losses.extend(self.lost_secrets.iter().cloned());
         if !self.has_changes() {
             return losses;

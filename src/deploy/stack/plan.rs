@@ -16,7 +16,6 @@ use super::{
 };
 use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceMode, ServiceSpec};
-use skep_base::types::workload::https::route::protection::Loss;
 use skep_base::types::workload::image;
 use skep_base::types::{Code, Kind, ObjectId, Status};
 use skep_manager::allocator::networks::check_isolation;
@@ -44,8 +43,8 @@ pub struct DeployPlan {
     pub steps: Vec<Step>,
     /// What must be done about the stack's data before the first step.
     pub storage: StoragePlan,
-    /// The protections that routes lose by these steps.
-    pub(crate) lost_protections: Vec<Loss>,
+    /// Whether the steps restore the specs of an earlier revision.
+    pub(super) is_rollback: bool,
     /// The secrets whose data running services lose by these steps.
     pub(super) lost_secrets: Vec<super::Loss>,
     /// The specs that the stack's services have before the steps, by name.
@@ -81,7 +80,6 @@ impl DeployPlan {
         planner.services(warnings)?;
         pruning::postpone_removals(&mut planner.plan.steps, stack, &existing.services);
         planner.old_versions();
-        planner.plan.lost_protections = super::guards::losses(&planner.plan.steps, &existing.services);
         planner.plan.lost_secrets = super::secret_losses::find(stack, existing);
         for Service { spec, .. } in &existing.services {
             if planner.is_own(&spec.annotations) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::node::{Location, Warnings};
 use super::plan::DeployPlan;
 use super::step::{Change, Operation, Step};
-use super::{Condition, ServiceDefinition, guards, ports};
+use super::{Condition, Loss, ServiceDefinition, guards, ports};
 use skep_base::types::labels::DEPENDS_ON;
 use skep_base::types::object::Service;
 use skep_base::types::workload::Convergence;
@@ -23,6 +23,8 @@ pub struct Rollback {
     pub settled: BTreeSet<String>,
     /// The ways in which the rollback could do harm, each described in a phrase for the user.
     pub risks: Vec<String>,
+    /// The ways in which the rollback would expose protected pages.
+    pub exposures: Vec<Loss>,
 }
 
 impl Rollback {
@@ -42,7 +44,8 @@ impl Rollback {
         let deployed: Vec<_> = present.services.iter().map(|summary| summary.service.clone()).collect();
         guards::check_moves(&definitions, &deployed)?;
 
-        let mut rollback = Self { plan: DeployPlan::default(), settled: BTreeSet::new(), risks: planned.risks };
+        let plan = DeployPlan { is_rollback: true, ..DeployPlan::default() };
+        let mut rollback = Self { plan, settled: BTreeSet::new(), risks: planned.risks, exposures: Vec::new() };
         rollback.add_removals(&planned.removed_first, &BTreeMap::new());
         for index in ports::write_order(&definitions, &without(&deployed, &planned.removed_first))? {
             rollback.add_restore(&planned.restores[index], &definitions[index]);
@@ -51,7 +54,6 @@ impl Rollback {
         let all_healthy = rollback.written_services().map(|service| (service.clone(), Condition::Healthy)).collect();
         rollback.add_removals(&planned.removed_last, &all_healthy);
 
-        rollback.plan.lost_protections = guards::losses(&rollback.plan.steps, &deployed);
         for Service { spec, .. } in deployed {
             rollback.plan.former_specs.insert(spec.annotations.name.clone(), spec);
         }

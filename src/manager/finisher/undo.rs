@@ -8,17 +8,18 @@ use std::collections::BTreeSet;
 use super::{Look, facts};
 use crate::control::workload::operations_for;
 use crate::orchestrator::readiness;
-use crate::records;
 use crate::revisions::rollback::{Restore, RollbackPlan, SwarmSnapshot};
 use crate::revisions::{self, services};
 use crate::users::authentication;
 use crate::verdict::procedure::Phase;
 use crate::verdict::{self, Comparison, Rules, Services};
+use crate::{guard, records};
 use skep_base::types::access::Principal;
 use skep_base::types::labels::DEPENDS_ON;
 use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::workload::handover::{Baseline, Handover};
-use skep_base::types::workload::https::route::{self, protection};
+use skep_base::types::workload::harm::{ServiceWrite, outline};
+use skep_base::types::workload::https::route;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, ObjectId, Operation, Status};
@@ -148,7 +149,13 @@ fn check_harmless(look: &Look<'_>, plan: &RollbackPlan<'_>, present: &SwarmSnaps
     }
     let before: Vec<&ServiceSpec> = present.services.iter().map(|summary| &summary.service.spec).collect();
     let after: Vec<&ServiceSpec> = plan.restores.iter().map(|restore| &restore.spec).collect();
-    if !protection::losses(&before, &after).is_empty() || moves_protected_route(&before, &after) {
+    let removed = |service: &&Service| ServiceWrite::Remove(service.spec.annotations.name.clone());
+    let mut judged: Vec<ServiceWrite> = plan.removed_first.iter().map(removed).collect();
+    judged.extend(after.iter().map(|spec| ServiceWrite::Restore(outline(spec))));
+    if let Some(exposure) = guard::exposures(look.state, &judged).first() {
+        return Err(format!("with the former specs, {exposure}"));
+    }
+    if moves_protected_route(&before, &after) {
         return Err("a route could lose a protection".to_owned());
     }
 

@@ -18,36 +18,59 @@
 //! | `doubling` | finds second writers, and remembers which data is shared |
 //! | `earlier` | finds the task of a removed service, or a one-off task, for which a new task must wait |
 //! | `leaving` | finds the pinned data that a service would no longer find |
+//! | `routes` | finds the routes that lose a protection or get a way around it, and remembers those that are removed |
+//! | `ways_around` | finds the ports and open routes that lead around a protected route |
+//! | `other_proxies` | reads the logins and address lists that services have for Traefik, Caddy and nginx-proxy |
 
 mod doubling;
 mod earlier;
 pub mod leaving;
+mod other_proxies;
+mod routes;
 #[cfg(test)]
 mod tests;
+pub mod ways_around;
 mod writer;
 
 pub use doubling::{doubled_databases, forget_sharing, remember_sharing, stands_in};
 pub use earlier::busy_data;
+pub use other_proxies::Definitions;
+pub use routes::{RemovedRoutes, exposures, forget_routes, remember_routes};
 
 use self::doubling::Writers;
+use crate::volumes::stacks::written_mounts;
 use skep_base::codec::envelope;
 use skep_base::types::Kind;
 use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::workload::harm::{Harm, Remedy, ServiceWrite};
+use skep_base::types::workload::https::route;
 use skep_consensus::store::State;
 
 /// Returns what these writes, taken together, would put at risk.
 pub fn harms(state: &State, writes: &[ServiceWrite]) -> Vec<Harm> {
+    let mut harms: Vec<Harm> = exposures(state, writes).into_iter().map(Harm::Exposure).collect();
     if !writes.iter().any(|write| has_mounts(state, write)) {
-        return Vec::new();
+        return harms;
     }
-    let mut harms = Vec::new();
     let mut writers = Writers::stored(state);
     for write in writes {
         harms.extend(writers.apply(write));
     }
     harms.extend(leaving::harms(state, writes));
     harms
+}
+
+/// Returns whether the guard reads anything of this spec. A client need not ask about a service that has no such spec.
+pub fn concerns(spec: &ServiceSpec) -> bool {
+    let has_mounts = !crate::volumes::written::mounts(spec).is_empty();
+    has_mounts || route::is_routed(&spec.annotations.labels) || Definitions::concerns(spec)
+}
+
+/// Returns whether replacing `old` with `new` could have a harm, other than by the number of replicas.
+pub fn may_harm(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let access = |spec: &ServiceSpec| (route::of(&spec.annotations.labels), spec.endpoint.clone());
+    let is_routed = route::is_routed(&new.annotations.labels);
+    written_mounts(old) != written_mounts(new) || (is_routed && access(old) != access(new))
 }
 
 /// Which harms the author of a write has accepted.
@@ -58,7 +81,7 @@ pub enum Consent {
     Change,
     /// The author has confirmed a rollback, which has no file in which a label could be added.
     Rollback,
-    /// skep undoes a failed deploy, and so returns to what ran just before.
+    /// skep undoes a failed deploy, and so returns to what ran just before. That must not open a route.
     Undo,
 }
 
@@ -68,7 +91,7 @@ impl Consent {
             Self::None => false,
             Self::Change => harm.remedy() == Remedy::Confirmation,
             Self::Rollback => harm.remedy() != Remedy::Never,
-            Self::Undo => true,
+            Self::Undo => !harm.is_exposure(),
         }
     }
 }
@@ -76,7 +99,8 @@ impl Consent {
 /// Identifies the write of a spec among those of a plan. A lease stores this for each write that its command has confirmed.
 pub fn fingerprint(spec: &ServiceSpec) -> u64 {
     let mounts = crate::volumes::written::mounts(spec);
-    xxhash_rust::xxh3::xxh3_64(&envelope::encode_v2(&(&spec.annotations.name, spec.mode, mounts)))
+    let routes: Vec<_> = route::texts(&spec.annotations.labels).collect();
+    xxhash_rust::xxh3::xxh3_64(&envelope::encode_v2(&(&spec.annotations.name, spec.mode, mounts, routes)))
 }
 
 /// Returns whether the service has a mount, before or after the write.

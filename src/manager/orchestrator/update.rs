@@ -25,7 +25,7 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::object::{
     FailureAction, Runtime, Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState, UpdateStatus,
 };
-use skep_base::types::workload::https::route::protection::{self, Loss};
+use skep_base::types::workload::harm::{ServiceWrite, outline};
 use skep_base::types::workload::image;
 use skep_base::types::{Code, Expect, Kind, Object, Operation, Selector, Status, Timestamp};
 use skep_consensus::store::State;
@@ -367,11 +367,10 @@ pub(super) fn stop(plan: &mut Plan<'_, '_>, why: &str) {
     let view = plan.view;
     let config = plan.view.update_config();
     let is_migrating = |task: &Task| view.is_current(task) && first_start::may_be_migrating(view, task);
-    let losses = match view.service.previous_spec.as_deref() {
-        Some(previous) => protection::losses(&[&view.service.spec], &[previous]),
+    let exposures = match view.service.previous_spec.as_deref() {
+        Some(previous) => crate::guard::exposures(view.state, &[ServiceWrite::Restore(outline(previous))]),
         None => Vec::new(),
     };
-    let lost = protection::describe(&losses);
     if view.update_state() == UpdateState::RollbackStarted {
         plan.set_update_state(UpdateState::RollbackPaused, &format!("rollback paused: {why}"));
     } else if config.failure_action == FailureAction::Pause {
@@ -379,8 +378,8 @@ pub(super) fn stop(plan: &mut Plan<'_, '_>, why: &str) {
     } else if view.state.tasks(Selector::Service(view.service.id)).any(is_migrating) {
         let note = format!("update paused: {why}; no rollback: a new task may be migrating its data");
         plan.set_update_state(UpdateState::Paused, &note);
-    } else if losses.iter().any(Loss::is_of_login) {
-        let note = format!("update paused: {why}; no rollback: with the previous spec, {lost}");
+    } else if let Some(exposure) = exposures.first() {
+        let note = format!("update paused: {why}; no rollback: with the previous spec, {exposure}");
         plan.set_update_state(UpdateState::Paused, &note);
     } else {
         match roll_back(view.state, view.service, view.now_ms) {
@@ -390,8 +389,7 @@ pub(super) fn stop(plan: &mut Plan<'_, '_>, why: &str) {
                 service.previous_spec_version = None;
                 plan.require(demands);
                 *plan.service_mut() = service;
-                let remark = if losses.is_empty() { String::new() } else { format!("; so {lost}") };
-                plan.set_update_state(UpdateState::RollbackStarted, &format!("update rolled back: {why}{remark}"));
+                plan.set_update_state(UpdateState::RollbackStarted, &format!("update rolled back: {why}"));
             }
             Err(status) => {
                 plan.set_update_state(UpdateState::Paused, &format!("update paused: {why}; no rollback: {status}"))

@@ -275,6 +275,9 @@ fn end_with(state: &State, lease: &StackLease, outcome: DeployOutcome, sequel: S
     } else {
         operations.extend(stacks::remember(state, &lease.stack));
     }
+    if is_removed {
+        operations.extend(crate::guard::forget_routes(state, &lease.stack));
+    }
     operations.extend(left_stopped::note(state, lease, outcome));
     operations.extend(records::remove::<StackLease>(state, &lease.stack));
     operations

@@ -137,9 +137,49 @@ fn no_script_and_no_failed_update_drops_a_login_unasked() {
     }
     m.until("skep service inspect wiki | grep 'update paused'");
 
-    let opened = m.skep("service update --detach --route-rm wiki.lan --route-add wiki.lan:80 wiki");
-    assert!(opened.code == Some(0) && opened.stderr.contains(lost), "{opened:?}");
+    m.skep("service update --detach --yes --route-rm wiki.lan --route-add wiki.lan:80 wiki").refused(3, &[lost]);
+    m.skep("service update --detach --route-add host=wiki.lan,port=80,public=true wiki").ok();
     m.until(&format!("skep events | grep -F '{lost}'"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_deploy_that_adds_a_password_and_then_crashes_never_opens_the_site() {
+    let Some(lan) = Lan::start_with(&["haproxy", "python3"]) else { return };
+    let m = lan.host("m");
+    m.start_node("");
+    m.until("skep https enable");
+    m.sh("echo \"ann:$(openssl passwd -6 right)\" >staff").ok();
+    let up = |program: &str, option: &str| {
+        let service = serde_json::json!({
+            "image": "host",
+            "restart": "always",
+            "command": [program, "-c", include_str!("login.py").replace('$', "$$")],
+            "labels": { "skep.route": format!("host=wiki.lan,port=80,{option}") },
+            "deploy": { "update_config": { "monitor": "1s", "order": "start-first" } },
+        });
+        let secrets = serde_json::json!({ "staff": { "file": "staff" } });
+        let file = serde_json::json!({ "name": "wiki", "services": { "web": service }, "secrets": secrets });
+        m.write("compose.yaml", file.to_string());
+        m.skep("up --yes")
+    };
+    let curl = Curl::new(&lan, &m);
+
+    // The earlier revision says that it is public, which its author no longer means.
+    up("/usr/bin/python3", "public=true").ok();
+    m.until_eq("200", || curl.status("https://wiki.lan"));
+    up("/bin/false", "auth=staff").refused(7, &["wiki.lan loses its password (auth=) and is open to everybody"]);
+    assert_eq!(curl.status("https://wiki.lan"), "401");
+    m.skep("rollback").refused(3, &["is open to everybody", "--yes"]);
+    m.sh("! skep events | grep 'loses its password'").ok();
+
+    // A failed deploy that leaves the protection as it is gets undone.
+    up("/usr/bin/python3", "auth=staff").ok();
+    up("/bin/false", "auth=staff").refused(7, &["the stack was rolled back"]);
+    m.until_eq("200", || curl.status("-u ann:right https://wiki.lan"));
+
+    m.skep("rollback --to 1 --yes").ok();
+    m.until_eq("200", || curl.status("https://wiki.lan"));
 }
 
 #[test]

@@ -6,6 +6,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::https::route::exposure::Exposure;
+use super::network::HOST_NETWORK_ID;
 use super::one_off::Overrides;
 use super::volumes::paths::quoted;
 use crate::types::labels::CONCURRENT_VOLUMES;
@@ -55,18 +57,32 @@ impl ServiceWrite {
 /// the environment.
 pub fn outline(spec: &ServiceSpec) -> Box<ServiceSpec> {
     let mut task = TaskSpec { placement: spec.task.placement.clone(), ..TaskSpec::default() };
+    task.networks = spec.task.networks.iter().filter(|network| network.target == HOST_NETWORK_ID).cloned().collect();
     if let Some(container) = spec.task.container() {
-        let names_path = |entry: &&String| entry.split_once('=').is_some_and(|(_, value)| value.starts_with('/'));
         task.runtime = Runtime::Container(Box::new(ContainerSpec {
             image: container.image.clone(),
+            labels: container.labels.clone(),
             command: container.command.clone(),
             args: container.args.clone(),
-            env: container.env.iter().filter(names_path).cloned().collect(),
+            env: container.env.iter().filter(|entry| is_judged_variable(entry)).cloned().collect(),
             mounts: container.mounts.clone(),
             ..ContainerSpec::default()
         }));
     }
-    Box::new(ServiceSpec { annotations: spec.annotations.clone(), mode: spec.mode, task, ..ServiceSpec::default() })
+    Box::new(ServiceSpec {
+        annotations: spec.annotations.clone(),
+        mode: spec.mode,
+        task,
+        endpoint: spec.endpoint.clone(),
+        ..ServiceSpec::default()
+    })
+}
+
+/// Whether an entry of the environment names a path, or tells nginx-proxy or Traefik whom to admit.
+fn is_judged_variable(entry: &str) -> bool {
+    let Some((name, value)) = entry.split_once('=') else { return false };
+    let is_for_proxy = name.starts_with("VIRTUAL_HOST") || name == "NETWORK_ACCESS" || name.ends_with("_MIDDLEWARES");
+    is_for_proxy || value.starts_with('/')
 }
 
 /// What a write would put at risk. `data` names a volume or a path. With `may_be_renamed`, the deploy's files no longer have `other`.
@@ -89,6 +105,8 @@ pub enum Harm {
     MovesData { service: String, data: PinnedData, from: String, to: String, variable: Option<String> },
     /// A rollback gives pinned data to an older image.
     OlderImage { service: String, data: String, image: String },
+    /// Strangers could reach the pages of a protected route.
+    Exposure(Exposure),
 }
 
 /// The service that would be the second writer, with all that a hint needs to allow it.
@@ -125,11 +143,20 @@ impl Harm {
     pub const fn remedy(&self) -> Remedy {
         match self {
             Self::SecondServer { .. } => Remedy::Never,
-            Self::SecondReplica { .. } | Self::SecondRun { .. } | Self::SecondCopy { .. } | Self::OtherStack { .. } => {
-                Remedy::Label
-            }
-            Self::LeavesData { .. } | Self::MovesData { .. } | Self::OlderImage { .. } => Remedy::Confirmation,
+            Self::LeavesData { .. }
+            | Self::MovesData { .. }
+            | Self::OlderImage { .. }
+            | Self::Exposure(Exposure::Weakened { .. }) => Remedy::Confirmation,
+            Self::SecondReplica { .. }
+            | Self::SecondRun { .. }
+            | Self::SecondCopy { .. }
+            | Self::OtherStack { .. }
+            | Self::Exposure(_) => Remedy::Label,
         }
+    }
+
+    pub const fn is_exposure(&self) -> bool {
+        matches!(self, Self::Exposure(_))
     }
 
     /// Returns the name of the other service, if the harm names one.
@@ -141,7 +168,8 @@ impl Harm {
             | Self::SecondRun { .. }
             | Self::LeavesData { .. }
             | Self::MovesData { .. }
-            | Self::OlderImage { .. } => None,
+            | Self::OlderImage { .. }
+            | Self::Exposure(_) => None,
         }
     }
 
@@ -162,19 +190,22 @@ impl Harm {
                  needs a volume of its own, such as data-{{.Task.Slot}}"
                     .to_owned()
             }
-            Self::SecondReplica { newcomer, .. } | Self::SecondCopy { newcomer, may_be_renamed: false, .. } => newcomer.way_to_share(),
+            Self::SecondReplica { newcomer, .. } | Self::SecondCopy { newcomer, may_be_renamed: false, .. } => {
+                newcomer.way_to_share()
+            }
             Self::SecondRun { newcomer, .. } => {
                 format!("name another command, or stop the service first; {}", newcomer.way_to_share())
             }
             Self::SecondCopy { newcomer, other, may_be_renamed: true, .. } => {
- format!("{}; {}", renamed(other), newcomer.way_to_share())
- }
+                format!("{}; {}", renamed(other), newcomer.way_to_share())
+            }
             Self::OtherStack { newcomer, .. } => {
                 format!("give this stack a volume or path of its own; {}", newcomer.way_to_share())
             }
             Self::LeavesData { .. } | Self::MovesData { .. } | Self::OlderImage { .. } => {
                 "if that is what you want, use `skep stack deploy`, `skep service update` or `skep service rollback`, and add --yes".to_owned()
             }
+            Self::Exposure(exposure) => exposure.hint(),
         }
     }
 
@@ -190,7 +221,7 @@ impl Harm {
         let data = || text("volume shop_data");
         let service = || text("shop_db");
         let pinned = || PinnedData { description: data(), path: None, hostname: text("node1") };
-        vec![
+        let mut harms = vec![
             Self::SecondServer { service: service(), data: data(), other: None, may_be_renamed: false },
             Self::SecondReplica { newcomer: newcomer("shop_db"), data: data() },
             Self::SecondRun { newcomer: newcomer("shop_db"), data: data() },
@@ -210,7 +241,9 @@ impl Harm {
                 variable: None,
             },
             Self::OlderImage { service: service(), data: data(), image: text("mongo:7") },
-        ]
+        ];
+        harms.extend(Exposure::examples().into_iter().map(Self::Exposure));
+        harms
     }
 }
 
@@ -259,6 +292,7 @@ impl fmt::Display for Harm {
             Self::OlderImage { service, data, image } => {
                 write!(f, "{service} runs {image} on the data in {data}, which a later image has opened")
             }
+            Self::Exposure(exposure) => exposure.fmt(f),
         }
     }
 }
@@ -288,17 +322,6 @@ impl Newcomer {
     }
 }
 
-impl Remedy {
-    /// Returns the words of the manual's table.
-    pub const fn describe(self) -> &'static str {
-        match self {
-            Self::Never => "None. Give each server its own files.",
-            Self::Label => "The label `skep.volumes.concurrent`",
-            Self::Confirmation => "Confirm it, or pass `--yes`",
-        }
-    }
-}
-
 /// Returns the refusal of a write with these harms, if it has any. It names only those that are hardest to allow.
 pub fn refusal<'a>(harms: impl IntoIterator<Item = &'a Harm>) -> Option<Status> {
     let mut harms: Vec<&Harm> = harms.into_iter().collect();
@@ -318,10 +341,10 @@ pub fn refusal<'a>(harms: impl IntoIterator<Item = &'a Harm>) -> Option<Status> 
 
 /// Returns the refusal of a change that the guard must judge, in a swarm below [`GUARD_LEVEL`].
 pub fn lacks_guard() -> Status {
-    let why = "a change of a service with volumes or paths needs this version of skep on every manager";
-    Status::new(Code::FailedPrecondition, why)
-        .with_hint("upgrade the other managers, or remove a lost one with `skep node rm --force NODE`; until then, use the command of \
- skep 0.8.0")
+    let why = "a change of a service with volumes, paths or routes needs this version of skep on every manager";
+    let hint = "upgrade the other managers, or remove a lost one with `skep node rm --force NODE`; until then, use the \
+                command of skep 0.8.0";
+    Status::new(Code::FailedPrecondition, why).with_hint(hint)
 }
 
 /// The record of whether several tasks have written to a volume or path at once. It outlives their services.
@@ -358,16 +381,36 @@ const MAX_NAMED_HARMS: usize = 4;
 
 #[cfg(test)]
 mod tests {
+    use super::super::https::route::exposure::BYPASS;
     use super::*;
+
+    /// Checks that the examples have each variant of their enum, in its order.
+    fn check_examples<T: Serialize + serde::de::DeserializeOwned + fmt::Debug>(examples: &[T]) {
+        // This error of serde lists all variants.
+        let error = serde_json::from_str::<T>(r#"{"": {}}"#).unwrap_err().to_string();
+        let variants: Vec<&str> = error.split_once("one of").unwrap().1.split('`').skip(1).step_by(2).collect();
+        let name = |example: &T| serde_json::json!(example).as_object().unwrap().keys().next().unwrap().clone();
+        let mut names: Vec<String> = examples.iter().map(name).collect();
+        names.dedup();
+        assert_eq!(names, variants);
+    }
+
+    fn way_to_allow(harm: &Harm) -> &str {
+        match (harm.remedy(), harm) {
+            (Remedy::Never, _) => "None. Give each server its own files.",
+            (Remedy::Confirmation, _) => "Confirm it, or pass `--yes`",
+            (Remedy::Label, Harm::Exposure(exposure)) if exposure.hint().contains(BYPASS) => {
+                "`bypass=true` in the route"
+            }
+            (Remedy::Label, Harm::Exposure(_)) => "`public=true` in the open route",
+            (Remedy::Label, _) => "The label `skep.volumes.concurrent`",
+        }
+    }
 
     #[test]
     fn each_kind_of_harm_has_an_example() {
-        // This error of serde lists all variants.
-        let error = serde_json::from_str::<Harm>(r#"{"": {}}"#).unwrap_err().to_string();
-        let variants: Vec<&str> = error.split_once("one of").unwrap().1.split('`').skip(1).step_by(2).collect();
-        let name = |harm: &Harm| serde_json::json!(harm).as_object().unwrap().keys().next().unwrap().clone();
-        let examples: Vec<String> = Harm::examples().iter().map(name).collect();
-        assert_eq!(examples, variants);
+        check_examples(&Harm::examples());
+        check_examples(&Exposure::examples());
     }
 
     #[test]
@@ -378,7 +421,7 @@ mod tests {
         let after = rest.split_inclusive('\n').skip_while(|line| line.starts_with('|')).collect::<String>();
         let mut expected = format!("{before}|---|---|\n");
         for harm in Harm::examples() {
-            expected += &format!("| {harm} | {} |\n", harm.remedy().describe());
+            expected += &format!("| {harm} | {} |\n", way_to_allow(&harm));
         }
         expected += &after;
         if std::env::var_os("SKEP_BLESS").is_some() {

@@ -13,7 +13,7 @@ use skep_base::types::labels::FIREWALL;
 use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::harm::{self, Harm, Remedy, ServiceWrite, outline};
-use skep_base::types::workload::https::route::{self, protection};
+use skep_base::types::workload::https::route;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, ObjectId, Revision};
 use skep_deploy::command::args::WriteArgs;
@@ -32,8 +32,8 @@ use skep_deploy::stack::{Loss, NAMESPACE_LABEL};
 use skep_deploy::wait::{Goal, Target, Waiter};
 use skep_manager::control::workload::login;
 use skep_manager::exposure;
+use skep_manager::guard;
 use skep_manager::settings::gaps::Gaps;
-use skep_manager::volumes::stacks::written_mounts;
 use skep_transport::client::Written;
 
 /// Completes `spec` from the swarm and from its image, creates the service, and waits for its tasks. `warnings` are
@@ -146,15 +146,12 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let read = service.spec.clone();
         let warnings = edit_spec(context, args, edit, &read, &mut service.spec)?;
         exposure::complete(Some(&read), &mut service.spec);
-        let changes_data = written_mounts(&read) != written_mounts(&service.spec);
-        let harms =
-            if changes_data { harms_of(context, ServiceWrite::Put(outline(&service.spec)))? } else { Vec::new() };
+        let may_harm = guard::may_harm(&read, &service.spec);
+        let harms = if may_harm { harms_of(context, ServiceWrite::Put(outline(&service.spec)))? } else { Vec::new() };
         if let Some(refusal) = harm::refusal(harms.iter().filter(|harm| harm.remedy() != Remedy::Confirmation)) {
             return Err(refusal.into());
         }
-        let replaces_route = !args.flags.removals.route_rm.is_empty() && !args.flags.additions.route.is_empty();
-        let consent = if replaces_route && harms.is_empty() { Consent::Implied } else { Consent::Missing { hint: "" } };
-        confirm(context, [&read, &service.spec], &harms, args.yes, consent)?;
+        confirm(context, &read, &harms, args.yes, "")?;
 
         let is_firewall_changed =
             FIREWALL.of(&read.annotations.labels) != FIREWALL.of(&service.spec.annotations.labels);
@@ -261,13 +258,13 @@ fn confirm_rollback(context: &mut CommandContext, name: &str, assumes_yes: bool)
     let Service { spec, previous_spec, meta, .. } = context.client.service(name, false, context.timeout)?.service;
     let service = name.to_owned();
     let Some(previous) = previous_spec.as_deref() else { return Ok(WorkloadWrite::RollbackService { service }) };
-    let has_data = [&spec, previous].into_iter().any(|spec| !written_mounts(spec).is_empty());
-    let harms = if has_data { harms_of(context, ServiceWrite::Restore(outline(previous)))? } else { Vec::new() };
+    let is_judged = guard::concerns(&spec) || guard::concerns(previous);
+    let harms = if is_judged { harms_of(context, ServiceWrite::Restore(outline(previous)))? } else { Vec::new() };
     if let Some(refusal) = harm::refusal(harms.iter().filter(|harm| harm.remedy() == Remedy::Never)) {
         return Err(refusal.into());
     }
     let hint = "`skep service update` undoes single changes; to roll back all the same, add --yes";
-    confirm(context, [&spec, previous], &harms, assumes_yes, Consent::Missing { hint })?;
+    confirm(context, &spec, &harms, assumes_yes, hint)?;
     if harms.is_empty() {
         return Ok(WorkloadWrite::RollbackService { service });
     }
@@ -278,21 +275,21 @@ fn harms_of(context: &mut CommandContext, write: ServiceWrite) -> Result<Vec<Har
     Ok(context.client.harms(vec![write], context.timeout)?)
 }
 
-/// Has it confirmed if the spec `new` takes something away from `old`. `harms` is the guard's answer about that change.
+/// Has the harms confirmed that the guard has found in a change of the spec `old`. A script that is refused gets `hint`,
+/// unless that is empty.
 fn confirm(
     context: &mut CommandContext,
-    [old, new]: [&ServiceSpec; 2],
+    old: &ServiceSpec,
     harms: &[Harm],
     assumes_yes: bool,
-    consent: Consent<'_>,
+    hint: &str,
 ) -> Result<(), Failure> {
-    let mut losses: Vec<Loss> = harms.iter().map(Loss::from).collect();
-    losses.extend(protection::losses(&[old], &[new]).iter().map(Loss::from));
+    let losses: Vec<Loss> = harms.iter().map(Loss::from).collect();
     if losses.is_empty() {
         return Ok(());
     }
     let stack = old.annotations.labels.get(NAMESPACE_LABEL).map(String::as_str);
-    let consent = Consent::of(context, stack, assumes_yes, consent)?;
+    let consent = Consent::of(context, stack, assumes_yes, Consent::Missing { hint })?;
     Ok(protections::confirm_losses(context.out.json, &losses, "Change the service all the same?", consent)?)
 }
 

@@ -11,6 +11,7 @@ use skep_base::types::workload::change::{TaskChange, TaskEdit};
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::harm::SharedData;
 use skep_base::types::workload::https::entry::EntryReport;
+use skep_base::types::workload::https::route::protection::ProtectedRoute;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::{Kind, Operation, Timestamp};
@@ -213,10 +214,10 @@ fn only_removes(operations: &[Operation]) -> bool {
     let goes_along = |operation: &Operation| match operation {
         // A node that is removed has its certificate revoked.
         Operation::Require { .. } | Operation::RequireNone { .. } | Operation::Revoke { .. } => true,
-        // A volume that is released leaves a note of its last place, and a service that is removed one of its sharing.
-        Operation::Create(object) | Operation::Update(object) => {
-            StoredRecord::of(object).is_some_and(|record| record.is::<Claim>() || record.is::<SharedData>())
-        }
+        // A volume that is released leaves a note of its last place, and a service that is removed notes of its
+        // sharing and of its protected routes.
+        Operation::Create(object) | Operation::Update(object) => StoredRecord::of(object)
+            .is_some_and(|record| record.is::<Claim>() || record.is::<SharedData>() || record.is::<ProtectedRoute>()),
         _ => false,
     };
     operations.iter().any(removes) && operations.iter().all(|it| removes(it) || goes_along(it))

@@ -21,9 +21,9 @@ use skep_manager::constraint;
 use skep_manager::control::redact::values;
 use skep_manager::control::workload::login;
 use skep_manager::exposure;
+use skep_manager::guard;
 use skep_manager::orchestrator::update::was_left_unchanged;
 use skep_manager::settings;
-use skep_manager::volumes::stacks::written_mounts;
 use skep_transport::client::ClientError;
 
 const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
@@ -91,7 +91,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
         // Of two rollbacks at once, the second would undo the first.
         "previous" => {
             if let Some(previous) = &current.previous_spec {
-                check_mounts(call, &current.spec, ServiceWrite::Restore(outline(previous)))?;
+                ask_guard(call, &current.spec, ServiceWrite::Restore(outline(previous)))?;
             }
             sequence::write(call, &id, version, |version| WorkloadWrite::RollbackVersion {
                 service: id.clone(),
@@ -114,7 +114,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             keep_digest(&current.spec, &mut spec);
             warnings.extend(login::warning(&current.spec, &spec));
             warnings.extend(firewall_warnings(Some(&current.spec), &spec));
-            check_mounts(call, &current.spec, ServiceWrite::Put(outline(&spec)))?;
+            ask_guard(call, &current.spec, ServiceWrite::Put(outline(&spec)))?;
             let mut swarm = Swarm { client: call.manager()?, timeout: TIMEOUT };
             // Docker's clients cannot confirm a loss.
             if let Some(loss) = swarm.losses_of_image(&current.spec, &spec, &mut warnings)?.first() {
@@ -139,10 +139,10 @@ fn firewall_warnings(old: Option<&stored::ServiceSpec>, new: &stored::ServiceSpe
     port_warnings::of_firewalled(&stored, PortChange::of_update(old, &stored))
 }
 
-/// Asks the guard about a write that changes the mounts of `old`. The write itself would pass unchecked in a swarm whose
-/// feature level has not risen yet, whereas this question is refused there.
-fn check_mounts(call: &mut Call<'_>, old: &stored::ServiceSpec, write: ServiceWrite) -> Result<()> {
-    if write.spec().is_some_and(|new| written_mounts(new) == written_mounts(old)) {
+/// Asks the guard about a write that changes the mounts or routes of `old`. The write itself would pass unchecked in a
+/// swarm whose feature level has not risen yet, whereas this question is refused there.
+fn ask_guard(call: &mut Call<'_>, old: &stored::ServiceSpec, write: ServiceWrite) -> Result<()> {
+    if write.spec().is_some_and(|new| !guard::may_harm(old, new)) {
         return Ok(());
     }
     let harms = call.manager()?.harms(vec![write], TIMEOUT)?;

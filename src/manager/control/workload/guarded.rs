@@ -16,9 +16,16 @@ pub(super) fn admit(state: &State, write: ServiceWrite, consent: Consent) -> Res
     if state.feature_level() < GUARD_LEVEL {
         return Ok(Vec::new());
     }
-    let writes = [write];
-    check(state, &writes, consent)?;
-    Ok(guard::remember_sharing(state, &writes, &|_| true))
+    // The rollback of a stack and the undo of a deploy send ordinary updates.
+    let write = match (write, consent) {
+        (ServiceWrite::Put(spec), Consent::Rollback | Consent::Undo) => ServiceWrite::Restore(spec),
+        (write, _) => write,
+    };
+    let writes = std::slice::from_ref(&write);
+    check(state, writes, consent)?;
+    let mut operations = guard::remember_sharing(state, writes, &|_| true);
+    operations.extend(guard::remember_routes(state, &write));
+    Ok(operations)
 }
 
 /// Refuses a one-off task that would be a second writer.

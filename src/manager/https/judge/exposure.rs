@@ -1,113 +1,41 @@
-//! Finds services that are more open than their owner probably intends.
+//! Warns of the ways around a protection that are stored. The guard refuses new ones, so these are older than it, or unsure.
 
-use super::guards::{Definitions, Guard, tinyauth_rule};
-use skep_base::types::labels::PORT_ADDRESSES;
-use skep_base::types::object::{PortConfig, Protocol, Service};
-use skep_base::types::workload::https::route::{self, HttpRoute, protection};
+use crate::guard::Definitions;
+use crate::guard::ways_around::{aliases, bypasses, ignored_setting};
+use skep_base::types::object::Service;
+use skep_base::types::workload::https::route::HttpRoute;
+use skep_base::types::workload::https::route::protection::ProtectedRoute;
 use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
 
-/// Returns a warning if a published port bypasses the route's protection or its proxy in front. For an open route, it
-/// warns if the service has a setting with which another proxy restricts access, because skep ignores that.
-pub(super) fn problem(service: &Service, route: &HttpRoute, definitions: &Definitions) -> Option<Problem> {
-    let port = route.port()?;
-    if route.is_protected() {
-        return bypass(service, route, port).or_else(|| ignored_login_rule(service, route));
+/// Returns a warning for each kind of way around `route`, or through it. `all` has the routes of its service.
+pub(super) fn problems(
+    service: &Service,
+    route: &HttpRoute,
+    all: &[HttpRoute],
+    definitions: &Definitions,
+) -> Vec<Problem> {
+    let spec = &service.spec;
+    let ignored = ignored_setting(spec, route, all, definitions).map(|(way, _)| way);
+    let ways_by_cause = [
+        (Cause::TraefikGuardIgnored, ignored.into_iter().collect()),
+        (Cause::Bypassed, bypasses(spec, route)),
+        (Cause::OpenRoute, aliases(spec, route, all, &ProtectedRoute::among(spec, all))),
+    ];
+    let mut problems = Vec::new();
+    for (cause, ways) in ways_by_cause {
+        let Some(way) = ways.into_iter().find(|way| !way.is_allowed) else { continue };
+        let text = way.exposure.to_string();
+        let hint = way.exposure.hint();
+        problems.push(Problem { cause, scope: Scope::Backend, severity: Severity::Warning, text, hint });
     }
-    let problem = ignored_guard(service, route, definitions);
-    if problem.is_none() && route.is_behind_front {
-        return bypass(service, route, port);
-    }
-    problem
-}
-
-/// Warns if the route is open, and serves what another of `all` routes of its service protects.
-pub(super) fn open_route(route: &HttpRoute, all: &[HttpRoute]) -> Option<Problem> {
-    for protected in all {
-        let Some(address) = protection::way_around(protected, route, all) else { continue };
-        let text = format!("{address} is open to all, and leads to the same port and path as {}", protected.address());
-        let mut hint = format!("give {address} a route with the same protection, or with redirect=");
-        if protected.path.is_empty() && protected.host != route.host {
-            hint += &format!("; if it is another site, say so with `request-header=Host: {}`", route.host);
-        }
-        return Some(warning(Cause::OpenRoute, text, hint));
-    }
-    None
-}
-
-/// Warns of a rule that tinyauth reads from Docker's containers. Without the rule, it admits every user who signs in.
-fn ignored_login_rule(service: &Service, route: &HttpRoute) -> Option<Problem> {
-    route.login.as_ref()?;
-    let Guard { what, .. } = tinyauth_rule(service)?;
-    let name = &service.spec.annotations.name;
-    let text = format!("{name} may admit every user who signs in: skep does not give tinyauth {what}");
-    let hint = "move the rule into tinyauth's own configuration, and remove the label".to_owned();
-    Some(warning(Cause::TraefikGuardIgnored, text, hint))
-}
-
-/// Warns of a published port that reaches the route's `port` from other machines.
-fn bypass(service: &Service, route: &HttpRoute, port: u16) -> Option<Problem> {
-    let name = &service.spec.annotations.name;
-    let addresses = PORT_ADDRESSES.of(&service.spec.annotations.labels);
-    let is_open_to_other_machines = |config: &PortConfig| {
-        let bindings: Vec<_> =
-            addresses.iter().filter(|binding| u32::from(binding.published) == config.published_port).collect();
-        // A port without bindings listens on all addresses.
-        bindings.is_empty() || bindings.iter().any(|binding| !binding.ip.is_loopback())
-    };
-    let published_ports = &service.endpoint.as_ref()?.ports;
-    let bypassing_port = published_ports.iter().find(|config| {
-        let leads_to_route_port = config.protocol == Protocol::Tcp && config.target_port == u32::from(port);
-        leads_to_route_port && is_open_to_other_machines(config)
-    })?;
-
-    let published = bypassing_port.published_port;
-    let text = if route.is_protected() {
-        format!("port {published} reaches {name} without the auth=, forward-auth= or allow= of {}", route.address())
-    } else {
-        format!("port {published} reaches {name} without passing the proxy in front of {}", route.address())
-    };
-    let hint = format!("remove it from `ports`, or run `skep service update --publish-rm {port} {name}`");
-    Some(warning(Cause::Bypassed, text, hint))
-}
-
-/// Warns of a setting with which another proxy would restrict access to the route.
-fn ignored_guard(service: &Service, route: &HttpRoute, definitions: &Definitions) -> Option<Problem> {
-    let mut guards = definitions.guards(service);
-    if guards.is_empty() {
-        return None;
-    }
-
-    // A protected route of the service is taken to replace the guards. The exception is a guard whose Traefik router
-    // names this host, while only other hosts are protected.
-    let mut protected_routes = route::of(&service.spec.annotations.labels);
-    protected_routes.retain(HttpRoute::is_protected);
-    if protected_routes.iter().any(|protected| protected.host == route.host) {
-        return None;
-    }
-    if !protected_routes.is_empty() {
-        let quoted_host = format!("`{}`", route.host);
-        guards.retain(|guard| guard.rule.as_ref().is_some_and(|rule| rule.contains(&quoted_host)));
-    }
-
-    let Guard { what, is_certain, .. } = guards.first()?;
-    let name = &service.spec.annotations.name;
-    let doubt = if *is_certain { "" } else { ", which may restrict access" };
-    let text = format!("{name} is open to all: skep does not act on {what}{doubt}");
-    let hint = format!(
-        "give the route {} forward-auth=, auth= or allow=; if it should be open, remove that setting",
-        route.address()
-    );
-    Some(warning(Cause::TraefikGuardIgnored, text, hint))
-}
-
-const fn warning(cause: Cause, text: String, hint: String) -> Problem {
-    Problem { cause, scope: Scope::Backend, severity: Severity::Warning, text, hint }
+    problems
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skep_base::types::object::{ContainerSpec, Endpoint, Runtime};
+    use skep_base::types::object::{ContainerSpec, EndpointSpec, PortConfig, PublishMode, Runtime};
+    use skep_base::types::workload::https::route;
 
     /// Makes a service from lines `KEY=VALUE`. A key in upper case is a variable, and any other is a label.
     fn service(lines: &[&str]) -> Service {
@@ -129,10 +57,10 @@ mod tests {
     fn warning_of(site: &[&str], other: &[&str]) -> String {
         let site = service(&[&["skep.route=a.test:80"], site].concat());
         let mut definitions = Definitions::default();
-        definitions.add(&site);
-        definitions.add(&service(other));
+        definitions.add(&site.spec);
+        definitions.add(&service(other).spec);
         let routes = route::of(&site.spec.annotations.labels);
-        problem(&site, &routes[0], &definitions).map(|problem| problem.text).unwrap_or_default()
+        problems(&site, &routes[0], &routes, &definitions).first().map(|it| it.text.clone()).unwrap_or_default()
     }
 
     const DEFINITIONS: [&str; 9] = [
@@ -198,10 +126,12 @@ mod tests {
             let mut service = Service::default();
             let labels = [("skep.route", route), label].map(|(key, value)| (key.to_owned(), value.to_owned()));
             service.spec.annotations.labels = labels.into();
-            let ports = vec![PortConfig { published_port: 8080, target_port, ..PortConfig::default() }];
-            service.endpoint = Some(Endpoint { ports, ..Endpoint::default() });
+            let publish_mode = PublishMode::Host;
+            let ports = vec![PortConfig { published_port: 8080, target_port, publish_mode, ..PortConfig::default() }];
+            service.spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
+            service.spec.task.runtime = Runtime::Container(Box::default());
             let routes = route::of(&service.spec.annotations.labels);
-            problem(&service, &routes[0], &Definitions::default()).map(|problem| problem.cause)
+            problems(&service, &routes[0], &routes, &Definitions::default()).first().map(|problem| problem.cause)
         };
         let open = "a.test:80";
         let guarded = "host=a.test,port=80,auth=staff";
@@ -216,6 +146,8 @@ mod tests {
         assert_eq!(check("host=a.test,port=80,tls=front", 80, other), Some(Cause::Bypassed));
         assert_eq!(check(open, 80, login), Some(Cause::TraefikGuardIgnored));
         assert_eq!(check(guarded, 80, ("skep.port-addresses", "127.0.0.1:8080:80")), None);
+        assert_eq!(check(&format!("{guarded},bypass=true"), 80, other), None);
+        assert_eq!(check("host=a.test,port=80,public=true", 80, login), None);
         assert_eq!([check(guarded, 81, login), check(open, 80, other)], [None; 2]);
     }
 }

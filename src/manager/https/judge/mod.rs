@@ -8,7 +8,6 @@ mod dns;
 mod entry;
 mod exposure;
 mod front;
-mod guards;
 mod login;
 mod mounted;
 mod options;
@@ -21,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::dns::status as dns_status;
 pub use self::entry::of_report;
-use self::guards::Definitions;
 pub use self::mounted::{MountProblem, mounts};
 use super::{backends, users};
+use crate::guard::Definitions;
 use crate::records;
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Node, NodeState, Service};
@@ -173,7 +172,7 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
                 status.problems.insert(0, pause_problem(&pause));
             }
             status.problems.extend(login::problem(judge, state, route));
-            status.problems.extend(exposure::open_route(route, &routes));
+            status.problems.extend(exposure::problems(service, route, &routes, &judge.definitions));
             status.problems.order_by_key(|problem| Reverse(problem.severity));
             status.visit = visits::of(judge, service, &status, round);
             statuses.push(status);
@@ -242,7 +241,7 @@ impl<'a> Judge<'a> {
     fn of_routes(state: &'a State, now_ms: u64) -> Self {
         let mut judge = Self::new(Facts::of_routes(state, now_ms));
         for service in state.services() {
-            judge.definitions.add(service);
+            judge.definitions.add(&service.spec);
         }
         judge
     }
@@ -308,7 +307,6 @@ impl<'a> Judge<'a> {
         status.is_unchecked = self.serving().any(|(_, report)| report.unchecked_routes.contains(&status.address));
         status.problems.extend(auth_problem(route, route_facts));
         status.problems.extend(options::problem(self, route));
-        status.problems.extend(exposure::problem(service, route, &self.definitions));
         status.problems.order_by_key(|problem| Reverse(problem.severity));
         status
     }

@@ -33,20 +33,18 @@ fn numbered_key(number: u32) -> String {
     if number == 1 { route::key("") } else { route::key(&number.to_string()) }
 }
 
-/// Refuses a route that would replace a stored one and leave out an option that protects it.
+/// Refuses a route that would replace a stored one and leave out `tls=front`. The manager guards the other protections.
 pub fn check_guards(labels: &Labels, texts: &[String]) -> Result<(), Failure> {
     let stored = route::of(labels);
     for new in texts.iter().flat_map(|text| syntax::parse(text).unwrap_or_default()) {
         let address = new.address();
-        let lost = match stored.iter().find(|old| old.address() == address) {
-            Some(old) if old.auth_secret.is_some() && new.auth_secret.is_none() => "auth=",
-            Some(old) if old.login.is_some() && new.login.is_none() => "forward-auth=",
-            Some(old) if !old.allowed.is_empty() && new.allowed.is_empty() => "allow=",
-            Some(old) if old.is_behind_front && !new.is_behind_front => "tls=front",
-            _ => continue,
-        };
-        return Err(Failure::refused(Code::InvalidArgument, format!("the route {address} would lose its {lost}"))
-            .with_hint(format!("repeat {lost} in --route-add, or add `--route-rm {address}` to drop it")));
+        if !new.is_behind_front && stored.iter().any(|old| old.address() == address && old.is_behind_front) {
+            return Err(Failure::refused(
+                Code::InvalidArgument,
+                format!("the route {address} would lose its tls=front"),
+            )
+            .with_hint(format!("repeat tls=front in --route-add, or add `--route-rm {address}` to drop it")));
+        }
     }
     Ok(())
 }
@@ -90,12 +88,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_route_does_not_lose_its_guard_by_omission() {
-        let labels = Labels::from([(route::key(""), "host=a.test,port=80,auth=staff,allow=10.0.0.0/8".to_owned())]);
+    fn a_route_does_not_lose_its_proxy_by_omission() {
+        let labels = Labels::from([(route::key(""), "host=a.test,port=80,tls=front".to_owned())]);
         let check = |text: &str| check_guards(&labels, &[text.to_owned()]).map_err(|failure| failure.message);
-        assert_eq!(check("a.test:81"), Err("the route a.test would lose its auth=".to_owned()));
-        assert_eq!(check("host=a.test,port=80,auth=b"), Err("the route a.test would lose its allow=".to_owned()));
-        assert_eq!([check("host=a.test,port=81,auth=b,allow=::1"), check("b.test:80")], [Ok(()), Ok(())]);
+        assert_eq!(check("a.test:81"), Err("the route a.test would lose its tls=front".to_owned()));
+        assert_eq!([check("host=a.test,port=81,tls=front"), check("b.test:80")], [Ok(()), Ok(())]);
     }
 
     #[test]

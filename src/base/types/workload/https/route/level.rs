@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::HttpRoute;
 use crate::types::api::FEATURE_LEVEL;
+use crate::types::workload::harm::GUARD_LEVEL;
 use crate::types::workload::https::{LEVEL, maintenance};
 
 /// The real values of the fields that [`HttpRoute::seal`] has overwritten.
@@ -24,6 +25,9 @@ pub struct Seal {
 impl HttpRoute {
     /// Returns the feature level of the managers and entry nodes that know all options of this route.
     pub fn level(&self) -> u32 {
+        if self.is_public || self.allows_bypass {
+            return GUARD_LEVEL;
+        }
         if self.error_page.is_some() {
             return maintenance::LEVEL;
         }
@@ -38,10 +42,18 @@ impl HttpRoute {
         if options_of_level_6.contains(&true) { 6 } else { LEVEL }
     }
 
-    /// Returns the feature level below which an entry node must not serve this route. Compression, sticky sessions and
-    /// the error page do not count, because they protect nothing.
+    /// Returns the feature level below which an entry node must not serve this route. Compression, sticky sessions, the
+    /// error page and the options for the guard do not count, because they protect nothing.
     pub fn level_to_serve(&self) -> u32 {
-        Self { compresses: false, sticky_cookie: None, error_page: None, ..self.clone() }.level()
+        Self {
+            compresses: false,
+            sticky_cookie: None,
+            error_page: None,
+            is_public: false,
+            allows_bypass: false,
+            ..self.clone()
+        }
+        .level()
     }
 
     /// Closes the route to the entry nodes below [`Self::level_to_serve`].
@@ -85,7 +97,14 @@ mod tests {
 
     #[test]
     fn an_older_entry_node_serves_a_route_whose_new_options_protect_nothing() {
-        for (options, level) in [("auth=staff", 5), ("compress=true", 6), ("sticky=true", 6), ("error-page=sorry", 7)] {
+        for (options, level) in [
+            ("auth=staff", 5),
+            ("compress=true", 6),
+            ("sticky=true", 6),
+            ("error-page=sorry", 7),
+            ("public=true", 10),
+            ("auth=staff,bypass=true", 10),
+        ] {
             assert_eq!((route(options).level(), route(options).level_to_serve()), (level, 5));
             assert_eq!(sealed(options), route(options));
         }

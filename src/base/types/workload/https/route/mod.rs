@@ -1,5 +1,6 @@
 //! HTTP routes. A route says which requests the entry nodes send to a service, and how.
 
+pub mod exposure;
 mod level;
 pub mod protection;
 pub mod syntax;
@@ -161,6 +162,12 @@ pub struct HttpRoute {
     /// The name of a config that holds the page for the entry nodes' own 502, 503 and 504.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_page: Option<String>,
+    /// Whether the route has `public=true`: it is open on purpose. Only the manager's guard reads this.
+    #[serde(skip)]
+    pub is_public: bool,
+    /// Whether the route has `bypass=true`: its tasks may also be reached without it. Only the manager's guard reads this.
+    #[serde(skip)]
+    pub allows_bypass: bool,
     /// The [`Login::headers`] of all routes of the service. They are removed from each request. Only [`of`] sets this.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub reserved_headers: BTreeSet<String>,

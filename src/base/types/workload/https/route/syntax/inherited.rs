@@ -34,12 +34,13 @@ impl Inherited {
         (self.login.is_none() || route.login == self.login) && (route.is_behind_front || !self.is_behind_front)
     }
 
-    /// Rewrites the text of a valid label so that it has these options. A login replaces the label's own.
+    /// Rewrites the text of a valid label so that it has these options. A login replaces the label's own, and its
+    /// `public=true`.
     pub fn add_to(&self, text: &str) -> String {
         let parsed = if text.contains('=') { fields(text) } else { short_form(text.trim()) };
         let mut label_fields = parsed.unwrap_or_default();
         if self.login.is_some() {
-            label_fields.retain(|(key, _)| !is_of_login(key));
+            label_fields.retain(|(key, _)| !is_of_login(key) && *key != "public");
         }
         if self.is_behind_front {
             label_fields.retain(|(key, _)| *key != "tls");
@@ -66,7 +67,12 @@ mod tests {
     fn a_label_gets_each_option_once_and_loses_its_own_login() {
         let inherited = Inherited::parse(" TLS=front, forward-auth=http://sso/check").unwrap();
         let expected = "host=a.test,port=80,tls=front,forward-auth=http://sso/check";
-        for label in ["a.test:80", expected, "host=a.test,forward-auth=http://b/,forward-auth-header=User,port=80"] {
+        for label in [
+            "a.test:80",
+            expected,
+            "host=a.test,port=80,public=true",
+            "host=a.test,forward-auth=http://b/,forward-auth-header=User,port=80",
+        ] {
             assert_eq!(inherited.add_to(label), expected);
         }
     }

@@ -65,9 +65,20 @@ pub fn parse(text: &str) -> Result<Vec<HttpRoute>, String> {
         compresses: options.flag("compress")?,
         sticky_cookie: headers::sticky_cookie(options.one("sticky"))?,
         error_page: options.one("error-page").map(|name| object_name(name, PAGE_ADVICE)).transpose()?,
+        is_public: options.flag("public")?,
+        allows_bypass: options.flag("bypass")?,
         ..HttpRoute::default()
     };
+    // If the option could stay in a protected route, that route would later lose its protection unnoticed.
+    if route.is_public && route.is_protected() {
+        return Err("public=true contradicts auth=, forward-auth= and allow=; to protect the route, remove it".into());
+    }
     Ok(hosts.into_iter().map(|host| HttpRoute { host, ..route.clone() }).collect())
+}
+
+/// Returns the text of a valid label in the form to which options can be appended.
+pub fn long_form(text: &str) -> String {
+    if text.contains('=') { text.to_owned() } else { joined(short_form(text).unwrap_or_default()) }
 }
 
 /// Returns the secret of `auth=` and the config of `error-page=` in the text of a valid label.
@@ -475,6 +486,8 @@ const KEYS: &[(&str, usize)] = &[
     ("shared", 1),
     ("tls", 1),
     ("error-page", 1),
+    ("public", 1),
+    ("bypass", 1),
 ];
 const AUTH_ADVICE: &str = "auth= takes the name of a secret that holds the lines of an htpasswd file";
 const PAGE_ADVICE: &str = "error-page= takes the name of a config that holds an HTML file, and not a path or a URL";

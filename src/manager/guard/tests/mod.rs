@@ -1,12 +1,16 @@
+mod routes;
+
 use super::*;
 use crate::records;
 use crate::testing::Swarm;
 use skep_base::types::api::FEATURE_LEVEL;
 use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{
-    Cluster, ContainerSpec, Driver, Mount, MountKind, Node, Placement, Profile, RootCa, Runtime, ServiceMode,
-    VolumeOptions,
+    Cluster, ContainerSpec, Driver, Mount, MountKind, NetworkAttachmentConfig, Node, Placement, PortConfig, Profile,
+    RootCa, Runtime, ServiceMode, VolumeOptions,
 };
+use skep_base::types::workload::https::route::protection::ProtectedRoute;
+use skep_base::types::workload::network::HOST_NETWORK_ID;
 use skep_base::types::workload::one_off::Overrides;
 use skep_base::types::workload::volumes::{Claim, DIRECTORY_LABEL, STACK_LABEL};
 use skep_base::types::{ClusterId, Lineage, NodeId, ObjectId, Operation, Role};
@@ -79,6 +83,7 @@ impl World {
     }
 
     fn store(&mut self, write: &ServiceWrite) {
+        let mut operations = remember_routes(&self.0.state, write);
         let operation = match (stored_service(&self.0.state, write.service()), write.spec().cloned()) {
             (Some(old), Some(spec)) => {
                 Operation::Update(Service { spec, previous_spec: Some(old.spec.clone().into()), ..old.clone() }.into())
@@ -89,7 +94,8 @@ impl World {
                 Operation::Create(Service { id, spec: spec.unwrap(), ..Service::default() }.into())
             }
         };
-        self.0.write(vec![operation]);
+        operations.push(operation);
+        self.0.write(operations);
     }
 
     /// Gives each volume and path its claim on `n1`.
@@ -109,7 +115,7 @@ impl World {
 }
 
 /// Reads `STACK_NAME IMAGE WORD...`, `-NAME` for a removal, or `?NAME` for an orphan. A word is a mount `SOURCE:TARGET[:ro|:nfs]`, a label
-/// `KEY=VALUE`, `xN` for the replicas, `@NODE`, `job`, `global`, `spread`, or else an argument of the command.
+/// `KEY=VALUE`, `xN` for the replicas, `pPUBLISHED->TARGET`, `@NODE`, `on-host`, `job`, `global`, `spread`, or else an argument of the command.
 fn put(text: &str) -> ServiceWrite {
     if let Some(name) = text.strip_prefix('-') {
         return ServiceWrite::Remove(name.to_owned());
@@ -135,12 +141,19 @@ fn put(text: &str) -> ServiceWrite {
             container.mounts.push(mount(word));
         } else if let Some(replicas) = word.strip_prefix('x') {
             spec.mode = ServiceMode::Replicated { replicas: replicas.parse().unwrap() };
+        } else if let Some((published, target)) = word.split_once("->") {
+            let published_port = published[1..].parse().unwrap();
+            let port = PortConfig { published_port, target_port: target.parse().unwrap(), ..PortConfig::default() };
+            spec.endpoint.get_or_insert_default().ports.push(port);
         } else if let Some(node) = word.strip_prefix('@') {
             let constraints = vec![format!("node.hostname=={node}")];
             spec.task.placement = Some(Placement { constraints, ..Placement::default() });
         } else {
             match word {
                 "job" => spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
+                "on-host" => {
+                    spec.task.networks.push(NetworkAttachmentConfig { target: HOST_NETWORK_ID, ..Default::default() })
+                }
                 "global" => spec.mode = ServiceMode::Global,
                 "spread" => spec.task.placement = Some(Placement { max_replicas: 1, ..Placement::default() }),
                 _ => container.args.push(word.to_owned()),
@@ -502,5 +515,5 @@ fn a_wider_mount_and_the_code_of_another_checkout_lose_nothing() {
 fn a_confirmation_allows_a_lasting_harm_only_in_a_rollback() {
     let examples = Harm::examples();
     let covered = |consent: Consent| examples.iter().filter(|harm| consent.covers(harm)).count();
-    assert_eq!([Consent::None, Consent::Change, Consent::Rollback, Consent::Undo].map(covered), [0, 3, 7, 8]);
+    assert_eq!([Consent::None, Consent::Change, Consent::Rollback, Consent::Undo].map(covered), [0, 4, 12, 8]);
 }

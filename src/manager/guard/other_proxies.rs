@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_base::sys::order::Order as _;
-use skep_base::types::object::Service;
+use skep_base::types::object::ServiceSpec;
 
 /// What the services of the swarm define for other proxies.
 #[derive(Default)]
-pub(super) struct Definitions {
+pub struct Definitions {
     /// Traefik's middlewares by their name, and Caddy's snippets by their name in parentheses.
     by_name: BTreeMap<String, Definition>,
     /// The middlewares that a router, a chain or an entry point names.
@@ -33,9 +33,15 @@ pub(super) struct Guard {
 }
 
 impl Definitions {
+    /// Whether the service has a setting for another proxy, whose meaning may depend on the definitions.
+    pub(super) fn concerns(spec: &ServiceSpec) -> bool {
+        let mut variables = spec.task.container().into_iter().flat_map(|container| &container.env);
+        !labels_of(spec).is_empty() || variables.any(|entry| entry.starts_with("VIRTUAL_HOST"))
+    }
+
     /// Reads what one service defines.
-    pub fn add(&mut self, service: &Service) {
-        let labels = labels_of(service);
+    pub fn add(&mut self, spec: &ServiceSpec) {
+        let labels = labels_of(spec);
         for (key, value) in &labels {
             if let Some((name, kind)) = traefik_middleware(key) {
                 let definition = self.by_name.entry(name.to_owned()).or_default();
@@ -56,7 +62,7 @@ impl Definitions {
             }
         }
 
-        let Some(container) = service.spec.task.container() else { return };
+        let Some(container) = spec.task.container() else { return };
         for setting in container.command.iter().chain(&container.args).chain(&container.env) {
             let Some((key, value)) = setting.split_once('=') else { continue };
             let key = key.to_ascii_lowercase().replace('_', ".");
@@ -74,12 +80,12 @@ impl Definitions {
     }
 
     /// Returns the guards of a service, the certain ones first.
-    pub fn guards(&self, service: &Service) -> Vec<Guard> {
-        let labels = labels_of(service);
+    pub(super) fn guards(&self, spec: &ServiceSpec) -> Vec<Guard> {
+        let labels = labels_of(spec);
         let mut guards = self.traefik_guards(&labels);
         guards.extend(self.caddy_guards(&labels));
-        guards.extend(self.nginx_guards(service, &labels));
-        guards.extend(tinyauth_rule(service));
+        guards.extend(self.nginx_guards(spec, &labels));
+        guards.extend(tinyauth_rule(spec));
         guards.order_by_key(|guard| !guard.is_certain);
         guards
     }
@@ -133,12 +139,12 @@ impl Definitions {
         guards
     }
 
-    fn nginx_guards(&self, service: &Service, labels: &Labels) -> Vec<Guard> {
+    fn nginx_guards(&self, spec: &ServiceSpec, labels: &Labels) -> Vec<Guard> {
         let mut guards = Vec::new();
         if labels.get(VERIFY_CLIENT_LABEL).is_some_and(|value| value != "off") {
             guards.push(label_guard(VERIFY_CLIENT_LABEL));
         }
-        let Some(container) = service.spec.task.container() else { return guards };
+        let Some(container) = spec.task.container() else { return guards };
         let variable = |prefix: &str| container.env.iter().find_map(|entry| entry.strip_prefix(prefix));
         let Some(hosts) = variable("VIRTUAL_HOST=").or_else(|| variable("VIRTUAL_HOST_MULTIPORTS=")) else {
             return guards;
@@ -191,9 +197,9 @@ impl Definitions {
 }
 
 /// Returns a label of the service with which tinyauth would admit only some users or addresses.
-pub(super) fn tinyauth_rule(service: &Service) -> Option<Guard> {
+pub(super) fn tinyauth_rule(spec: &ServiceSpec) -> Option<Guard> {
     let is_rule = |key: &String| key.starts_with("tinyauth.") && TINYAUTH_RULES.iter().any(|end| key.ends_with(end));
-    labels_of(service).into_keys().find(is_rule).map(|key| label_guard(&key))
+    labels_of(spec).into_keys().find(is_rule).map(|key| label_guard(&key))
 }
 
 /// A middleware of Traefik, or a snippet of Caddy.
@@ -216,10 +222,10 @@ enum Risk {
 type Labels = BTreeMap<String, String>;
 
 /// Collects the labels of the service and of its containers. Traefik ignores the case of keys.
-fn labels_of(service: &Service) -> Labels {
-    let container_labels = service.spec.task.container().into_iter().flat_map(|container| &container.labels);
+fn labels_of(spec: &ServiceSpec) -> Labels {
+    let container_labels = spec.task.container().into_iter().flat_map(|container| &container.labels);
     let mut labels = Labels::new();
-    for (key, value) in container_labels.chain(&service.spec.annotations.labels) {
+    for (key, value) in container_labels.chain(&spec.annotations.labels) {
         let key = key.trim().to_ascii_lowercase();
         if ["traefik.", "caddy", "tinyauth."].iter().any(|prefix| key.starts_with(prefix)) || key == VERIFY_CLIENT_LABEL
         {

@@ -1,0 +1,220 @@
+//! Finds the routes that lose a protection or get a way around it, and remembers the protected routes that are removed.
+
+use std::collections::BTreeMap;
+
+use super::other_proxies::Definitions;
+use super::{stored_service, ways_around};
+use crate::records::{self, Limit, Rules, Series};
+use skep_base::types::Operation;
+use skep_base::types::access::Permission;
+use skep_base::types::object::ServiceSpec;
+use skep_base::types::workload::harm::{GUARD_LEVEL, ServiceWrite};
+use skep_base::types::workload::https::route::exposure::{Exposure, PUBLIC, RouteLine};
+use skep_base::types::workload::https::route::protection::{Loss, ProtectedRoute};
+use skep_base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
+use skep_consensus::store::State;
+
+impl Rules for ProtectedRoute {
+    const NOUN: &'static str = "removed route";
+    const LEVEL: u32 = GUARD_LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 4 << 10, hint: "use a shorter name for the stack" };
+    const READ: Permission = Permission::Administer;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { host: _, path: _, port: _, strips_path: _, protections: _, service: _, stack: _ } = &self;
+        self
+    }
+
+    /// Keeps only the newest records, because a service outside a stack never takes its own away.
+    fn series(&self) -> Option<Series> {
+        Some(Series { name: "removed".to_owned(), length: MAX_PER_SWARM })
+    }
+}
+
+/// Returns the ways in which these writes, in their order, would expose protected pages.
+pub fn exposures(state: &State, writes: &[ServiceWrite]) -> Vec<Exposure> {
+    let changes = changes(state, writes);
+    if changes.is_empty() {
+        return Vec::new();
+    }
+    let definitions = definitions(state, writes, &changes);
+    let mut removed = RemovedRoutes::stored(state);
+    let mut exposures = Vec::new();
+    for change in &changes {
+        exposures.extend(removed.apply(change));
+        exposures.extend(change.added_ways_around(&definitions));
+    }
+    exposures
+}
+
+/// Returns the operations that remember the protected routes which a write removes, and forget those that it brings back.
+pub fn remember_routes(state: &State, write: &ServiceWrite) -> Vec<Operation> {
+    let Some(change) = changes(state, std::slice::from_ref(write)).pop() else { return Vec::new() };
+    let before = RemovedRoutes::stored(state);
+    let mut after = before.clone();
+    after.apply(&change);
+
+    let mut operations = Vec::new();
+    let mut writer = records::Writer::new(state);
+    for (address, route) in &after.0 {
+        if before.0.get(address) != Some(route) {
+            // The limits of names keep a record below its own, and the removal of a service must not fail.
+            operations.extend(writer.put(route).unwrap_or_default());
+        }
+    }
+    for address in before.0.keys().filter(|address| !after.0.contains_key(*address)) {
+        operations.extend(records::remove::<ProtectedRoute>(state, address));
+    }
+    operations
+}
+
+/// Returns the operations that forget the protected routes of a stack that was removed.
+pub fn forget_routes(state: &State, stack: &str) -> Vec<Operation> {
+    let of_stack = records::list::<ProtectedRoute>(state).filter(|route| route.stack.as_deref() == Some(stack));
+    of_stack.filter_map(|route| records::remove::<ProtectedRoute>(state, &route.address())).collect()
+}
+
+/// The protected routes that no service has any more, by address.
+#[derive(Clone, Default)]
+pub struct RemovedRoutes(BTreeMap<String, ProtectedRoute>);
+
+impl RemovedRoutes {
+    fn stored(state: &State) -> Self {
+        Self(records::list::<ProtectedRoute>(state).map(|route| (route.address(), route)).collect())
+    }
+
+    /// Follows one write, and returns the protections that routes lose by it, whether or not that is meant.
+    pub fn follow(&mut self, old: Option<&ServiceSpec>, new: Option<&ServiceSpec>) -> Vec<Loss> {
+        let Some(change) = Change::new(old, new, false) else { return Vec::new() };
+        let lost = self.take_lost(&change);
+        while self.0.len() > MAX_PER_SWARM {
+            self.0.pop_first();
+        }
+        lost.into_iter().filter_map(|(_, losses)| losses.into_iter().next()).map(|(_, loss)| loss).collect()
+    }
+
+    /// Follows one write, and returns the losses that its spec does not say are meant.
+    fn apply(&mut self, change: &Change<'_>) -> Vec<Exposure> {
+        let mut exposures = Vec::new();
+        for (former, losses) in self.take_lost(change) {
+            if losses.iter().any(|(successor, _)| change.opens_on_purpose(&former, successor)) {
+                continue;
+            }
+            let worst = losses.into_iter().min_by_key(|(successor, _)| successor.is_protected());
+            exposures.extend(worst.map(|(successor, loss)| change.exposure(&former, successor, loss)));
+        }
+        exposures
+    }
+
+    /// Returns each route that loses a protection by the change, with the routes that serve its pages instead. Of the other
+    /// routes, it keeps those whose address the change leaves unused.
+    fn take_lost<'c>(&mut self, change: &'c Change<'_>) -> Vec<(ProtectedRoute, Vec<(&'c HttpRoute, Loss)>)> {
+        let mut formers = std::mem::take(&mut self.0);
+        // An automatic rollback brings a route back without removing its record.
+        formers.retain(|_, former| former.holder(&change.old_routes).is_none());
+        if let Some(old) = change.old {
+            let protected = ProtectedRoute::among(old, &change.old_routes);
+            formers.extend(protected.into_iter().map(|route| (route.address(), route)));
+        }
+
+        let mut lost = Vec::new();
+        for (address, former) in formers {
+            let losses = former.added_losses(change.service, &change.old_routes, &change.new_routes);
+            if !losses.is_empty() {
+                lost.push((former, losses));
+            } else if former.holder(&change.new_routes).is_none() {
+                self.0.insert(address, former);
+            }
+        }
+        lost
+    }
+}
+
+/// A write that may change who reaches the routes of one service.
+struct Change<'a> {
+    service: &'a str,
+    old: Option<&'a ServiceSpec>,
+    new: Option<&'a ServiceSpec>,
+    old_routes: Vec<HttpRoute>,
+    new_routes: Vec<HttpRoute>,
+    is_rollback: bool,
+}
+
+impl<'a> Change<'a> {
+    /// Returns `None` if the service has no route, before or afterwards.
+    fn new(old: Option<&'a ServiceSpec>, new: Option<&'a ServiceSpec>, is_rollback: bool) -> Option<Self> {
+        let routes = |spec: Option<&ServiceSpec>| spec.map(|it| route::of(&it.annotations.labels)).unwrap_or_default();
+        let routed = old.into_iter().chain(new).find(|spec| route::is_routed(&spec.annotations.labels))?;
+        let service = &routed.annotations.name;
+        Some(Self { service, old, new, old_routes: routes(old), new_routes: routes(new), is_rollback })
+    }
+
+    /// Whether the author of the write states that `successor` may serve the pages of `former` to everybody.
+    ///
+    /// An earlier `public=true` says nothing about a protection that came after it. So the option does not count in a
+    /// rollback, nor for a path that loses its own route below a site that was opened before.
+    fn opens_on_purpose(&self, former: &ProtectedRoute, successor: &HttpRoute) -> bool {
+        let was_public = self.old_routes.iter().any(|old| old.is_public && old.address() == successor.address());
+        successor.is_public && !self.is_rollback && (!was_public || successor.address() == former.address())
+    }
+
+    fn exposure(&self, former: &ProtectedRoute, successor: &HttpRoute, loss: Loss) -> Exposure {
+        let spec = self.new.expect("only a spec has a route that succeeds another");
+        if successor.is_protected() {
+            return Exposure::Weakened { loss };
+        }
+        let mut line = RouteLine::of(spec, successor, PUBLIC);
+        if successor.is_public {
+            // The option cannot be added to that route, so the former address needs a route of its own.
+            let path = if former.path.is_empty() { "/" } else { &former.path };
+            line.text = format!("host={},path={path},port={}", former.host, former.port);
+            line.key = route::key("opened");
+        }
+        Exposure::Opened { loss, line }
+    }
+
+    /// Returns the ways around the new routes that the old spec did not have, and that no option allows.
+    fn added_ways_around(&self, definitions: &Definitions) -> Vec<Exposure> {
+        let Some(new) = self.new else { return Vec::new() };
+        let mut found = ways_around::of(new, &self.new_routes, &self.new_routes, definitions);
+        found.retain(|way| !way.is_allowed);
+        if let Some(old) = self.old.filter(|_| !found.is_empty()) {
+            // A rollback that brings a protection back opens nothing by leaving a port as it is. But whoever adds a
+            // protection must learn that it would be in vain.
+            let guarded = if self.is_rollback { &self.new_routes } else { &self.old_routes };
+            let known = ways_around::of(old, &self.old_routes, guarded, definitions);
+            found.retain(|way| !known.iter().any(|old| old.is_same(way)));
+        }
+        found.into_iter().map(|way| way.exposure).collect()
+    }
+}
+
+/// Returns the writes that concern a service with routes. Each has the spec that the writes before it leave.
+fn changes<'a>(state: &'a State, writes: &'a [ServiceWrite]) -> Vec<Change<'a>> {
+    let mut written: BTreeMap<&str, Option<&ServiceSpec>> = BTreeMap::new();
+    let mut changes = Vec::new();
+    for write in writes {
+        if write.spec().is_none() && !matches!(write, ServiceWrite::Remove(_)) {
+            continue;
+        }
+        let stored = || stored_service(state, write.service()).map(|service| &service.spec);
+        let old = written.insert(write.service(), write.spec()).unwrap_or_else(stored);
+        changes.extend(Change::new(old, write.spec(), matches!(write, ServiceWrite::Restore(_))));
+    }
+    changes
+}
+
+/// Returns what the services define for other proxies after the writes. That takes a pass over all services, so the result
+/// is empty unless a changed service has a setting for such a proxy.
+fn definitions(state: &State, writes: &[ServiceWrite], changes: &[Change<'_>]) -> Definitions {
+    let mut definitions = Definitions::default();
+    if changes.iter().filter_map(|change| change.new).any(Definitions::concerns) {
+        let is_kept = |spec: &&ServiceSpec| writes.iter().all(|write| write.service() != spec.annotations.name);
+        let kept = state.services().map(|service| &service.spec).filter(is_kept);
+        for spec in kept.chain(writes.iter().filter_map(ServiceWrite::spec)) {
+            definitions.add(spec);
+        }
+    }
+    definitions
+}
