@@ -1,6 +1,6 @@
 //! Creates the namespace and the device, and runs `wg`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::AsRawFd as _;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::key::Key;
-use super::peers::{self, Dump, Peers};
+use super::peers::{self, Dump, Loss, Peers};
 use super::requirements::{NO_WIREGUARD, PROGRAM};
 use crate::linux::net::{self, in_namespace, ip};
 use crate::linux::programs::run;
@@ -100,7 +100,7 @@ impl Device {
         key: &Key,
         state: &TunnelState,
         hosts: &Hosts,
-        lost: &BTreeSet<NodeId>,
+        lost: &BTreeMap<NodeId, Loss>,
     ) -> Result<(), String> {
         self.applied = None;
         let name = tunnel_device(state.node);

@@ -25,6 +25,15 @@ pub struct Found {
     last_handshake: Option<u64>,
 }
 
+/// How a peer fails to answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// It has not answered its first probes.
+    Early,
+    /// It has been silent for long.
+    Lasting,
+}
+
 /// The peers that the device was given.
 #[derive(Debug, Default)]
 pub struct Peers(BTreeMap<NodeId, Known>);
@@ -67,12 +76,16 @@ impl Peers {
     ///
     /// A `lost` peer is removed and added again. WireGuard then forgets an address that it has learnt, and the time of the last
     /// handshake, by which it would ignore a peer whose clock has gone back.
+    ///
+    /// Two nodes learn of each other at the same time, and two handshakes that cross both fail. WireGuard repeats each after 5 s and
+    /// at most 333 ms (its whitepaper, section 6.1), so on a slow path or a busy machine they cross again and again. After an early
+    /// loss, one of the two nodes therefore begins anew, between the attempts of the other.
     pub fn changes(
         &mut self,
         state: &TunnelState,
         hosts: &Hosts,
         found: &Dump,
-        lost: &BTreeSet<NodeId>,
+        lost: &BTreeMap<NodeId, Loss>,
     ) -> [Vec<String>; 2] {
         let mut before = std::mem::take(&mut self.0);
         let mut kept = BTreeSet::new();
@@ -86,7 +99,12 @@ impl Peers {
             }
             let stated = hosts.get(&peer.host).map(|ip| SocketAddr::new(*ip, peer.end.port));
             let known = before.remove(node);
-            let is_lost = lost.contains(node);
+            let has_handshake = found.peers.get(key).is_some_and(|it| it.last_handshake.is_some());
+            let is_lost = match lost.get(node) {
+                Some(Loss::Lasting) => true,
+                Some(Loss::Early) => !has_handshake && state.node < *node,
+                None => false,
+            };
             let present = found.peers.get(key).filter(|it| !is_lost && it.allowed_ips == format!("{allowed}/32"));
             let has_moved = known.as_ref().is_some_and(|known| known.stated != stated);
             let learnt = present.and_then(|it| it.endpoint).or(known.as_ref().and_then(|known| known.learnt));
@@ -134,7 +152,8 @@ mod tests {
         let hosts = host.and_then(|host| Some((host.to_owned(), host.parse().ok()?))).into_iter().collect();
         let line = found.map(|at| format!("{KEY}\t(none)\t{at}\t{}/32\t99\t1\t1\t25\n", address(NodeId(2))));
         let dump = Dump::parse(&format!("private\tpublic\t4243\toff\n{}", line.unwrap_or_default())).unwrap();
-        let changes = peers.changes(&state, &hosts, &dump, &is_lost.then_some(NodeId(2)).into_iter().collect());
+        let changes =
+            peers.changes(&state, &hosts, &dump, &is_lost.then_some((NodeId(2), Loss::Lasting)).into_iter().collect());
         let short = |change: &String| change.split(" allowed-ips").next().unwrap().replace(&format!("peer {KEY}"), "");
         changes.concat().iter().map(short).collect::<String>().trim().to_owned()
     }
@@ -152,6 +171,21 @@ mod tests {
         assert_eq!(check(&mut peers, Some("fd00::2"), public, false), "endpoint [fd00::2]:4243");
         assert_eq!(peers.last_handshake(NodeId(2)), Some(99));
         assert_eq!(check(&mut peers, None, public, false), "remove");
+    }
+
+    #[test]
+    fn after_an_early_loss_one_of_two_nodes_without_a_handshake_begins_anew() {
+        let begins_anew = |own: u128, last_handshake: u64| {
+            let end = End { public_key: KEY.to_owned(), port: 4243, link_mtu: 1500 };
+            let peers = [(NodeId(2), Peer { end, ..Peer::default() })].into();
+            let state = TunnelState { node: NodeId(own), peers, ..TunnelState::default() };
+            let line = format!("{KEY}\t(none)\t10.0.0.2:4243\t{}/32\t{last_handshake}\t1\t1\t25\n", address(NodeId(2)));
+            let dump = Dump::parse(&format!("private\tpublic\t4243\toff\n{line}")).unwrap();
+            let lost = [(NodeId(2), Loss::Early)].into();
+            let [removals, settings] = Peers::default().changes(&state, &Hosts::default(), &dump, &lost);
+            (removals.len(), settings.len())
+        };
+        assert_eq!([begins_anew(1, 0), begins_anew(3, 0), begins_anew(1, 99)], [(1, 1), (0, 0), (0, 0)]);
     }
 
     #[test]

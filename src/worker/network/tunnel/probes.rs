@@ -1,7 +1,7 @@
 //! Sends each peer a full-sized echo request through the tunnel, and also a small one unless the last was answered. WireGuard itself
 //! reports no failure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use socket2::Socket;
 
 use super::device::Namespace;
+use super::peers::Loss;
 use skep_base::sys::icmp::{self, ECHO_REQUEST};
 use skep_base::types::NodeId;
 use skep_base::types::workload::tunnel::{Fault, address};
@@ -34,6 +35,8 @@ struct Health {
     lost_at: u32,
     /// It has answered for the first time, or after a silence.
     is_back: bool,
+    /// Its first request has had no answer for a whole tick.
+    is_late: bool,
 }
 
 impl Probes {
@@ -82,12 +85,13 @@ impl Probes {
 
     /// Whether the device is worth a look. To be called once for each tick.
     pub fn take_news(&mut self) -> bool {
+        self.read_replies();
         self.peers.values_mut().map(|(_, health)| usize::from(health.take_news())).sum::<usize>() > 0
     }
 
-    /// The peers that have been silent for long, each again after as long.
-    pub fn take_lost(&mut self) -> BTreeSet<NodeId> {
-        self.peers.values_mut().filter_map(|(node, health)| health.take_loss().then_some(*node)).collect()
+    /// The peers that are late with their first answer, and those that have been silent for long, each again after as long.
+    pub fn take_lost(&mut self) -> BTreeMap<NodeId, Loss> {
+        self.peers.values_mut().filter_map(|(node, health)| Some((*node, health.take_loss()?))).collect()
     }
 
     fn ask(&self, address: Ipv4Addr, needs_small: bool) {
@@ -118,7 +122,8 @@ impl Health {
     /// A peer that has just failed to answer may do so by the fault of this node's device. Of one that is back, WireGuard may have
     /// learnt a new address. One that is lost must be added anew.
     const fn take_news(&mut self) -> bool {
-        std::mem::replace(&mut self.is_back, false) || self.unanswered == 2 || self.is_lost()
+        self.is_late = !self.has_answered && self.unanswered == 1;
+        std::mem::replace(&mut self.is_back, false) || self.is_late || self.unanswered == 2 || self.is_lost()
     }
 
     const fn answered(&mut self, is_large: bool) {
@@ -144,12 +149,12 @@ impl Health {
         self.unanswered - self.lost_at >= LOSS_TICKS
     }
 
-    const fn take_loss(&mut self) -> bool {
-        let is_lost = self.is_lost();
-        if is_lost {
+    const fn take_loss(&mut self) -> Option<Loss> {
+        if self.is_lost() {
             self.lost_at = self.unanswered;
+            return Some(Loss::Lasting);
         }
-        is_lost
+        if std::mem::replace(&mut self.is_late, false) { Some(Loss::Early) } else { None }
     }
 }
 
@@ -181,7 +186,7 @@ mod tests {
                 health.answered(true);
             }
             looks += usize::from(health.take_news());
-            losses += usize::from(health.take_loss());
+            losses += usize::from(health.take_loss() == Some(Loss::Lasting));
         }
         (health.verdict(), losses, looks, small)
     }
@@ -190,7 +195,18 @@ mod tests {
     fn a_peer_that_answers_costs_one_request_a_tick_and_no_look_at_the_device() {
         let costs = |ticks: &str| (check(ticks).2, check(ticks).3);
         assert_eq!(["a", "aaaaaaaa", "aannaaaa"].map(costs), [(1, 1), (1, 1), (3, 3)]);
-        assert_eq!([14, 15, 30].map(|count| costs(&"n".repeat(count)).0), [1, 2, 3]);
+        assert_eq!([14, 15, 30].map(|count| costs(&"n".repeat(count)).0), [2, 3, 4]);
+    }
+
+    #[test]
+    fn a_missing_first_answer_is_an_early_loss_once() {
+        let mut health = Health::default();
+        let losses = [(); 3].map(|()| {
+            health.asked();
+            health.take_news();
+            health.take_loss()
+        });
+        assert_eq!(losses, [Some(Loss::Early), None, None]);
     }
 
     #[test]
