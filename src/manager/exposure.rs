@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use crate::settings;
 use skep_base::types::ObjectId;
 use skep_base::types::labels::{FIREWALL, INTERNAL};
-use skep_base::types::object::ServiceSpec;
+use skep_base::types::object::{ServiceSpec, TaskSpec};
 use skep_base::types::workload::host_ports::{self, NO_PORTS, Port, Reach};
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::outside::CONFINEMENT_LEVEL;
@@ -39,10 +39,14 @@ pub fn complete(old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
 /// Only such a service gets the label `skep.internal`. Any other is cut off without it, also by a node of the previous release.
 pub fn has_way_out_by_port(state: &State, spec: &ServiceSpec) -> bool {
     let labels = &spec.annotations.labels;
-    let attached = networks(spec);
-    let is_internal = |id: &ObjectId| state.network(*id).is_some_and(|network| network.spec.internal);
     let has_ports = !settings::ports(spec).is_empty() || route::is_routed(labels);
-    has_ports && !INTERNAL.of(labels) && !attached.is_empty() && attached.iter().all(is_internal)
+    has_ports && !INTERNAL.of(labels) && has_only_internal_networks(state, &spec.task)
+}
+
+/// Returns whether the spec names networks, and all of them are internal.
+pub fn has_only_internal_networks(state: &State, spec: &TaskSpec) -> bool {
+    let is_internal = |id| state.network(id).is_some_and(|network| network.spec.internal);
+    !spec.networks.is_empty() && spec.networks.iter().all(|network| is_internal(network.target))
 }
 
 /// Adds to the label `skep.firewall` each port that would bypass the firewall, unless it does so already or the label is `none`.
@@ -63,8 +67,16 @@ fn firewall_new_ports(old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
     new.annotations.labels.insert(FIREWALL.key.to_owned(), host_ports::write_list(&listed));
 }
 
+/// Returns the value of `skep.firewall` that closes the ports of an older service, unless its user has chosen `none`.
+pub fn missing_firewall_list(spec: &ServiceSpec) -> Option<String> {
+    let mut closed = spec.clone();
+    firewall_new_ports(None, &mut closed);
+    let list = closed.annotations.labels.remove(FIREWALL.key);
+    list.filter(|list| spec.annotations.labels.get(FIREWALL.key) != Some(list))
+}
+
 /// Returns the ports that bypass the firewall of their node, and that the label `skep.firewall` could list.
-pub fn bypassing_ports(spec: &ServiceSpec) -> BTreeSet<Port> {
+fn bypassing_ports(spec: &ServiceSpec) -> BTreeSet<Port> {
     let mut bypassing = BTreeSet::new();
     for host_port in host_ports::of(spec) {
         if host_port.reach == Reach::PassesFirewall && host_port.port.can_be_firewalled() {
@@ -112,6 +124,13 @@ mod tests {
         assert_eq!(check(Some(spec(&[80], Some("80"))), spec(&[80, 81], Some("80"))).as_deref(), Some("80,81"));
         assert_eq!(check(Some(spec(&[80], Some("80"))), spec(&[81], Some("80"))).as_deref(), Some("81"));
         assert_eq!(check(None, spec(&[], None)), None);
+    }
+
+    #[test]
+    fn only_an_older_port_without_a_choice_lacks_the_label() {
+        assert_eq!(missing_firewall_list(&spec(&[80, 81], Some("81"))).as_deref(), Some("80,81"));
+        assert_eq!(missing_firewall_list(&spec(&[80], Some("80"))), None);
+        assert_eq!(missing_firewall_list(&spec(&[80], Some("none"))), None);
     }
 
     #[test]

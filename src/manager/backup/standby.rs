@@ -17,7 +17,7 @@ use crate::constraint::host;
 use crate::records;
 use skep_base::types::object::{NodeState, Service, Task};
 use skep_base::types::workload::backup::Standby;
-use skep_base::types::workload::outside::{DRILL_LABEL, OPEN_DRILL};
+use skep_base::types::workload::outside::{CUT_OFF_LABEL, OPEN_DRILL};
 use skep_base::types::{Code, NodeId, Operation, Role, Status};
 use skep_consensus::store::State;
 
@@ -54,9 +54,10 @@ pub fn cuts_off(state: &State) -> bool {
 /// Returns the task with the label that tells its node whether to cut it off.
 pub fn labelled(state: &State, mut task: Task) -> Task {
     if cuts_off(state) {
-        task.annotations.labels.insert(DRILL_LABEL.to_owned(), "1".to_owned());
-    } else {
-        task.annotations.labels.remove(DRILL_LABEL);
+        task.annotations.labels.insert(CUT_OFF_LABEL.to_owned(), "1".to_owned());
+    } else if task.job_iteration.is_some() {
+        // The orchestrator replaces any other task that was created during the drill.
+        task.annotations.labels.remove(CUT_OFF_LABEL);
     }
     task
 }

@@ -10,6 +10,7 @@ use super::restart;
 use super::returns;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::controller::Batch;
+use crate::exposure;
 use crate::settings::{proxy_protocol, routes};
 use crate::{traffic, volumes};
 use skep_base::types::labels;
@@ -122,7 +123,9 @@ impl<'p, 'a> Plan<'p, 'a> {
         if is_isolated {
             task.networks.clear();
         }
-        record.outside = Outside::of(self.view.state);
+        // An isolated task is on its node's default network, which must not give it a way out that its own networks do not.
+        let has_no_way_out = is_isolated && exposure::has_only_internal_networks(self.view.state, spec);
+        record.outside = if has_no_way_out { Outside::CutOff } else { Outside::of(self.view.state) };
         record.certificates = renewal::for_new_task(self.view, &task);
         task.annotations.labels = record.labels();
         self.batch.push(Operation::Create(task.into()));

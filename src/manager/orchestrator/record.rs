@@ -15,7 +15,7 @@ use crate::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
 use crate::traffic::AWAITED_LABEL;
 use crate::volumes::{DATA_NODE_LABEL, data_node, hostnames};
 use skep_base::types::object::Task;
-use skep_base::types::workload::outside::DRILL_LABEL;
+use skep_base::types::workload::outside::CUT_OFF_LABEL;
 use skep_base::types::workload::restart::{RESTART_NODE_LABEL, restart_node};
 use skep_base::types::workload::{GLOBAL_JOB_LABEL, pull};
 use skep_base::types::{NodeId, Revision};
@@ -121,7 +121,7 @@ pub enum Networking {
     Isolated,
 }
 
-/// Whether a drill cut tasks off when this one was created. The task is replaced when that changes.
+/// Whether a task is cut off from the outside whatever its networks are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outside {
     #[default]
@@ -130,7 +130,7 @@ pub enum Outside {
 }
 
 impl Outside {
-    /// Returns what a new task gets.
+    /// Returns what a drill requires of all tasks.
     pub fn of(state: &State) -> Self {
         if standby::cuts_off(state) { Self::CutOff } else { Self::BySpec }
     }
@@ -306,7 +306,7 @@ const SUCCESSIONS: &Marks<Succession> = &[
 ];
 const REBALANCES: &Marks<Rebalance> = &[(Rebalance::MustMove, "skep.must-move")];
 const NETWORKINGS: &Marks<Networking> = &[(Networking::Isolated, isolation::LABEL)];
-const OUTSIDES: &Marks<Outside> = &[(Outside::CutOff, DRILL_LABEL)];
+const OUTSIDES: &Marks<Outside> = &[(Outside::CutOff, CUT_OFF_LABEL)];
 
 const SEQUENCE: &str = "skep.sequence";
 const RESTARTS: &str = skep_base::types::workload::image::RESTARTS_LABEL;
@@ -349,7 +349,7 @@ mod tests {
         check(Record { succession: Succession::Stopped, ..Record::default() }, &[("was-stopped", "1")]);
         check(Record { rebalance: Rebalance::MustMove, ..Record::default() }, &[("must-move", "1")]);
         check(Record { networking: Networking::Isolated, ..Record::default() }, &[("isolated", "1")]);
-        check(Record { outside: Outside::CutOff, ..Record::default() }, &[("drill", "1")]);
+        check(Record { outside: Outside::CutOff, ..Record::default() }, &[("cut-off", "1")]);
     }
 
     #[test]

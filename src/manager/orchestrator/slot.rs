@@ -92,9 +92,12 @@ fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -
 }
 
 /// Whether a drill has begun or ceased to cut tasks off since this one was made. A container keeps the network that it began with.
+///
+/// An isolated task goes on loading its dump, and is replaced after that anyway.
 fn has_outdated_way_out(view: &View<'_>, entry: &Entry<'_>) -> bool {
     entry.record.outside != Outside::of(view.state)
         && !entry.task.status.state.is_terminal()
+        && !isolation::is_isolated(entry.task)
         && !view.is_lost(entry.task)
 }
 

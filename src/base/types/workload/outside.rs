@@ -17,8 +17,8 @@ pub enum Confinement {
     UnlessPublished,
     /// Internal networks cut the task off.
     ByNetworks,
-    /// The task is cut off whatever its networks are.
-    Drill,
+    /// The task is cut off whatever its networks are, as in a drill.
+    Total,
 }
 
 /// Why no node can cut a task off.
@@ -33,8 +33,8 @@ pub enum Unconfinable {
 impl Confinement {
     /// Reads a task as its node gets it.
     pub fn of(task: &Task) -> Self {
-        if task.annotations.labels.contains_key(DRILL_LABEL) {
-            Self::Drill
+        if task.annotations.labels.contains_key(CUT_OFF_LABEL) {
+            Self::Total
         } else if INTERNAL.of(&task.service_annotations.labels) {
             Self::ByNetworks
         } else {
@@ -48,7 +48,7 @@ impl Confinement {
         match self {
             Self::UnlessPublished => has_ordinary_network || has_ports,
             Self::ByNetworks => has_ordinary_network,
-            Self::Drill => false,
+            Self::Total => false,
         }
     }
 }
@@ -78,9 +78,9 @@ impl Unconfinable {
     }
 }
 
-/// The label of a task that a drill cuts off.
-pub const DRILL_LABEL: &str = "skep.drill";
-/// The feature level from which managers and nodes obey `skep.internal` and [`DRILL_LABEL`].
+/// The label of a task that is cut off whatever its networks are.
+pub const CUT_OFF_LABEL: &str = "skep.cut-off";
+/// The feature level from which managers and nodes obey `skep.internal` and [`CUT_OFF_LABEL`].
 pub const CONFINEMENT_LEVEL: u32 = 10;
 /// The command that starts the tasks of a drill with a way out.
 pub const OPEN_DRILL: &str = "skep backup resume --drill --allow-outside";
@@ -95,7 +95,7 @@ mod tests {
         let internal = Overlay::sample().with_internal(true);
         let ordinary = Overlay::sample();
         let check = |overlays: &[&Overlay], has_ports| {
-            [Confinement::UnlessPublished, Confinement::ByNetworks, Confinement::Drill]
+            [Confinement::UnlessPublished, Confinement::ByNetworks, Confinement::Total]
                 .map(|confinement| confinement.may_call_out(overlays, has_ports))
         };
         assert_eq!(check(&[&internal], false), [false, false, false]);

@@ -94,9 +94,9 @@ impl Member {
         self.addresses().next().is_some()
     }
 
-    /// Whether it is on networks that skep creates. In a drill the closed gateway replaces the engine's default network.
+    /// Whether it is on networks that skep creates. For a task that is cut off, the closed gateway replaces the engine's default network.
     fn needs_bridges(&self) -> bool {
-        self.has_overlays() || self.confinement == Confinement::Drill
+        self.has_overlays() || self.confinement == Confinement::Total
     }
 }
 

@@ -418,10 +418,11 @@ impl Shared {
 }
 
 impl State {
-    /// Each with the node's address on it. `None` if one is missing.
+    /// Each with the node's address on it. `None` if one is missing, or if the managers have sent no list yet.
     fn overlays_of(&self, member: &Member, node: NodeId) -> Option<Vec<(Overlay, Ipv4Addr)>> {
+        let all = self.overlays.as_ref()?;
         let find = |(id, _)| {
-            let overlay = self.overlays.as_ref()?.iter().find(|overlay| overlay.id == id)?;
+            let overlay = all.iter().find(|overlay| overlay.id == id)?;
             Some((overlay.clone(), overlay.address_of(node)?))
         };
         member.addresses().map(find).collect()
