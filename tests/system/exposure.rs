@@ -28,7 +28,7 @@ services:
     command: sh -c 'echo hi >/www/index.html; exec httpd -f -h /www'
     stop_signal: SIGKILL
     ports: [{target: 80, published: 5435, mode: host}]
-    labels: {skep.firewall: none}
+    deploy: {labels: {skep.firewall: none}}
 volumes: {data: {}}
 "#;
 

@@ -25,29 +25,57 @@ pub const EVERYTHING: &str = "machine node name";
 
 #[test]
 fn a_port_or_a_route_gives_a_builtin_container_on_internal_networks_no_way_out() {
-    let Some(lan) = Lan::start() else { return };
+    let Some(lan) = start_lan(&[]) else { return };
     check_internal_networks(&lan, &start_node(&lan, "m", false));
 }
 
 #[test]
 #[ignore = "slow: starts an engine"]
 fn a_port_or_a_route_gives_an_engines_container_on_internal_networks_no_way_out() {
-    let Some(lan) = Lan::start_with(&["dockerd"]) else { return };
+    let Some(lan) = start_lan(&["dockerd"]) else { return };
     check_internal_networks(&lan, &start_node(&lan, "m", true));
 }
 
 #[test]
 #[ignore = "slow: restores a swarm"]
 fn a_drill_cuts_builtin_containers_off_and_holds_back_what_it_cannot() {
-    let Some(lan) = Lan::start_with(&["restic"]) else { return };
+    let Some(lan) = start_lan(&["restic"]) else { return };
     check_drill(&lan, false);
 }
 
 #[test]
 #[ignore = "slow: restores a swarm, and starts an engine"]
 fn a_drill_cuts_an_engines_containers_off_and_holds_back_what_it_cannot() {
-    let Some(lan) = Lan::start_with(&["restic", "dockerd"]) else { return };
+    let Some(lan) = start_lan(&["restic", "dockerd"]) else { return };
     check_drill(&lan, true);
+}
+
+#[test]
+#[ignore = "slow: restores a volume and a swarm"]
+fn a_database_has_no_way_out_while_it_loads_its_dump() {
+    let Some(lan) = start_lan(&["restic"]) else { return };
+    let real = start_node(&lan, "real", false);
+    real.skep("network create --internal back").ok();
+    real.skep("backup enable --schedule @weekly $PWD/repository --key-file recovery.key").ok();
+    let call = format!("timeout 2 wget -qO /dev/null {}:5000/v2/", lan.outside.address);
+    for (name, network) in [("inner", "--network back"), ("outer", "")] {
+        let load = format!("cat >/data/rows; if {call}; then echo out >>/data/rows; fi");
+        let labels = format!("-l 'skep.backup.dump=echo rows' -l 'skep.backup.load={load}'");
+        let flags = format!("--name {name} {network} {labels} --mount src={name},dst=/data --stop-signal KILL");
+        real.skep(&format!("service create -q {flags} {IMAGE} sh -c 'touch /data/rows; exec sleep 1000'")).ok();
+    }
+    real.skep("backup now").ok();
+    let loaded = |host: &Host| ["inner", "outer"].map(|name| host.until(&format!("skep exec {name} cat /data/rows")));
+    for name in ["inner", "outer"] {
+        real.skep(&format!("volume restore --yes {name}")).ok();
+    }
+    assert_eq!(loaded(&real), ["rows", "rows\nout"]);
+
+    let drill = restore(&lan, &real, false);
+    drill.skep("backup resume --drill --yes").ok();
+    assert_eq!(loaded(&drill), ["rows", "rows"]);
+    drill.skep("backup resume --yes").ok();
+    drill.until(&format!("skep exec outer {call}"));
 }
 
 fn check_internal_networks(lan: &Lan, m: &Host) {
@@ -61,6 +89,14 @@ fn check_internal_networks(lan: &Lan, m: &Host) {
     let tasks = task_ids(m, "shop_site shop_db shop_mailer");
     m.sh("cd shop; skep up").ok();
     m.skep("service update -q --label-rm skep.internal --label-rm skep.firewall shop_db").ok();
+    if m.has_engine() {
+        m.node_docker("service update -d --label-rm skep.internal --label-rm skep.firewall shop_db").ok();
+        let labels = m.node_docker("service inspect -f '{{.Spec.Labels}}' shop_db").ok();
+        assert!(labels.contains("skep.internal:strict") && labels.contains("skep.firewall:8081"), "{labels}");
+        let create = format!("service create -d --name port -p mode=host,published=81,target=80 {IMAGE} true 2>&1");
+        assert!(m.node_docker(&create).ok().contains("ufw allow 81/tcp"));
+        m.skep("service rm port").ok();
+    }
     assert_eq!(task_ids(m, "shop_site shop_db shop_mailer"), tasks);
 
     // The shim restores the rules without its daemon.
@@ -86,12 +122,11 @@ fn check_internal_networks(lan: &Lan, m: &Host) {
 }
 
 fn check_drill(lan: &Lan, has_engine: bool) {
-    let real = lan.host("real");
-    real.start_node("--containers builtin");
+    let real = start_node(lan, "real", false);
     real.write("shop/compose.yaml", SHOP.replace("IMAGE", IMAGE));
     real.sh("cd shop; skep up").ok();
     // This task calls out as soon as it starts.
-    let call = format!("wget -qO /dev/null -T 2 {}:8025/sent; exec sleep 1000", lan.outside.address);
+    let call = format!("timeout 2 wget -qO /dev/null {}:8025/sent; exec sleep 1000", lan.outside.address);
     lan.outside.spawn("calls", "busybox httpd -f -vv -p 8025");
     lan.outside.until("curl -s 127.0.0.1:8025");
     let calls = || lan.outside.log("calls").matches("url:/sent").count();
@@ -101,7 +136,7 @@ fn check_drill(lan: &Lan, has_engine: bool) {
         format!("-q --name plain {IMAGE} sh -c '{call}'"),
         "-q --name process host sleep 1000".to_owned(),
         format!("-q --name on-host --network host {IMAGE} sleep 1000"),
-        format!("-d --name shared {share} {IMAGE} sleep 1000"),
+        format!("-d --name shared -l skep.backup.exclude=share {share} {IMAGE} sleep 1000"),
     ] {
         real.skep(&format!("service create --stop-signal KILL {service}")).ok();
     }
@@ -109,11 +144,7 @@ fn check_drill(lan: &Lan, has_engine: bool) {
     real.skep("backup enable --schedule @weekly $PWD/repository --key-file recovery.key").ok();
     real.skep("backup now").ok();
 
-    let drill = prepare_host(lan, "drill", has_engine);
-    let files = real.path().display();
-    drill.sh(&format!("cp -a {files}/repository {files}/recovery.key .")).ok();
-    drill.skep("backup restore --from $PWD/repository --key-file recovery.key --yes").ok();
-    drill.start_node(drill.container_flags());
+    let drill = restore(lan, &real, has_engine);
     let said = drill.skep("backup resume --drill --yes 2>&1").ok();
     for (service, reason) in [("process", "a process"), ("on-host", "the network host"), ("shared", "NFS or CIFS")] {
         let is_named = |line: &str| line.contains(&format!("{service} is held back")) && line.contains(reason);
@@ -127,7 +158,10 @@ fn check_drill(lan: &Lan, has_engine: bool) {
     }
     check_answers(lan, &drill);
     assert_eq!(drill.skep("exec shop_mailer wget -qO- db").ok(), "hi");
-    assert_ne!(drill.skep(&format!("service run plain wget -T 2 {}:8025/sent", lan.outside.address)).code, Some(0));
+    assert_ne!(
+        drill.skep(&format!("service run plain timeout 2 wget {}:8025/sent", lan.outside.address)).code,
+        Some(0)
+    );
     assert_eq!(calls(), 1);
 
     drill.skep("service rm shared").ok();
@@ -136,6 +170,23 @@ fn check_drill(lan: &Lan, has_engine: bool) {
     assert_eq!(task_ids(&drill, "process on-host").len(), 2);
     assert_eq!([reached(lan, &drill, "shop_mailer"), reached(lan, &drill, "shop_db")], [EVERYTHING, ""]);
     drill.skep("backup resume --drill --yes").refused_with_hint(3, &["already been started with a way out"]);
+}
+
+/// Like [`Lan::start_with`], with a DNS server outside.
+pub fn start_lan(programs: &[&str]) -> Option<Lan> {
+    let lan = Lan::start_with(programs)?;
+    lan.serve_dns(lan.outside.address);
+    Some(lan)
+}
+
+/// Returns a new host with the swarm of `real`, which is on standby.
+fn restore(lan: &Lan, real: &Host, has_engine: bool) -> Host {
+    let host = prepare_host(lan, "drill", has_engine);
+    let files = real.path().display();
+    host.sh(&format!("cp -a {files}/repository {files}/recovery.key .")).ok();
+    host.skep("backup restore --from $PWD/repository --key-file recovery.key --yes").ok();
+    host.start_node(host.container_flags());
+    host
 }
 
 fn start_node(lan: &Lan, name: &str, has_engine: bool) -> Host {
@@ -147,8 +198,8 @@ fn start_node(lan: &Lan, name: &str, has_engine: bool) -> Host {
 /// Returns a host that has everything which [`reached`] looks for.
 pub fn prepare_host(lan: &Lan, name: &str, has_engine: bool) -> Host {
     let host = lan.host_with(name, Runtime::Runc);
-    lan.serve_dns(lan.outside.address);
-    host.spawn("own", "busybox nc -lk -p 8025 -e true");
+    host.write("own/index.html", "");
+    host.spawn("own", "busybox httpd -f -p 8025 -h own");
     if has_engine {
         host.start_engine();
     }
@@ -160,7 +211,7 @@ pub fn prepare_host(lan: &Lan, name: &str, has_engine: bool) -> Host {
 pub fn reached(lan: &Lan, host: &Host, service: &str) -> String {
     let script = format!(
         "timeout 2 wget -qO /dev/null {}:5000/v2/ && echo machine
-         timeout 2 nc {} 8025 </dev/null && echo node
+         timeout 2 wget -qO /dev/null {}:8025 && echo node
          timeout 2 nslookup -type=a outside.test >/dev/null && echo name
          true",
         lan.outside.address, host.address

@@ -1,13 +1,13 @@
 //! A service from before the upgrade keeps its way out and its open ports, until its file changes them.
 
 use super::{FLAGS, NEW_LEVEL, level, old_binary, upgrade};
-use crate::frame::{IMAGE, Lan};
-use crate::outside::{EVERYTHING, SHOP, prepare_host, reached, task_ids};
+use crate::frame::IMAGE;
+use crate::outside::{EVERYTHING, SHOP, prepare_host, reached, start_lan, task_ids};
 
 #[test]
 #[ignore = "needs the binary of a release: run scripts/compat"]
 fn an_older_service_keeps_its_way_out_and_no_new_one_runs_on_an_old_node() {
-    let lan = Lan::start().expect("the machine can run system tests");
+    let lan = start_lan(&[]).expect("the machine can run system tests");
     let m = prepare_host(&lan, "m", false);
     let w = lan.host("w");
     for host in [&m, &w] {
@@ -40,7 +40,7 @@ fn an_older_service_keeps_its_way_out_and_no_new_one_runs_on_an_old_node() {
     m.until("! nft list tables | grep -e -host");
 
     let changed = SHOP
-        .replace("labels: {skep.route", "labels: {skep.internal: strict, skep.route")
+        .replace("labels: {skep.route", "deploy: {labels: {skep.internal: strict}}, labels: {skep.route")
         .replace("    networks: [back]\n", "    networks: [back, other]\n")
         .replace("networks: {back:", "networks: {other: {internal: true}, back:");
     deploy(&changed).ok();
