@@ -63,7 +63,14 @@ impl Tunnels {
 fn place(node: &Node) -> impl PartialEq {
     let links: Vec<_> = node.description.link_addresses().collect();
     let is_down = node.status.state == NodeState::Down;
-    (encryption::carries_traffic(node), host(node), links, is_down, node.description.tunnel_error())
+    (
+        node.spec.membership,
+        encryption::carries_traffic(node),
+        host(node),
+        links,
+        is_down,
+        node.description.tunnel_error(),
+    )
 }
 
 impl TunnelFeed {

@@ -95,11 +95,15 @@ fn has_traffic(state: &State) -> bool {
     state.networks().any(|network| !network.spec.ingress) || state.services().any(is_proxied)
 }
 
-/// A node that has just joined counts before it has an address, so that it is never told to send in the clear. A node from
-/// before a restore is down without an address, and cannot return.
+/// A node that has just joined counts before it has an address, so that it is never told to send in the clear. Its request to
+/// join names task ports if it has executors. A node from before a restore is down without an address, and cannot return.
 fn takes_part(node: &Node) -> bool {
-    let is_former = host(node).is_empty() && node.status.state == NodeState::Down;
-    !is_former && carries_traffic(node)
+    if !host(node).is_empty() {
+        return carries_traffic(node);
+    }
+    node.spec.membership == MembershipState::Accepted
+        && node.status.state != NodeState::Down
+        && node.description.task_ports().is_some()
 }
 
 fn has_outside_address(node: &Node) -> bool {
@@ -128,6 +132,7 @@ mod tests {
             node.status.addr = (*address).to_owned();
             node.description.update_facts(|facts| {
                 facts.executors.insert(PROCESS_EXECUTOR.to_owned(), Ok(()));
+                facts.task_ports = address.is_empty().then_some(1..=9);
                 facts.link_addresses = vec![format!("{link}/24").parse().unwrap()];
             });
             all.push(node);

@@ -31,6 +31,7 @@ use skep_base::sys::metrics::Metrics;
 use skep_base::sys::thread::Thread;
 use skep_base::sys::time::{distrust_before, set_floor, wall_ms};
 use skep_base::types::object::Profile;
+use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;
 use skep_base::types::{ClusterId, NodeId, Role, Timestamp};
 use skep_consensus::raft::Timing;
 use skep_transport::net::requests::is_unreachable_joiner;
@@ -440,12 +441,11 @@ fn join_begin(
         None => {
             let addr = file.join.clone().unwrap_or_default();
             let mut description = describe(config.name.as_deref());
-            // The managers must know now whether the node will carry the traffic of tasks, which may need a tunnel.
-            description.update_facts(|facts| {
-                for executor in &options.executors {
-                    facts.executors.insert(executor.name().to_owned(), Err("it is starting".to_owned()));
-                }
-            });
+            if !options.executors.is_empty() {
+                // The task ports tell the managers already now that the node will have traffic, which may need a tunnel.
+                let ports = options.task_ports.clone().unwrap_or(DEFAULT_TASK_PORTS);
+                description.update_facts(|facts| facts.task_ports = Some(ports));
+            }
             progress.set_status_text(format!("starting to join {addr}"));
             let _startup_server = open_startup_server(config, sockets, progress)?;
             join::certificate(dir, file, &addr, config.token.as_ref(), description, progress, while_waiting)?
