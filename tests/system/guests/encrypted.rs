@@ -58,15 +58,16 @@ fn readable_passwords(one: &Guest, two: &Guest) -> String {
         one.address
     );
     one.until(&send);
-    two.root("rm -f /run/link; systemd-run --unit capture tcpdump -Z root --immediate-mode -U -i eth1 -w /run/link")
+    // The AppArmor profile of tcpdump allows only files with this ending.
+    two.root("rm -f /run/link.pcap; systemd-run --unit capture tcpdump -Z root --immediate-mode -U -i eth1 -w /run/link.pcap")
         .ok();
-    two.until("test -s /run/link");
+    two.until("test -s /run/link.pcap");
     one.root(&send).ok();
     // The packets of the requests come before this one.
     one.root(&format!("echo end-of-capture | busybox nc -w 1 {} 22", two.address)).ok();
-    two.until("grep -qa end-of-capture /run/link");
+    two.until("grep -qa end-of-capture /run/link.pcap");
     two.root(
-        "systemctl stop capture; grep -aoE 'password=(overlay|port|route)' /run/link | cut -d = -f 2 | sort -u | xargs",
+        "systemctl stop capture; grep -aoE 'password=(overlay|port|route)' /run/link.pcap | cut -d = -f 2 | sort -u | xargs",
     )
     .ok()
 }
@@ -75,10 +76,12 @@ const COMPOSE: &str = "
 services:
   web:
     image: nginx
+    restart: always
     ports: ['8080:80']
     labels: {skep.route: 'shop.internal:80'}
     deploy: {placement: {constraints: [node.hostname==vm2]}}
   client:
     image: nginx
+    restart: always
     deploy: {placement: {constraints: [node.hostname==vm1]}}
 ";

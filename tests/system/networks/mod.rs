@@ -1,5 +1,7 @@
 //! The networks of built-in containers beside firewalls and network managers, and what `skep doctor` finds with packets.
 
+mod encryption;
+
 use std::net::UdpSocket;
 
 use crate::frame::{Host, IMAGE, Lan, eventually};
