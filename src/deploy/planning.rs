@@ -56,6 +56,11 @@ pub fn make_plan(
     mounts::review(json, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
     plan.awaits_dump = unloaded::review(context, &stack.name, &plan, &history).map_err(ClientError::Refused)?;
     backups::review(context, &stack.name, &plan, is_quiet);
+    if !is_quiet {
+        for note in plan.socket_notes() {
+            tell(&clean(&note));
+        }
+    }
     let has_rollback = history.revisions.iter().any(|revision| revision.restores.is_some());
     let commit = match &stack.inputs {
         Some(inputs) if has_rollback => git::commit_of(&inputs.directory),

@@ -136,6 +136,8 @@ pub enum FindingKey {
     Receiver(ObjectId),
     /// All services whose tasks wait for a volume that is not pinned.
     UnpinnedVolumes,
+    /// All services that lack a safer default, because they are older than it.
+    OlderServices,
     /// All known databases that have two servers on their files.
     DoubledDatabases,
     /// All services whose image no second node can keep.
@@ -260,6 +262,8 @@ pub enum Cause {
     UnusedRecipe,
     /// Some services have a local volume that is not pinned, and would wait for its node.
     UnpinnedVolume,
+    /// Some services lack a protection that a new service would get. This cause opens no alert.
+    OlderService,
     /// Two servers of a known database write to the same files.
     SecondServer,
     /// A swarm from before 0.9.0 does not encrypt its traffic, and nobody has chosen that.
@@ -414,6 +418,7 @@ impl FindingKey {
                 Self::Maps,
                 Self::UserKeys,
                 Self::UnpinnedVolumes,
+                Self::OlderServices,
                 Self::DoubledDatabases,
                 Self::SpareImages,
                 Self::OutdatedImages,
@@ -497,6 +502,7 @@ impl fmt::Display for FindingKey {
             Self::Repository => f.write_str("repository"),
             Self::Receiver(receiver) => write!(f, "receiver/{receiver}"),
             Self::UnpinnedVolumes => f.write_str("unpinned-volumes"),
+            Self::OlderServices => f.write_str("older-services"),
             Self::DoubledDatabases => f.write_str("doubled-databases"),
             Self::SpareImages => f.write_str("spare-images"),
             Self::OutdatedImages => f.write_str("outdated-images"),
@@ -548,6 +554,7 @@ impl Cause {
             }
             Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
             Self::NodeCheck | Self::KeyExpires | Self::GraceEnds | Self::UnpinnedVolume => AlertKind::Maintenance,
+            Self::OlderService => AlertKind::Maintenance,
             Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull | Self::MapsNearlyFull => AlertKind::DiskFull,
             Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => {
                 AlertKind::Backup
@@ -586,6 +593,7 @@ impl Cause {
             Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => Impact::Notice,
             Self::KeyExpires | Self::SitePaused | Self::UnpinnedVolume => Impact::Notice,
             Self::PlainTraffic => Impact::Notice,
+            Self::OlderService => Impact::Notice,
             // Anybody can imitate a stuck proxy, and must not be able to wake an operator in that way.
             Self::ProxyStuck => Impact::Notice,
             _ => Impact::Degraded,
@@ -666,6 +674,7 @@ mod tests {
             (FindingKey::Flaps(Cause::SiteFlaps, id), "site-flaps/ID"),
             (FindingKey::Flaps(Cause::MemoryKills, id), "memory-kills/ID"),
             (FindingKey::UnpinnedVolumes, "unpinned-volumes"),
+            (FindingKey::OlderServices, "older-services"),
             (FindingKey::DoubledDatabases, "doubled-databases"),
             (FindingKey::SpareImages, "spare-images"),
             (FindingKey::OutdatedImages, "outdated-images"),

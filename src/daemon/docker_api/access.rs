@@ -66,6 +66,30 @@ pub fn admit(
     Ok(entry.seen_by(if is_own { witness.get() } else { None }))
 }
 
+/// Refuses every request but a read, for a socket that is mounted with `:ro`. [`admit`] still decides about the read.
+pub fn admit_read(witness: &WitnessSlot, principal: Principal, method: &str, path: &str) -> Result<()> {
+    if is_read(method, path) {
+        return Ok(());
+    }
+    let request = format!("{method:.20} {path:.200}");
+    let message = format!("{} is not allowed: the Docker socket is mounted with :ro", request.escape_debug());
+    let hint = "to let the service write, drop `:ro` from its mount of docker.sock";
+    deny(witness, principal, Status::new(Code::PermissionDenied, message).with_hint(hint))
+}
+
+fn is_read(method: &str, path: &str) -> bool {
+    let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
+    match (method, parts.as_slice()) {
+        // The first gives control of the swarm, the second writes to a container's input, and Podman's third runs a command.
+        (_, ["swarm", "unlockkey"] | [.., "attach", "ws"] | [.., "libpod", "containers", _, "healthcheck"]) => false,
+        ("GET" | "HEAD", _) => true,
+        ("POST", ["containers", name, "wait"]) => {
+            name.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+        }
+        _ => false,
+    }
+}
+
 fn action(method: &str, path: &str) -> Option<Action> {
     let is_logged = match (method, path.trim_end_matches('/').rsplit('/').next()?) {
         // These reads give the files of a container or an image, or a container's terminal.
@@ -125,6 +149,38 @@ mod tests {
             "DELETE /nodes/a",
         ] {
             assert_eq!([refusal(true, line), refusal(false, line)], [Some(403), None], "{line}");
+        }
+    }
+
+    #[test]
+    fn a_socket_that_is_mounted_with_ro_allows_every_read_and_no_write() {
+        let check = |line: &str| line.split_once(' ').is_some_and(|(method, path)| is_read(method, path));
+        for line in [
+            "HEAD /_ping",
+            "GET /swarm",
+            "GET /secrets",
+            "GET /services/a/logs",
+            "GET /containers/json",
+            "GET /containers/healthcheck/json",
+            "GET /images/a/b/history",
+            "GET /system/df",
+            "POST /containers/shop_web.1.a/wait",
+        ] {
+            assert!(check(line), "{line}");
+        }
+        for line in [
+            "GET /swarm/unlockkey/",
+            "GET /containers/a/attach/ws",
+            "GET /libpod/containers/a/healthcheck",
+            "POST /services/create",
+            "POST /containers/a/exec",
+            "POST /containers/create?/wait",
+            "POST /grpc",
+            "PUT /containers/a/archive",
+            "DELETE /services/a",
+            "PRI *",
+        ] {
+            assert!(!check(line), "{line}");
         }
     }
 

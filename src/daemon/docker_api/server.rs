@@ -21,7 +21,7 @@ use skep_base::sys::limits::{allow_open_files, is_kept_back};
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::access::{LocalCaller, Principal};
-use skep_base::types::workload::docker_socket::{LOCAL_ONLY_HEADER, READ_ONLY_MARK};
+use skep_base::types::workload::docker_socket::{Access, LOCAL_ONLY_HEADER};
 use skep_transport::access::audit;
 use skep_transport::access::witness::WitnessSlot;
 use skep_transport::client::Client;
@@ -185,8 +185,11 @@ impl Connection {
         }
         self.allow(IDLE_TIMEOUT);
         let _counted;
-        if self.reader.fill_buf()?.first() == Some(&READ_ONLY_MARK) {
+        let access = self.reader.fill_buf()?.first().map_or(Access::Full, |byte| Access::of_first_byte(*byte));
+        if access != Access::Full {
             self.reader.consume(1);
+        }
+        if access == Access::ReadOnly {
             self.caller = access::read_only(self.caller);
             // `admit` counts the connections by their references to the shared options.
             let read_only = Arc::new(self.options.read_only());
@@ -198,7 +201,7 @@ impl Connection {
                 return Ok(());
             }
             self.allow(REQUEST_TIMEOUT);
-            match self.exchange() {
+            match self.exchange(access) {
                 Ok(Next::KeepAlive) => {}
                 Ok(Next::Close) => return Ok(()),
                 Ok(Next::Hijack(hijacker)) => {
@@ -224,7 +227,7 @@ impl Connection {
     }
 
     /// Handles one request. After an error the request's end is unknown, so the connection cannot go on.
-    fn exchange(&mut self) -> Result<Next> {
+    fn exchange(&mut self, access: Access) -> Result<Next> {
         let Some(mut request) = Request::read(&mut self.reader).map_err(|error| unreadable(&error, 431))? else {
             return Ok(Next::Close);
         };
@@ -233,6 +236,11 @@ impl Connection {
         version.map_or(Ok(()), ApiVersion::check)?;
         let path = http::decode_path(path).into_owned();
         let principal = Principal::local(self.caller);
+        if access == Access::NoWrites {
+            access::admit_read(&self.options.witness, principal, &request.method, &path)?;
+            // With this header the connection to the engine stays open, and the engine would serve further requests.
+            request.headers.remove("Upgrade");
+        }
         let method = request.method.as_str();
         let is_local = self.options.is_read_only || request.headers.get(LOCAL_ONLY_HEADER).is_some();
         let remote =
@@ -240,7 +248,8 @@ impl Connection {
         let own = remote.as_ref().map(|(route, task)| (*route, task.as_str()));
         let own = own.or_else(|| self.options.execs.route(method, &path));
         let own = own.or_else(|| self.options.builtin.as_ref().and_then(|_| builtin::find(method, &path)));
-        let own = own.or_else(|| routes::find(method, &path));
+        let find = if access == Access::NoWrites { routes::find_without_keys } else { routes::find };
+        let own = own.or_else(|| find(method, &path));
         let mut entry = access::admit(&self.options.witness, principal, own.map(|(route, _)| route), method, &path)?;
         let mut failed = |error: ApiError| {
             entry.end_with(error.status);

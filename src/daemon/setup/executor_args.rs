@@ -36,7 +36,7 @@ pub struct ExecutorArgs {
     /// The ports that tasks with published ports listen on [default: 20000-29999]
     #[arg(long, value_name = "FIRST-LAST", value_parser = port_range)]
     pub task_ports: Option<RangeInclusive<u16>>,
-    /// Who may reach the task ports of containers: nodes, all, or addresses and subnets besides the nodes [default: nodes; all
+    /// Who may reach the task ports: nodes, all, or addresses and subnets besides the nodes [default: nodes; all
     /// with a data directory of version 0.1.0]
     #[arg(long, value_name = "nodes|all|CIDR,...", value_parser = task_port_clients)]
     pub task_ports_allow: Option<TaskPortClients>,
@@ -116,9 +116,7 @@ impl ExecutorArgs {
         if !docker && !process && self.boot_alone == Some(true) {
             return Some("--boot-alone has no effect: a node without executors runs no tasks");
         }
-        (!docker && matches!(self.task_ports_allow, Some(TaskPortClients::Nodes(_)))).then_some(
-            "--task-ports-allow has no effect without containers: close the ports of processes in the host's firewall",
-        )
+        None
     }
 }
 

@@ -2,11 +2,21 @@
 //!
 //! A deployed service keeps its present settings, so that an unchanged file changes nothing after an upgrade of skep.
 
+use super::plan::DeployPlan;
+use super::step::Step;
 use super::{NetworkDefinition, ServiceDefinition};
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Network, NetworkAttachmentConfig, ServiceSpec};
 use skep_base::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID};
-use skep_manager::exposure;
+use skep_manager::{defaults, exposure};
+
+impl DeployPlan {
+    /// Names the services whose Docker socket stops taking writes. In Docker, `:ro` has no such effect.
+    pub fn socket_notes(&self) -> impl Iterator<Item = String> {
+        let note = |step: &Step| defaults::socket_note(self.former_specs.get(&step.name), step.written_spec()?);
+        self.steps.iter().filter_map(note)
+    }
+}
 
 /// Adds the labels that the manager will store with the service, so that the plan compares and shows them. The modes of the
 /// ports must be final.

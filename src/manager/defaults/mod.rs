@@ -3,6 +3,13 @@
 //! A stored default survives every later write that does not mention it. A service that is older than a default does not
 //! get it, so an unchanged deploy changes nothing. A client that compares specs calls [`complete`] first.
 
+mod process_user;
+mod safer;
+#[cfg(test)]
+mod tests;
+
+pub use self::process_user::give_user;
+pub use self::safer::{SaferDefault, keep, protect, socket_note};
 use crate::settings::recipes;
 use crate::volumes::{self, per_node};
 use skep_base::types::labels::{PINNED_BY_SWARM, RUN_AT_CREATION, SCHEDULE};
@@ -13,11 +20,22 @@ use skep_consensus::store::State;
 
 /// Completes the spec of a service that is created, or that has the spec `old`.
 pub fn apply(state: &State, old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
-    complete(&volumes::swarm_defaults(state), old, new);
+    add_plain_defaults(&volumes::swarm_defaults(state), old, new);
 }
 
-/// Does what [`apply`] does, for a caller that has read the swarm's settings itself.
+/// Does what [`apply`] and [`protect`] do, for a caller that has read the swarm's settings itself.
+///
+/// It leaves out the first user of a service's processes, which comes only with a write that changes the spec anyway.
 pub fn complete(settings: &ServiceDefaults, old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
+    add_plain_defaults(settings, old, new);
+    SaferDefault::SocketRo.add_if_due(old, new);
+    SaferDefault::TaskPorts.add_if_due(old, new);
+}
+
+fn add_plain_defaults(settings: &ServiceDefaults, old: Option<&ServiceSpec>, new: &mut ServiceSpec) {
+    if let Some(old) = old {
+        keep(old, new);
+    }
     pin_volumes(settings, old, new);
     defer_first_run(old, new);
     recipes::add_default(old, new);

@@ -327,7 +327,7 @@ impl<K: Copy + Ord> Assignments<K> {
     }
 
     /// Marks the tasks whose grants depend on something else that has changed: a claim, a restart policy or the
-    /// dependencies of a service.
+    /// dependencies of a service. It also marks the tasks whose routes have gained or lost a protection.
     fn mark_grants(&mut self, change: Changed<'_>, store: &Store) {
         match change {
             Changed::Record { old, new } => {
@@ -341,7 +341,7 @@ impl<K: Copy + Ord> Assignments<K> {
                 let state = store.snapshot();
                 let mut services = grants::reordered(&state, old, new);
                 if let Some((old, new)) = old.zip(new)
-                    && grants::differ(&old.spec, &new.spec)
+                    && (grants::differ(&old.spec, &new.spec) || super::protected_ports::differ(&old.spec, &new.spec))
                 {
                     services.extend(state.service(new.id));
                 }

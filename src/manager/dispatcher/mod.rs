@@ -52,6 +52,7 @@ mod overlays;
 mod pacer;
 mod peers;
 pub mod presence;
+mod protected_ports;
 mod route_ports;
 mod routing;
 pub mod silence;

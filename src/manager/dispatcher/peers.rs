@@ -38,6 +38,13 @@ impl PeerFeed {
     /// Begins the list once the receiver needs it.
     pub fn start_for(&mut self, state: &State, receiver: &Node) {
         if !self.is_started && needs_peers(receiver) {
+            self.start(state);
+        }
+    }
+
+    /// Begins the list, also for a receiver that runs no containers.
+    pub fn start(&mut self, state: &State) {
+        if !self.is_started {
             self.is_started = true;
             self.mark_all(state);
         }

@@ -11,6 +11,7 @@ use super::node_list::{NodeListFeed, SharedList};
 use super::overlays::Overlays;
 use super::peers::PeerFeed;
 use super::presence;
+use super::protected_ports::{self, ProtectedPortFeed};
 use super::route_ports::{RoutePortFeed, RoutePortIndex};
 use super::routing::{self, RoutingFeed};
 use super::silence;
@@ -56,6 +57,7 @@ pub struct Stream {
     pub peers: PeerFeed,
     pub node_list: NodeListFeed,
     pub route_ports: RoutePortFeed,
+    protected_ports: ProtectedPortFeed,
     devices: Option<Arc<BTreeSet<String>>>,
     tunnels: TunnelFeed,
     pub records: records::Feed,
@@ -101,6 +103,7 @@ impl Stream {
             peers: PeerFeed::default(),
             node_list: NodeListFeed::default(),
             route_ports: RoutePortFeed::default(),
+            protected_ports: ProtectedPortFeed::default(),
             devices: None,
             tunnels: TunnelFeed::default(),
             records: records::Feed::default(),
@@ -183,7 +186,13 @@ impl Stream {
                 self.push(&record);
             } else if let Some(id) = self.dirty_tasks.pop_first() {
                 let task = state.task(id);
+                self.protected_ports.note(state, id, task);
+                if !self.peers.is_started() && task.is_some_and(|task| protected_ports::needs_peers(state, task)) {
+                    self.peers.start(state);
+                }
                 self.sync_task(state, id, task, task.is_some_and(|task| stops.update_hold(sites, state, task)));
+            } else if let Some(record) = self.protected_ports.next(state, self.node) {
+                self.push(&record);
             } else {
                 if !std::mem::replace(&mut self.is_synced, true) {
                     self.push(&Assignment::Synced { lineage: state.lineage(), revision: state.revision() });

@@ -385,6 +385,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::UnusedRecipe => format!("the database in {name} has the label skep.backup.database"),
         Cause::SecondServer => "no database has two servers any more".to_owned(),
         Cause::UnpinnedVolume => "no service would wait for a volume that is not pinned any more".to_owned(),
+        Cause::OlderService => "no service lacks a default of new services any more".to_owned(),
         Cause::LeftStopped => format!("{name} is no longer stopped by an unfinished command"),
         Cause::Certificate => format!("{name} has a good certificate"),
         Cause::LegoUnfit => format!("{name} has a lego for the DNS provider"),

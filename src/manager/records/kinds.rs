@@ -11,7 +11,7 @@ use skep_base::types::receiver::{Delivery, Receiver, Silence};
 use skep_base::types::user::{Successions, User};
 use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use skep_base::types::workload::checkup::Checkup;
-use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::defaults::{GivenUid, PROCESS_UIDS, ServiceDefaults};
 use skep_base::types::workload::disk::DiskReport;
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::harm::SharedData;
@@ -63,6 +63,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<Flaps>(),
     Entry::of::<Founding>(),
     Entry::of::<Vacancy>(),
+    Entry::of::<GivenUid>(),
     Entry::of::<ImageReport>(),
     Entry::of::<LagReport>(),
     Entry::of::<LeftStopped>(),
@@ -172,6 +173,23 @@ impl Rules for ServiceDefaults {
 
     fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
         Ok(())
+    }
+}
+
+impl Rules for GivenUid {
+    const NOUN: &'static str = "process user";
+    const LEVEL: u32 = 10;
+    const LIMIT: Limit = Limit {
+        count: (*PROCESS_UIDS.end() - *PROCESS_UIDS.start() + 1) as usize,
+        bytes: 4 << 10,
+        hint: "give the service a user, such as `--user nobody`, or `user: nobody` in its file",
+    };
+    const READ: Permission = Permission::View;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { uid: _, holder: _, has_had_volumes: _ } = &self;
+        self
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::defaults;
 use crate::settings::{self, TaskTemplate, changed_fields};
 use crate::volumes::written::shares_data;
 use skep_base::types::labels::STOPPED;
@@ -171,6 +172,7 @@ impl RollbackPlanner<'_> {
             return Err(Status::new(Code::AlreadyExists, why).with_hint(hint));
         }
 
+        defaults::keep(&old.spec, &mut spec);
         let mut fields = changed_fields(&comparable(&old.spec), &spec);
         let is_one_shot = self.is_one_shot(&spec, summary);
         // The counter of forced updates is not rolled back, because changing the counter would replace the tasks.

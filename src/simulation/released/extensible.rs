@@ -74,6 +74,7 @@ fn formats() -> Vec<Format> {
         record::<certificate::Order>(),
         record::<certificate::PrivateRoot>(),
         record::<checkup::Checkup>(),
+        record::<defaults::GivenUid>(),
         record::<defaults::ServiceDefaults>(),
         record::<disk::DiskReport>(),
         record::<dns::DnsSettings>(),

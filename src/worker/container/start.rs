@@ -27,7 +27,7 @@ use skep_base::sys::time::wall_ms;
 use skep_base::types::labels::{DRAIN, KEEPS_UNHEALTHY};
 use skep_base::types::object::{ContainerSpec, Driver, MountKind, PublishMode, Task};
 use skep_base::types::workload::details::Notes;
-use skep_base::types::workload::docker_socket;
+use skep_base::types::workload::docker_socket::{self, Access};
 use skep_base::types::workload::image::noted_digests;
 use skep_base::types::workload::network::overlays_of;
 use skep_base::types::workload::process::{check_ulimits, unknown_log_options};
@@ -103,7 +103,7 @@ fn prepare(
     }
     shared.shim.check_paths(task, &node.hostname)?;
     let drivers = inspect_volumes(&all_volumes, spec, &mut ignored)?;
-    let sockets = [layout::api_socket(&node.data_dir, false)];
+    let sockets = [layout::api_socket(&node.data_dir, Access::Full)];
     let spec = read_only_socket::apply(task, spec, &node.data_dir, Some(&shared.api_socket), &sockets, &drivers)?;
 
     let container_id = defaults::container_id(task.id);
@@ -141,7 +141,7 @@ fn prepare(
         layers: image.layers.clone(),
         runtime,
         files: reservation.files,
-        api_socket: reservation.api.map(|api| layout::api_socket(&node.data_dir, api.is_read_only)),
+        api_socket: reservation.api.map(|api| layout::api_socket(&node.data_dir, api.access())),
         network,
     };
     ignored.0.extend(warning.clone());
@@ -226,8 +226,8 @@ fn inspect_volumes(
 
 fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: bool) -> Result<Reservation, String> {
     let files = launch.secrets.iter().chain(&launch.configs);
-    let is_read_only = docker_socket::is_read_only(&launch.task.service_annotations.labels);
-    let api = || ApiTarget { socket: shared.api_socket.clone(), group: None, is_read_only };
+    let access = Access::of_task(&launch.task);
+    let api = || ApiTarget::new(shared.api_socket.clone(), None, access);
     let firewalled = container::firewalled_bindings(&launch.task, is_on_host, &shared.node);
     let needs = Needs {
         ports: container::ports(&launch.task)
@@ -239,13 +239,14 @@ fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: b
         files: files.map(FileSpec::of).collect(),
         api: spec.mounts.iter().any(container::is_docker_socket).then(api),
         firewalled: firewalled.clone(),
+        is_protected: !is_on_host && container::has_protected_route(&launch.task),
     };
     if needs.is_empty() {
         return Ok(Reservation::default());
     }
     match shared.shim.call(Call::Reserve(launch.task.id, needs), SHIM_TIMEOUT)? {
         Answer::Reserved(it) if it.firewalled != firewalled => Err(container::SHIM_LACKS_FIREWALL.to_owned()),
-        Answer::Reserved(reservation) => Ok(reservation),
+        Answer::Reserved(reservation) => reservation.check_access(access).map(|()| reservation),
         answer => Err(format!("the shim answers {answer:?} to a reservation")),
     }
 }

@@ -11,7 +11,7 @@ use crate::executor::Launch;
 use crate::executor::container::{is_docker_socket, tmpfs_options};
 use crate::shim;
 use skep_base::types::object::{BindOptions, Mount, MountKind, MountPropagation, VolumeOptions};
-use skep_base::types::workload::docker_socket::is_read_only;
+use skep_base::types::workload::docker_socket::Access;
 
 /// The three fields of `HostConfig` that hold mounts. Each can express something that the others cannot.
 #[derive(Debug, Default)]
@@ -64,9 +64,9 @@ pub fn all(
                 drop(all.tmpfs.insert(mount.target.clone(), tmpfs_options(mount, options)))
             }
             _ if is_docker_socket(mount) && setting.reservation.api.is_some() => {
-                let is_read_only = is_read_only(&launch.task.service_annotations.labels);
-                let socket = shim::layout::api_socket(&setting.node.data_dir, is_read_only);
-                all.mounts.push(bind(&socket, Path::new(&mount.target), mount.read_only || is_read_only));
+                let access = Access::of_task(&launch.task);
+                let socket = shim::layout::api_socket(&setting.node.data_dir, access);
+                all.mounts.push(bind(&socket, Path::new(&mount.target), mount.read_only || access != Access::Full));
             }
             (_, Some(line)) => all.binds.push(line),
             (_, None) => all.mounts.push(bind_or_volume(mount, setting.engine)),

@@ -28,9 +28,10 @@ use skep_base::types::object::{
     self, ContainerSpec, Driver, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
 };
 use skep_base::types::workload::details::{Notes, TaskCause, TaskError};
+use skep_base::types::workload::docker_socket::{self, Access};
 use skep_base::types::workload::network::HOST_NETWORK;
 use skep_base::types::workload::outside::Confinement;
-use skep_base::types::workload::{docker_socket, image, pushed};
+use skep_base::types::workload::{image, pushed};
 
 /// Why a task does not start now.
 #[derive(Debug)]
@@ -249,7 +250,7 @@ impl Task {
         let files = launch.secrets.iter().chain(&launch.configs);
         let api = if spec.mounts.iter().any(is_docker_socket) { step.shared.api_socket.clone() } else { None };
         let group = || std::fs::metadata(&step.engine.socket).ok().map(|socket| socket.gid());
-        let is_read_only = docker_socket::is_read_only(&launch.task.service_annotations.labels);
+        let access = Access::of_task(&launch.task);
         // A rootless engine serves a port with an ordinary listener, to which the host's firewall applies by itself.
         let is_listener = plan.mode == HOST_NETWORK || step.engine.info.is_rootless;
         let firewalled = container::firewalled_bindings(&launch.task, is_listener, &step.shared.node);
@@ -259,23 +260,21 @@ impl Task {
             files: files
                 .map(|file| FileSpec { target: on_node(&file.target, &step.engine), ..FileSpec::of(file) })
                 .collect(),
-            api: api.map(|socket| ApiTarget { socket, group: group(), is_read_only }),
+            api: api.map(|socket| ApiTarget::new(socket, group(), access)),
             firewalled: firewalled.clone(),
+            is_protected: plan.mode != HOST_NETWORK && container::has_protected_route(&launch.task),
         };
         if needs.is_empty() {
             return Ok(Reservation::default());
         }
         self.record.uses_shim = true;
         match step.shared.shim.call(Call::Reserve(self.id, needs), SHIM_TIMEOUT).map_err(Obstacle::Reject)? {
-            Answer::Reserved(Reservation { api: Some(api), .. }) if api.is_read_only != is_read_only => {
-                Err(Obstacle::Reject(format!("the node's shim is too old for label {}", docker_socket::LABEL)))
-            }
             Answer::Reserved(reservation) if reservation.firewalled != firewalled => {
                 Err(Obstacle::Reject(container::SHIM_LACKS_FIREWALL.to_owned()))
             }
             Answer::Reserved(reservation) => {
-                self.record.api_inode =
-                    reservation.api.as_ref().and_then(|_| api_inode(&step.shared.node, is_read_only));
+                reservation.check_access(access).map_err(Obstacle::Reject)?;
+                self.record.api_inode = reservation.api.as_ref().and_then(|_| api_inode(&step.shared.node, access));
                 Ok(self.reservation.insert(reservation).clone())
             }
             answer => Err(Obstacle::Reject(format!("the shim answers {answer:?} to a reservation"))),
@@ -299,7 +298,7 @@ fn with_read_only_socket<'a>(
             }));
         }
     }
-    let sockets = [step.engine.socket.clone(), shim::layout::api_socket(data_dir, false)];
+    let sockets = [step.engine.socket.clone(), shim::layout::api_socket(data_dir, Access::Full)];
     read_only_socket::apply(&launch.task, spec, data_dir, step.shared.api_socket.as_deref(), &sockets, &drivers)
         .map_err(Obstacle::Reject)
 }
@@ -321,13 +320,13 @@ pub fn on_node(target: &FileTarget, engine: &Engine) -> FileTarget {
     FileTarget { uid: shift(&target.uid, root_uid), gid: shift(&target.gid, root_gid), ..target.clone() }
 }
 
-/// The inodes of the two sockets that containers mount.
-pub fn api_inodes(node: &NodeInfo) -> [Option<u64>; 2] {
-    [false, true].map(|is_read_only| api_inode(node, is_read_only))
+/// The inodes of the sockets that containers mount.
+pub fn api_inodes(node: &NodeInfo) -> [Option<u64>; 3] {
+    Access::ALL.map(|access| api_inode(node, access))
 }
 
-fn api_inode(node: &NodeInfo, is_read_only: bool) -> Option<u64> {
-    std::fs::metadata(shim::layout::api_socket(&node.data_dir, is_read_only)).ok().map(|socket| socket.ino())
+fn api_inode(node: &NodeInfo, access: Access) -> Option<u64> {
+    std::fs::metadata(shim::layout::api_socket(&node.data_dir, access)).ok().map(|socket| socket.ino())
 }
 
 pub fn unwritable(error: std::io::Error) -> Obstacle {

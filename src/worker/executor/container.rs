@@ -17,9 +17,9 @@ use skep_base::types::object::{
     TmpfsOptions, Ulimit,
 };
 use skep_base::types::workload::devices::HostAccess;
-use skep_base::types::workload::docker_socket::USUAL_PATHS;
 use skep_base::types::workload::host_ports::Port;
 use skep_base::types::workload::volumes::system::is_missing_system_file;
+use skep_base::types::workload::{addresses, docker_socket};
 
 /// What a task asks of its container, before the defaults of the image apply. It holds no secret data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -222,8 +222,12 @@ pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 
 /// Whether a mount asks for the engine's socket, and so gets the node's Docker API.
 pub fn is_docker_socket(mount: &Mount) -> bool {
-    let is_socket = |path: &&str| Path::new(&mount.source) == Path::new(path);
-    matches!(mount.kind, MountKind::Bind(_)) && USUAL_PATHS.iter().any(is_socket)
+    docker_socket::is_socket(mount)
+}
+
+/// Whether a route with `auth=`, `allow=` or `forward-auth=` leads to the task.
+pub fn has_protected_route(task: &Task) -> bool {
+    !addresses::protected_targets(&task.service_annotations.labels).is_empty()
 }
 
 /// SwarmKit stores further options as JSON, such as `[["exec"],["uid","1"]]`.

@@ -18,7 +18,7 @@ pub struct Exposure {
     pub old_ingress_ip: Option<IpAddr>,
     /// The daemon's TCP listeners, by the flag that sets each. The proxy leaves them free.
     pub daemon_listeners: Vec<(String, SocketAddr)>,
-    /// The networks, in CIDR form, that may reach the task ports of containers besides the swarm's nodes. `None` admits all.
+    /// The networks, in CIDR form, that may reach task ports besides the swarm's nodes. `None` admits all.
     pub task_port_clients: Option<Vec<String>>,
     /// The one node whose host name may resolve to a loopback or link-local address. `None` in a swarm on one machine.
     pub only_local_node: Option<NodeId>,
@@ -31,6 +31,8 @@ pub struct RoutePorts {
     pub own: BTreeSet<u16>,
     /// Those of the other nodes, by each address and host name.
     pub others: BTreeMap<String, BTreeSet<u16>>,
+    /// The ports of the node's processes that protected routes lead to. A task does not know of a route that is newer than it.
+    pub protected: BTreeSet<u16>,
 }
 
 impl RoutePorts {

@@ -69,7 +69,7 @@ impl Accounts {
         let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
         let uid = match user {
             "" if self.own_uid != 0 || self.is_image => self.own_uid,
-            "" => find(&self.passwd, "nobody").unwrap_or(NOBODY),
+            "" => self.nobody(),
             user => self.uid(user)?,
         };
         let gid = (!group.is_empty()).then(|| self.gid(group)).transpose()?;
@@ -114,6 +114,24 @@ impl Accounts {
         Ok(Credentials { uid, gid, groups: Some(groups) })
     }
 
+    /// Resolves a uid that the swarm has given out. It fails if the node has the number for another purpose.
+    ///
+    /// An account with the [`given_name`] was made for the task, because some programs need an entry in `/etc/passwd`.
+    pub fn given_credentials(&self, uid: u32, further: &[String]) -> Result<Credentials, String> {
+        let group = rows(&self.group, &uid.to_string(), 3).find(|row| number(row[2]) == Some(uid)).map(|row| row[0]);
+        if let Some(name) = self.name(uid).into_iter().chain(group).find(|name| *name != given_name(uid)) {
+            return Err(format!(
+                "cannot run as its own user {uid}: on this node that number belongs to {name}; give the service another \
+                 user, such as `--user nobody`, or `user: nobody` in its file"
+            ));
+        }
+        self.credentials(&format!("{uid}:{uid}"), further)
+    }
+
+    pub fn nobody(&self) -> u32 {
+        find(&self.passwd, "nobody").unwrap_or(NOBODY)
+    }
+
     pub fn uid(&self, user: &str) -> Result<u32, String> {
         let other = || number(self.other(user, lookup::other_user)?.split(':').nth(2)?);
         find(&self.passwd, user)
@@ -149,6 +167,11 @@ impl Accounts {
         let digits = uid.to_string();
         rows(&self.passwd, &digits, 6).find(|row| number(row[2]) == Some(uid))
     }
+}
+
+/// Returns the name by which a task knows a uid that the swarm has given out.
+pub fn given_name(uid: u32) -> String {
+    format!("skep-{uid}")
 }
 
 /// Whether this process could start tasks as their users. The error says why not.
@@ -249,6 +272,19 @@ mod tests {
         for user in ["ghost", "web:ghost", "4294967295", "-1", "65529"] {
             assert!(check(0, user, &[]).is_err(), "{user}");
         }
+    }
+
+    #[test]
+    fn a_given_uid_has_a_group_of_its_own_and_must_not_be_an_account_of_the_node() {
+        let check = |passwd: &str, group: &str| {
+            let accounts = Accounts { is_image: false, ..Accounts::of_image(passwd.to_owned(), group.to_owned()) };
+            accounts.given_credentials(55_001, &[]).map(|found| (found.uid, found.gid, found.groups))
+        };
+        let own = Ok((55_001, 55_001, Some(vec![55_001])));
+        assert_eq!(check("", ""), own);
+        assert_eq!(check("skep-55001:x:55001:55001::/srv:/bin/sh", "skep-55001:x:55001:"), own);
+        assert!(check("ann:x:55001:100::/home/ann:/bin/sh", "").is_err_and(|error| error.contains("belongs to ann")));
+        assert!(check("", "staff:x:55001:ann").is_err_and(|error| error.contains("`user: nobody`")));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //!
 //! Each connection tells the daemon which container it is for: see [`Relayed`].
 //!
-//! The read-only socket is a second one. It begins each connection with [`READ_ONLY_MARK`], and the daemon does the rest.
+//! Each restricted access has a socket of its own. That begins each connection with a mark, and the daemon does the rest.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
@@ -26,7 +26,7 @@ use crate::linux::cgroup;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
-use skep_base::types::workload::docker_socket::{READ_ONLY_MARK, Relayed};
+use skep_base::types::workload::docker_socket::Relayed;
 use skep_transport::client::connect_unix_from;
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl ApiSocket {
         shares: Shares<String>,
         inherited: &mut Vec<OwnedFd>,
     ) -> io::Result<Self> {
-        let path = layout.api_socket(target.is_read_only);
+        let path = layout.api_socket(target.access());
         let is_bound_here = |socket: &OwnedFd| {
             SockRef::from(socket).local_addr().is_ok_and(|address| address.as_pathname() == Some(&path))
         };
@@ -130,8 +130,8 @@ fn container_of(cgroups: &str, own_cgroups: &str) -> Relayed {
 
 fn forward(client: UnixStream, daemon: &ApiTarget, container: &Relayed) -> io::Result<()> {
     let streams = Arc::new((client, connect(&daemon.socket, container)?));
-    if daemon.is_read_only {
-        (&streams.1).write_all(&[READ_ONLY_MARK])?;
+    if let Some(mark) = daemon.access().mark() {
+        (&streams.1).write_all(&[mark])?;
     }
     let upstream = streams.clone();
     thread::spawn("docker-input", move || {
@@ -168,6 +168,7 @@ mod tests {
     use std::io::Read as _;
 
     use super::*;
+    use skep_base::types::workload::docker_socket::Access;
 
     #[test]
     fn the_daemon_is_told_the_outermost_container_below_the_shim() {
@@ -191,7 +192,7 @@ mod tests {
     fn a_container_over_its_share_is_told_so_and_leaves_room_for_another() {
         let dir = tempfile::tempdir().unwrap();
         let mounted = dir.path().join("mounted");
-        let target = Arc::new(ApiTarget { socket: dir.path().join("daemon"), group: None, is_read_only: false });
+        let target = Arc::new(ApiTarget::new(dir.path().join("daemon"), None, Access::Full));
         let listener = UnixListener::bind(&mounted).unwrap();
         let _daemon = UnixListener::bind(&target.socket).unwrap();
         let shares = Shares::new(3);

@@ -12,6 +12,7 @@ use crate::executor::spec::FileSpec;
 use skep_base::sys::queue::Sender;
 use skep_base::types::ObjectId;
 use skep_base::types::object::PortConfig;
+use skep_base::types::workload::docker_socket::Access;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -54,6 +55,9 @@ pub struct Needs {
     /// The ports in host mode that the host's firewall must apply to.
     #[serde(default)]
     pub firewalled: Vec<Binding>,
+    /// A protected route leads to one of `ports`, so the container must not start unless they are filtered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_protected: bool,
 }
 
 impl Needs {
@@ -71,7 +75,26 @@ pub struct ApiTarget {
     pub group: Option<u32>,
     /// An older shim drops this field, so its reservation says `false`.
     #[serde(default)]
-    pub is_read_only: bool,
+    is_read_only: bool,
+    /// The same holds for this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    refuses_writes: bool,
+}
+
+impl ApiTarget {
+    pub fn new(socket: PathBuf, group: Option<u32>, access: Access) -> Self {
+        Self { socket, group, is_read_only: access == Access::ReadOnly, refuses_writes: access == Access::NoWrites }
+    }
+
+    pub const fn access(&self) -> Access {
+        if self.is_read_only {
+            Access::ReadOnly
+        } else if self.refuses_writes {
+            Access::NoWrites
+        } else {
+            Access::Full
+        }
+    }
 }
 
 /// What the shim holds for a container.
@@ -85,6 +108,16 @@ pub struct Reservation {
     /// An older shim leaves it empty, whatever the container needs.
     #[serde(default)]
     pub firewalled: Vec<Binding>,
+}
+
+impl Reservation {
+    /// Fails if a shim that does not know the access has reserved another Docker socket.
+    pub fn check_access(&self, access: Access) -> Result<(), String> {
+        match &self.api {
+            Some(api) if api.access() != access => Err("the node's shim is too old to restrict docker.sock".to_owned()),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A process as the engine reports it. The number counts only if that process is in a cgroup of the container, because the

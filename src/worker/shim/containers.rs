@@ -27,6 +27,7 @@ use skep_base::sys::error::describe;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::ObjectId;
 use skep_base::types::object::PortConfig;
+use skep_base::types::workload::docker_socket::Access;
 
 #[derive(Debug)]
 pub struct Containers {
@@ -36,9 +37,9 @@ pub struct Containers {
     excluded: BTreeSet<ObjectId>,
     /// Each with the time of its first check.
     drains: BTreeMap<ObjectId, (Instant, ConnectionScanner)>,
-    /// By whether it is read-only. Each is open while a reservation needs it.
-    api: BTreeMap<bool, ApiSocket>,
-    /// The connections to both.
+    /// Each is open while a reservation needs it.
+    api: BTreeMap<Access, ApiSocket>,
+    /// The connections to all of them.
     api_shares: Shares<String>,
 }
 
@@ -159,7 +160,7 @@ impl Containers {
     }
 
     fn serve_api(&mut self, target: &ApiTarget, inherited: &mut Vec<OwnedFd>) -> Result<(), String> {
-        if let btree_map::Entry::Vacant(entry) = self.api.entry(target.is_read_only) {
+        if let btree_map::Entry::Vacant(entry) = self.api.entry(target.access()) {
             let opened = ApiSocket::open(&self.layout, target, self.api_shares.clone(), inherited);
             entry.insert(opened.map_err(|error| format!("cannot serve docker.sock: {}", describe(&error)))?);
         }
@@ -177,9 +178,9 @@ impl Containers {
         // A file that stays is released again by the next shim.
         let _ = fs::remove_file(self.layout.container(id));
         let mut others = self.reservations.values().filter_map(|other| other.api.as_ref());
-        if let Some(ApiTarget { is_read_only, .. }) = reservation.api
-            && others.all(|other| other.is_read_only != is_read_only)
-            && let Some(socket) = self.api.remove(&is_read_only)
+        if let Some(access) = reservation.api.as_ref().map(ApiTarget::access)
+            && others.all(|other| other.access() != access)
+            && let Some(socket) = self.api.remove(&access)
         {
             socket.close();
         }

@@ -11,6 +11,7 @@ use crate::network::files::StateFiles;
 use crate::oci::bundle::Bundle;
 use skep_base::sys::error::describe;
 use skep_base::types::ObjectId;
+use skep_base::types::workload::docker_socket::Access;
 
 /// The files of a shim.
 #[derive(Clone, Debug)]
@@ -126,8 +127,12 @@ impl Layout {
         self.containers().join(id.to_string())
     }
 
-    pub fn api_socket(&self, is_read_only: bool) -> PathBuf {
-        self.root.join(if is_read_only { "api-ro.sock" } else { "docker.sock" })
+    pub fn api_socket(&self, access: Access) -> PathBuf {
+        self.root.join(match access {
+            Access::Full => "docker.sock",
+            Access::NoWrites => "api-nw.sock",
+            Access::ReadOnly => "api-ro.sock",
+        })
     }
 
     /// The containers that have a reservation.
@@ -212,6 +217,6 @@ pub fn cannot_write(attempt: &str, error: &io::Error) -> String {
 }
 
 /// The socket that a container mounts as the Docker socket.
-pub fn api_socket(data_dir: &Path, is_read_only: bool) -> PathBuf {
-    Layout::of(data_dir).api_socket(is_read_only)
+pub fn api_socket(data_dir: &Path, access: Access) -> PathBuf {
+    Layout::of(data_dir).api_socket(access)
 }

@@ -29,6 +29,7 @@
 //!                   https/        the pids and admin sockets of HAProxy, and no configuration or key
 //!                   containers/ID the ports and files of a container (`calls`)
 //!                   docker.sock   what containers mount as the Docker socket
+//!                   api-nw.sock   the same, without writes
 //!                   api-ro.sock   the same, read-only
 //! ```
 //!
@@ -96,6 +97,7 @@ mod paths;
 mod pending;
 mod prepare;
 mod probe;
+mod process_ports;
 mod protocol;
 mod record;
 mod routing;
@@ -103,6 +105,7 @@ mod server;
 mod spec;
 mod supervisor;
 mod task;
+mod volume_owner;
 mod volumes;
 
 pub use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};

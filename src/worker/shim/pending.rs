@@ -1,4 +1,4 @@
-//! The processes that wait for what may block: a name service, a home directory, or the lock of a volume.
+//! The processes that wait for what may block: a name service, a home directory, the lock of a volume, or the firewall.
 //!
 //! Each has a thread to itself while it waits, and the budget of descriptors bounds them. A thread that is done takes the next
 //! task of a burst. A pending task has no record yet. Like a request that was not read, it is forgotten with the daemon's
@@ -19,6 +19,7 @@ use mio::{Interest, Registry, Token};
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::spec::ProcessSpec;
+use super::volume_owner::DefaultUsers;
 use super::volumes::{self, Source};
 use crate::executor::permits::uptime;
 use crate::executor::status::Status;
@@ -29,7 +30,7 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::ObjectId;
-use skep_base::types::object::TaskState;
+use skep_base::types::object::{PortConfig, TaskState};
 use skep_base::types::workload::details::TaskCause;
 
 /// A process that can be started without waiting.
@@ -41,6 +42,18 @@ pub struct Ready {
     /// `None` if the directory does not exist.
     pub home: Option<PathBuf>,
     pub volumes: Vec<Source>,
+    /// The ports that were drawn for it in advance, so that the firewall has them before it starts.
+    pub reserved_ports: Vec<PortConfig>,
+}
+
+/// Whether the firewall lets a process start.
+#[derive(Debug, Default)]
+pub enum Clearance {
+    #[default]
+    Granted,
+    /// The process has waited since this time for its ports to be filtered.
+    Awaited(Instant),
+    Refused(String),
 }
 
 /// The error says why the task is rejected.
@@ -62,6 +75,7 @@ struct Progress {
     /// What the thread waits for and since when, until that is reported.
     wait: Option<(String, Instant)>,
     outcome: Option<Outcome>,
+    clearance: Clearance,
     /// The [`uptime`] from which it needs a new permit. `None` if its daemon grants none.
     permit_end: Option<Instant>,
     /// When it may ask for one again.
@@ -74,7 +88,12 @@ impl Progress {
     }
 
     fn is_due(&self) -> bool {
-        self.outcome.is_some() && !self.lacks_permit()
+        self.outcome.is_some() && !self.lacks_permit() && !matches!(self.clearance, Clearance::Awaited(_))
+    }
+
+    fn take_outcome(&mut self) -> Option<Outcome> {
+        let outcome = self.outcome.take()?;
+        Some(if let Clearance::Refused(why) = &self.clearance { Err(why.clone()) } else { outcome })
     }
 }
 
@@ -86,12 +105,10 @@ impl Pending {
         Ok(Self { tasks: BTreeMap::new(), wake: Arc::new(wake), latest: None })
     }
 
-    /// Does nothing for a task that is pending already.
-    pub fn begin(&mut self, spec: ProcessSpec, claim: Option<Claim>, gets_permits: bool) {
-        if self.tasks.contains_key(&spec.id) {
-            return;
-        }
+    /// The task must not be pending already.
+    pub fn begin(&mut self, spec: ProcessSpec, claim: Option<Claim>, clearance: Clearance, gets_permits: bool) {
         let progress = Arc::clone(self.tasks.entry(spec.id).or_default());
+        lock(&progress).clearance = clearance;
         lock(&progress).permit_end = gets_permits.then(|| uptime() + FIRST_PERMIT);
         let shared = Arc::downgrade(&progress);
         let wake = self.wake.clone();
@@ -119,6 +136,22 @@ impl Pending {
         };
         if let Err(error) = begun {
             lock(&progress).outcome = Some(Err(error));
+        }
+    }
+
+    pub fn contains(&self, id: ObjectId) -> bool {
+        self.tasks.contains_key(&id)
+    }
+
+    /// Asks `decide` about each process that waits for the firewall. It gets the length of the wait.
+    pub fn clear_with(&self, now: Instant, decide: impl Fn(Duration) -> Option<Result<(), String>>) {
+        for progress in self.tasks.values() {
+            let mut progress = lock(progress);
+            if let Clearance::Awaited(since) = progress.clearance
+                && let Some(result) = decide(now.since(since))
+            {
+                progress.clearance = result.map_or_else(Clearance::Refused, |()| Clearance::Granted);
+            }
         }
     }
 
@@ -163,7 +196,7 @@ impl Pending {
 
     pub fn take_outcome(&mut self) -> Option<(ObjectId, Outcome)> {
         let mut due = self.tasks.iter().filter(|(_, progress)| lock(progress).is_due());
-        let (id, outcome) = due.find_map(|(id, progress)| Some((*id, lock(progress).outcome.take()?)))?;
+        let (id, outcome) = due.find_map(|(id, progress)| Some((*id, lock(progress).take_outcome()?)))?;
         self.forget(id);
         Some((id, outcome))
     }
@@ -203,7 +236,17 @@ fn hand_over(latest: &mut Option<Sender<Work>>, mut work: Work) -> io::Result<()
 fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String>) -> Result<Ready, String> {
     announce("the node's name service".to_owned())?;
     let accounts = Accounts::load().with_user(&spec.user);
-    let credentials = accounts.credentials(&spec.user, &spec.groups)?;
+    for name in &spec.existing_volumes {
+        volumes::check_not_emptied(name)?;
+    }
+    let (credentials, volumes) = if spec.user.is_empty() && rustix::process::geteuid().is_root() {
+        as_default_user(&mut spec, &accounts, &announce)?
+    } else {
+        let credentials = accounts.credentials(&spec.user, &spec.groups)?;
+        let volumes = prepare_volumes(&spec, &credentials, None, &announce)?;
+        (credentials, volumes)
+    };
+    announce("the node's name service".to_owned())?;
     for target in spec.secrets.iter_mut().chain(&mut spec.configs).map(|file| &mut file.target) {
         // Clients send 0 when the user gave no owner.
         let uid = if matches!(target.uid.as_str(), "" | "0") { Ok(credentials.uid) } else { accounts.uid(&target.uid) };
@@ -216,16 +259,46 @@ fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String
     }
     announce("the home directory of its user".to_owned())?;
     let home = accounts.home(credentials.uid).filter(|home| home.is_dir());
-    for name in &spec.existing_volumes {
-        volumes::check_not_emptied(name)?;
+    Ok(Ready { spec, credentials, home, volumes, reserved_ports: Vec::new() })
+}
+
+/// Chooses the user of a process that names none, and prepares its volumes.
+fn as_default_user(
+    spec: &mut ProcessSpec,
+    accounts: &Accounts,
+    announce: &impl Fn(String) -> Result<(), String>,
+) -> Result<(Credentials, Vec<Source>), String> {
+    let users = DefaultUsers::new(accounts, spec.given_uid);
+    let mut volume = users.find_volume(&spec.volumes);
+    loop {
+        let credentials = users.credentials(accounts, volume.as_ref(), &spec.groups)?;
+        let sources = prepare_volumes(spec, &credentials, Some(users), announce)?;
+        if let Some(volume) = volume {
+            let name = accounts.name(volume.uid).map_or_else(|| volume.uid.to_string(), str::to_owned);
+            spec.warnings.push(format!("it runs as user {name}, who owns volume {}", volume.name));
+            return Ok((credentials, sources));
+        }
+        // A process of another user may have created one of the volumes meanwhile.
+        volume = users.find_volume(&spec.volumes);
+        if volume.is_none() {
+            return Ok((credentials, sources));
+        }
     }
-    let mut volumes = Vec::new();
+}
+
+fn prepare_volumes(
+    spec: &ProcessSpec,
+    owner: &Credentials,
+    default_users: Option<DefaultUsers>,
+    announce: &impl Fn(String) -> Result<(), String>,
+) -> Result<Vec<Source>, String> {
+    let mut sources = Vec::new();
     for mount in &spec.volumes {
         let go_on = || announce(format!("volume {}, which another task may be preparing", mount.source));
-        let source = go_on().and_then(|()| volumes::prepare(mount, &credentials, go_on));
-        volumes.push(source.map_err(|why| format!("mount {}: {why}", mount.target))?);
+        let source = go_on().and_then(|()| volumes::prepare(mount, owner, default_users, go_on));
+        sources.push(source.map_err(|why| format!("mount {}: {why}", mount.target))?);
     }
-    Ok(Ready { spec, credentials, home, volumes })
+    Ok(sources)
 }
 
 /// A shorter wait of a starting task is not worth a write to the swarm's log.

@@ -20,11 +20,12 @@ use crate::linux::directories::{self, CONFIGS, Directories, SECRETS};
 use crate::linux::pid_file::{Role, Slot};
 use crate::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
 use crate::linux::spawn::{self, Environment, Loan, Spawning, Trace};
-use crate::linux::user::Credentials;
+use crate::linux::user::{Credentials, given_name};
 use crate::network::ports::TaskPorts;
 use crate::oci::bundle::ANONYMOUS_VOLUMES;
 use skep_base::sys::time::monotonic;
 use skep_base::types::ObjectId;
+use skep_base::types::workload::defaults::PROCESS_UIDS;
 
 /// The child that the shim has started for a process task.
 pub enum Child {
@@ -51,7 +52,8 @@ pub fn start(
     }
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
-    let former_ports = spec.restart.as_ref().map_or(&[][..], |restart| &restart.ports);
+    let former_ports = if ready.reserved_ports.is_empty() { spec.former_ports() } else { &ready.reserved_ports };
+    record.port_filter = spec.port_filter.clone();
     record.status.ports = ports.assign(&spec.ports, former_ports, &settings.task_ports, monotonic())?;
     let (cgroup, mut notes) = Cgroup::create(spec.id, &spec.limits);
     for warning in &spec.warnings {
@@ -117,6 +119,12 @@ fn environment(Ready { spec, credentials, home, .. }: &Ready, record: &Record) -
     let scratch = record.directories.scratch.clone().unwrap_or_default();
     let mut variables = spec.env.clone();
     variables.entry("HOME".to_owned()).or_insert_with(|| text(home.as_ref().unwrap_or(&scratch)));
+    if spec.user.is_empty() && PROCESS_UIDS.contains(&credentials.uid) && credentials.groups.is_some() {
+        // The user has no entry in /etc/passwd. Most programs that want its name read these variables first.
+        for name in ["USER", "LOGNAME"] {
+            variables.entry(name.to_owned()).or_insert_with(|| given_name(credentials.uid));
+        }
+    }
     variables.insert("SKEP_SCRATCH_DIR".to_owned(), text(&scratch));
     if let Some(files) = &record.directories.files {
         variables.insert("SKEP_SECRETS_DIR".to_owned(), text(&files.join(SECRETS)));

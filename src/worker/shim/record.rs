@@ -16,6 +16,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::journal::JournalFields;
+use super::spec::PortFilter;
 use crate::executor::health::{HealthCheck, WAITING_FOR_HEALTH};
 use crate::executor::status::{Status, next_timestamp};
 use crate::linux::cgroup::Cgroup;
@@ -52,6 +53,8 @@ pub struct Record {
     /// A keeper is the parent of its main process.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_keeper: bool,
+    /// Only a process has one.
+    pub port_filter: PortFilter,
     pub directories: Directories,
     pub cgroup: Cgroup,
     /// The notes of the status, as the end of its message.

@@ -17,6 +17,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use rustix::io::{FdFlags, fcntl_setfd};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
+use super::Reservation;
 use super::calls::{Answer, Call};
 use super::containers::Containers;
 use super::jobs::{Jobs, ReadUsage};
@@ -172,8 +173,37 @@ struct Daemon {
     /// What it was last sent.
     port_errors: Option<BTreeMap<String, String>>,
     proxy_counts: Option<ProxyCounts>,
-    /// Reservations whose containers must not start before the firewall has their ports, with the time of each answer.
-    held_answers: Vec<(Instant, Event)>,
+    held_answers: Vec<HeldAnswer>,
+}
+
+/// A reservation whose container must not start before the firewall has its ports.
+struct HeldAnswer {
+    since: Instant,
+    /// The number of the call.
+    number: u64,
+    reservation: Reservation,
+    /// A protected route leads to the container.
+    is_protected: bool,
+}
+
+impl HeldAnswer {
+    /// Returns whether the container may start, or `None` while it must wait.
+    fn decide(&self, firewall: &Firewall, now: Instant) -> Option<Result<(), String>> {
+        let waited = now.since(self.since);
+        let has_firewalled_ports = !self.reservation.firewalled.is_empty();
+        let patience = if has_firewalled_ports { HOST_PORTS_PATIENCE } else { FIREWALL_PATIENCE };
+        if !firewall.is_current() && waited <= patience {
+            return None;
+        }
+        // The container would be open to everybody, while the deploy says that its port is closed.
+        if has_firewalled_ports && let Some(error) = firewall.host_ports_error() {
+            return Some(Err(format!(
+                "cannot put its ports behind the node's firewall: {error}; that needs nftables, and the service label \
+                 skep.firewall=none leaves them open"
+            )));
+        }
+        if self.is_protected { firewall.clear_protected(waited) } else { Some(Ok(())) }
+    }
 }
 
 impl Server {
@@ -261,6 +291,7 @@ impl Server {
                 self.supervisor.set_has_daemon(false);
                 self.start_routing();
             }
+            self.guard_processes();
             self.proxy.exclude(&(self.supervisor.excluded() | self.containers.excluded()));
             if self.is_done() {
                 self.proxy.finish();
@@ -376,6 +407,14 @@ impl Server {
         }
     }
 
+    /// Gives the firewall the ports of processes, and ends the waits of those whose ports it has dealt with.
+    fn guard_processes(&mut self) {
+        if let Some(ports) = self.supervisor.take_process_ports() {
+            self.firewall.set_process_ports(ports);
+        }
+        self.supervisor.pending().clear_with(monotonic(), |waited| self.firewall.clear_protected(waited));
+    }
+
     /// Begins to follow the managers in place of the daemon, if the node has tasks, or anything that leads to other nodes.
     fn start_routing(&mut self) {
         let has_traffic =
@@ -400,6 +439,7 @@ impl Server {
             // The node's own tasks still run, even after the managers have given them up.
             if let Some(last) = &settings.route_ports {
                 route_ports.own.extend(&last.own);
+                route_ports.protected.clone_from(&last.protected);
             }
             self.firewall.configure(settings.node, &settings.exposure, &peers);
             self.firewall.close_to_containers(settings.listen_ip, Some(&route_ports));
@@ -527,22 +567,13 @@ impl Server {
         }
         self.receive()?;
         let Some(Daemon { connection, port_errors, held_answers, .. }) = &mut self.daemon else { return Ok(()) };
-        let is_due = |(since, answer): &mut (Instant, Event)| {
-            let patience = if has_firewalled_ports(answer) { HOST_PORTS_PATIENCE } else { FIREWALL_PATIENCE };
-            self.firewall.is_current() || now.since(*since) > patience
-        };
-        for (_, mut answer) in held_answers.extract_if(.., is_due) {
-            // The container would be open to everybody, while the deploy says that its port is closed.
-            if has_firewalled_ports(&answer)
-                && let Some(error) = self.firewall.host_ports_error()
-                && let Event::Answer(_, result) = &mut answer
-            {
-                *result = Err(format!(
-                    "cannot put its ports behind the node's firewall: {error}; that needs nftables, and the service label \
-                     skep.firewall=none leaves them open"
-                ));
+        for held in std::mem::take(held_answers) {
+            match held.decide(&self.firewall, now) {
+                Some(result) => {
+                    connection.queue(&Event::Answer(held.number, result.map(|()| Answer::Reserved(held.reservation))));
+                }
+                None => held_answers.push(held),
             }
-            connection.queue(&answer);
         }
         let sent = connection.flush().and_then(|()| {
             if connection.is_flushed() {
@@ -629,18 +660,19 @@ impl Server {
                     .map_err(|_| io::Error::other("it has changed ports that the shim lacks"))?;
             }
             (Request::Call(number, call), Some(settings)) => {
-                let reserving = if let Call::Reserve(task, _) = &call { Some(*task) } else { None };
+                let reserving =
+                    if let Call::Reserve(task, needs) = &call { Some((*task, needs.is_protected)) } else { None };
                 match &call {
                     Call::Release(task) => self.firewall.retain(|other| other != task),
                     Call::Retain(kept) => self.firewall.retain(|task| kept.contains(task)),
                     _ => {}
                 }
-                let answer = self.containers.answer(call, settings, self.supervisor.ports());
-                if let (Some(task), Ok(Answer::Reserved(reservation))) = (reserving, &answer) {
-                    self.firewall.add(task, &reservation.ports, &reservation.firewalled);
-                    daemon.held_answers.push((monotonic(), Event::Answer(number, answer)));
-                } else {
-                    daemon.connection.queue(&Event::Answer(number, answer));
+                match (reserving, self.containers.answer(call, settings, self.supervisor.ports())) {
+                    (Some((task, is_protected)), Ok(Answer::Reserved(reservation))) => {
+                        self.firewall.add(task, &reservation.ports, &reservation.firewalled);
+                        daemon.held_answers.push(HeldAnswer { since: monotonic(), number, reservation, is_protected });
+                    }
+                    (_, answer) => daemon.connection.queue(&Event::Answer(number, answer)),
                 }
                 if reserving.is_some() {
                     self.guard_containers();
@@ -659,10 +691,6 @@ impl Server {
         }
         Ok(())
     }
-}
-
-fn has_firewalled_ports(answer: &Event) -> bool {
-    matches!(answer, Event::Answer(_, Ok(Answer::Reserved(reservation))) if !reservation.firewalled.is_empty())
 }
 
 /// The log is this process's standard error, so it is copied and truncated. A failure has no other place to be logged.

@@ -1,6 +1,6 @@
 //! A task as the shim sees it. The daemon makes it from a [`Launch`], with the defaults filled in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,10 @@ use crate::linux::procfs::TASK_ID_VARIABLE;
 use crate::oci::bundle::{Plan, helper_command};
 use crate::oci::volumes::Volumes;
 use skep_base::types::ObjectId;
-use skep_base::types::labels::{DRAIN, KEEPS_UNHEALTHY};
+use skep_base::types::labels::{DRAIN, FILTERS_TASK_PORTS, KEEPS_UNHEALTHY, PROCESS_USER};
 use skep_base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
+use skep_base::types::workload::addresses;
+use skep_base::types::workload::defaults::ProcessUser;
 use skep_base::types::workload::details::Notes;
 use skep_base::types::workload::process::{Rotation, signal_number};
 use skep_base::types::workload::volumes::{check_not_vanished, existing_names};
@@ -31,6 +33,9 @@ pub struct ProcessSpec {
     pub dir: String,
     /// `USER` or `USER:GROUP`; empty means the default.
     pub user: String,
+    /// The uid that the swarm has given to the service, in place of `nobody` as the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub given_uid: Option<u32>,
     pub groups: Vec<String>,
     pub ulimits: Vec<Ulimit>,
     pub oom_score_adj: i64,
@@ -54,6 +59,8 @@ pub struct ProcessSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
     pub ports: Vec<PortConfig>,
+    #[serde(default)]
+    pub port_filter: PortFilter,
     pub secrets: Vec<FileSpec>,
     pub configs: Vec<FileSpec>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -66,6 +73,16 @@ pub struct ProcessSpec {
     pub warnings: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
+}
+
+/// Which task ports of a process are closed to machines outside the swarm.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PortFilter {
+    /// All of them are. That is false for a service that is older than the default.
+    pub has_all: bool,
+    /// The target ports of protected routes. The process must not start unless they are filtered.
+    pub protected_targets: BTreeSet<u16>,
 }
 
 /// A built-in container. Its ports and files are reserved, and its network namespace exists.
@@ -124,6 +141,7 @@ impl ProcessSpec {
         let mut ignored = Ignored(Vec::new());
         let journal = JournalFields::of(task, None, &mut ignored);
         check_not_vanished(task, |name| own.is_whole(name))?;
+        let labels = &task.service_annotations.labels;
         let files = |files: &[TaskFile]| files.iter().map(FileSpec::of).collect();
         Ok(Self {
             id: task.id,
@@ -131,6 +149,7 @@ impl ProcessSpec {
             env: environment(task, &container.env, node),
             dir: container.dir.clone(),
             user: container.user.clone(),
+            given_uid: PROCESS_USER.of(labels).and_then(ProcessUser::uid),
             groups: container.groups.clone(),
             ulimits: container.ulimits.clone(),
             oom_score_adj: container.oom_score_adj,
@@ -138,13 +157,17 @@ impl ProcessSpec {
             limits: Limits::new(task.spec.resources.as_ref(), container.pids_limit),
             stop_signal: if task.awaits_client() { libc::SIGKILL } else { signal_number(&container.stop_signal)? },
             stop_grace_ms: container.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),
-            drain_limit_ms: DRAIN.of(&task.service_annotations.labels),
+            drain_limit_ms: DRAIN.of(labels),
             rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,
             journal,
             health_check: container.healthcheck.as_ref().map(HealthCheck::new).transpose()?.flatten(),
-            keeps_unhealthy: KEEPS_UNHEALTHY.of(&task.service_annotations.labels),
+            keeps_unhealthy: KEEPS_UNHEALTHY.of(labels),
             is_job: task.job_iteration.is_some(),
             ports: task.endpoint.as_ref().map(|endpoint| endpoint.spec.ports.clone()).unwrap_or_default(),
+            port_filter: PortFilter {
+                has_all: FILTERS_TASK_PORTS.of(labels),
+                protected_targets: addresses::protected_targets(labels),
+            },
             secrets: files(&launch.secrets),
             configs: files(&launch.configs),
             volumes: container.mounts.clone(),
@@ -152,6 +175,11 @@ impl ProcessSpec {
             warnings: ignored.0,
             restart: launch.restart.clone(),
         })
+    }
+
+    /// The ports that the task had before its restart in place.
+    pub fn former_ports(&self) -> &[PortConfig] {
+        self.restart.as_ref().map_or(&[], |restart| &restart.ports)
     }
 
     pub fn has_files(&self) -> bool {

@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::layout::Layout;
 use super::pending::Pending;
+use super::process_ports::ProcessPorts;
 use super::protocol::ShimSettings;
 use super::record::{Exit, Origin, StopCause};
 use super::spec::{ContainerSpec, ProcessSpec};
@@ -21,6 +22,7 @@ use crate::linux::budget::Pool;
 use crate::linux::{directories, procfs, spawn};
 use crate::network::connections::ConnectionScanner;
 use crate::network::departures::Departures;
+use crate::network::firewall::ProcessPort;
 use crate::network::ports::TaskPorts;
 use crate::network::tunnel;
 use skep_base::sys::time::{Instant, monotonic};
@@ -34,6 +36,7 @@ const FIRST_TASK_TOKEN: usize = 8;
 pub struct Supervisor {
     context: Context,
     pending: Pending,
+    process_ports: ProcessPorts,
     tasks: BTreeMap<ObjectId, Entry>,
     tokens: BTreeMap<Token, ObjectId>,
     next_token: usize,
@@ -88,6 +91,7 @@ impl Supervisor {
         }
         let mut supervisor = Self {
             pending: Pending::new(&context.registry, PENDING)?,
+            process_ports: ProcessPorts::default(),
             launching: BTreeSet::new(),
             context,
             tasks: BTreeMap::new(),
@@ -117,9 +121,10 @@ impl Supervisor {
         if self.tasks.get(&spec.id).is_some_and(|entry| !is_restart(entry)) {
             // The daemon may repeat a request, and waits for an answer.
             self.changed.insert(spec.id);
-        } else {
+        } else if !self.pending.contains(spec.id) {
             let claim = Task::claim_for(&spec, &self.context);
-            self.pending.begin(spec, claim, settings.grants_permits);
+            let clearance = self.process_ports.reserve(&spec, settings, &mut self.context.ports);
+            self.pending.begin(spec, claim, clearance, settings.grants_permits);
         }
     }
 
@@ -127,7 +132,11 @@ impl Supervisor {
     pub fn start_ready(&mut self, settings: &ShimSettings, until: Instant) {
         // The shim prepares the next task while a child takes its first steps on another processor.
         let mut loan = None;
-        while let Some((id, outcome)) = self.pending.take_outcome() {
+        while let Some((id, mut outcome)) = self.pending.take_outcome() {
+            let reserved_ports = self.process_ports.release(id, &mut self.context.ports);
+            if let Ok((ready, _)) = &mut outcome {
+                ready.reserved_ports = reserved_ports;
+            }
             // A task that is known and pending is one that restarts.
             self.forget_ended(id);
             self.insert(id, |token, context| Task::start(id, outcome, token, settings, context, &mut loan));
@@ -247,6 +256,12 @@ impl Supervisor {
         &mut self.context.ports
     }
 
+    /// Returns the task ports of all processes, unless they are those of the last call.
+    pub fn take_process_ports(&mut self) -> Option<BTreeSet<ProcessPort>> {
+        self.process_ports.release_forgotten(&self.pending, &mut self.context.ports);
+        self.process_ports.take_changed()
+    }
+
     pub fn is_idle(&self) -> bool {
         self.live.is_empty()
     }
@@ -350,6 +365,7 @@ impl Supervisor {
             self.sweep_at = Some(now);
         }
         let mark = |set: &mut BTreeSet<ObjectId>, is_member| if is_member { set.insert(id) } else { set.remove(&id) };
+        self.process_ports.note(id, &task.record, task.has_ended());
         mark(&mut self.live, !task.has_ended());
         mark(&mut self.launching, task.is_launching());
         mark(&mut self.exited, task.has_exited());

@@ -4,7 +4,7 @@
 //! its tasks as itself, and makes links instead.
 
 use std::fs::{self, DirBuilder, Permissions};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, symlink};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::StatVfsMountFlags;
@@ -12,6 +12,7 @@ use rustix::mount::MountFlags;
 
 use super::layout::Layout;
 use super::record::Record;
+use super::volume_owner::DefaultUsers;
 use crate::linux::user::Credentials;
 use crate::oci::bundle::Bundle;
 use crate::oci::paths::cannot;
@@ -33,7 +34,14 @@ pub struct Source {
 
 /// Finds or creates a volume. It waits while a launcher has the volume's lock, and then asks `go_on`. The working directory is
 /// the shim's.
-pub fn prepare(mount: &Mount, owner: &Credentials, go_on: impl Fn() -> Result<(), String>) -> Result<Source, String> {
+///
+/// `owner` gets an empty volume, unless it is one of `default_users` and another of those has the volume.
+pub fn prepare(
+    mount: &Mount,
+    owner: &Credentials,
+    default_users: Option<DefaultUsers>,
+    go_on: impl Fn() -> Result<(), String>,
+) -> Result<Source, String> {
     let (MountKind::Volume(wanted), Some(base)) = (&mount.kind, Path::new(&mount.target).file_name()) else {
         return Err("a process can have only named volumes".to_owned());
     };
@@ -49,7 +57,9 @@ pub fn prepare(mount: &Mount, owner: &Credentials, go_on: impl Fn() -> Result<()
     let contents = all.dir(&mount.source)?.join(DATA);
     let prepare = || {
         fs::create_dir_all(&contents)?;
-        if !mount.read_only && fs::read_dir(&contents)?.next().is_none() {
+        let former_uid = fs::metadata(&contents)?.uid();
+        let is_taken = default_users.is_some_and(|users| users.is_other(former_uid));
+        if !mount.read_only && !is_taken && fs::read_dir(&contents)?.next().is_none() {
             chown(&contents, Some(owner.uid), Some(owner.gid))?;
             fs::set_permissions(&contents, Permissions::from_mode(0o700))?;
         }

@@ -14,6 +14,7 @@ use crate::types::size;
 use crate::types::workload::backup::database::Database;
 use crate::types::workload::backup::labels::Choice;
 use crate::types::workload::backup::{self, Retention};
+use crate::types::workload::defaults::ProcessUser;
 use crate::types::workload::devices::{self, Device, PortAddress};
 use crate::types::workload::host_ports::{self, Port};
 use crate::types::workload::https::{mounted, route};
@@ -384,6 +385,48 @@ table! {
         help: "Limits a task that mounts the Docker socket to read-only API requests.",
         set_by: None,
         page: Some("reference/security.md#a-read-only-docker-socket"),
+    };
+
+    SOCKET_RO: bool = Label {
+        key: "skep.docker-socket.ro",
+        reader: Reader::protection(|text| keyword(text, docker_socket::ENFORCE)),
+        level: 10,
+        node: Some((10, "a Docker socket that is mounted with :ro")),
+        on_change: OnChange::Replaces,
+        syntax: "enforce",
+        example: "enforce",
+        default: "a new service gets the label",
+        help: "A Docker socket that is mounted with `:ro` allows every read and no write.",
+        set_by: Some("the swarm, for a new service"),
+        page: Some("reference/security.md#a-read-only-docker-socket"),
+    };
+
+    PROCESS_USER: Option<ProcessUser> = Label {
+        key: "skep.process-user",
+        reader: Reader::new(|text| ProcessUser::parse(text).map(Some), || None),
+        level: 10,
+        node: Some((10, "a process with a user of its own")),
+        on_change: OnChange::Replaces,
+        syntax: "own",
+        example: "own",
+        default: "a new service gets the label",
+        help: "Processes without `user` run as a user of their stack, or of their service outside a stack. The swarm replaces `own` with that user's uid.",
+        set_by: Some("the swarm, for a new service"),
+        page: Some("reference/containers.md#users"),
+    };
+
+    FILTERS_TASK_PORTS: bool = Label {
+        key: "skep.task-ports",
+        reader: Reader::protection(|text| keyword(text, "filter")),
+        level: 10,
+        node: Some((10, "filtering the task ports of a process")),
+        on_change: OnChange::Replaces,
+        syntax: "filter",
+        example: "filter",
+        default: "a new service gets the label",
+        help: "Only the swarm's nodes and the addresses of `--task-ports-allow` reach the task ports of the service's processes.",
+        set_by: Some("the swarm, for a new service"),
+        page: Some("reference/networking.md#task-ports"),
     };
 
     DEVICES: Vec<Device> = Label {

@@ -1,9 +1,12 @@
 //! A node's addresses and ports.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
+
+use super::https::route::{self, HttpRoute};
 
 /// The ports that tasks listen on, unless their node is given others.
 pub const DEFAULT_TASK_PORTS: RangeInclusive<u16> = 20_000..=29_999;
@@ -18,6 +21,12 @@ pub enum AddressCheck {
     Unconfirmed,
     /// The node has stated this address, which means another machine on each node. The one that it connects from is used.
     Refused(String),
+}
+
+/// Returns the target ports that the protected routes among a service's labels lead to. Their task ports are always
+/// filtered, because a client that reaches one passes the route by.
+pub fn protected_targets(labels: &BTreeMap<String, String>) -> BTreeSet<u16> {
+    route::of(labels).iter().filter(|route| route.is_protected()).filter_map(HttpRoute::port).collect()
 }
 
 /// Whether a network lies in a private range (RFC 1918, RFC 4193) or in the shared one (RFC 6598).
@@ -41,7 +50,7 @@ pub fn is_relative(ip: IpAddr) -> bool {
     }
 }
 
-/// Who may reach the task ports of containers.
+/// Who may reach the task ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskPortClients {
     All,

@@ -1,24 +1,69 @@
-//! The service label that makes a mounted Docker socket read-only: what managers and nodes both know of it.
+//! What a container may do through a mounted Docker socket: what managers and nodes both know of it.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use crate::types::ObjectId;
+use crate::types::labels::SOCKET_RO;
 use crate::types::object::{Mount, MountKind, Runtime, Task};
 
 pub const LABEL: &str = "skep.docker-socket";
 pub const READ_ONLY: &str = "read-only";
+/// The only value of the label `skep.docker-socket.ro`.
+pub const ENFORCE: &str = "enforce";
 /// The sources with which a bind mount asks for the Docker socket.
 pub const USUAL_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
-/// The first byte of a connection to the Docker API that makes it read-only. No HTTP request begins with it, so a daemon
-/// that does not know it serves nothing.
-pub const READ_ONLY_MARK: u8 = 0;
 
 /// A request with this header is about the node's own containers, and is not passed to another node.
 pub const LOCAL_ONLY_HEADER: &str = "X-Skep-Local";
 
 /// A manager of 0.8.0 adds this variable to each task with the label. It is a template that cannot be expanded.
 const GUARD: &str = "skep.docker-socket={{needs_a_newer_skep_on_this_node}}";
+
+/// What a container may ask of the Docker API. The shim has one socket for each value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Access {
+    Full,
+    /// The socket is mounted with `:ro`. It allows every read, the engine's too, and no write.
+    NoWrites,
+    /// The service has the label [`LABEL`]. The socket only lists the swarm's objects, without their values.
+    ReadOnly,
+}
+
+impl Access {
+    pub const ALL: [Self; 3] = [Self::Full, Self::NoWrites, Self::ReadOnly];
+
+    pub fn of_task(task: &Task) -> Self {
+        let mounts = task.spec.container().map_or(&[][..], |container| &container.mounts);
+        Self::of(&task.service_annotations.labels, mounts)
+    }
+
+    /// Returns the access of a container with these mounts. `labels` are those of its service.
+    pub fn of(labels: &BTreeMap<String, String>, mounts: &[Mount]) -> Self {
+        if is_read_only(labels) {
+            Self::ReadOnly
+        } else if SOCKET_RO.of(labels) && is_mounted_ro(mounts) {
+            Self::NoWrites
+        } else {
+            Self::Full
+        }
+    }
+
+    /// Returns the byte with which the shim begins a connection to the daemon. No HTTP request begins with it, so a
+    /// daemon that does not know it serves nothing.
+    pub const fn mark(self) -> Option<u8> {
+        match self {
+            Self::Full => None,
+            Self::NoWrites => Some(1),
+            Self::ReadOnly => Some(0),
+        }
+    }
+
+    /// Returns the access that a connection with this first byte has.
+    pub fn of_first_byte(byte: u8) -> Self {
+        Self::ALL.into_iter().find(|access| access.mark() == Some(byte)).unwrap_or(Self::Full)
+    }
+}
 
 /// The container for which the shim connects to the Docker API.
 ///
@@ -61,6 +106,17 @@ impl Relayed {
 /// `labels` are those of a service. Any value counts, so that one of a later version never opens the socket.
 pub fn is_read_only(labels: &BTreeMap<String, String>) -> bool {
     labels.contains_key(LABEL)
+}
+
+/// Returns whether a mount asks for the Docker socket.
+pub fn is_socket(mount: &Mount) -> bool {
+    let is_source = |path: &&str| Path::new(&mount.source) == Path::new(path);
+    matches!(mount.kind, MountKind::Bind(_)) && USUAL_PATHS.iter().any(is_source)
+}
+
+/// Returns whether a container mounts the Docker socket, and does so only with `:ro`.
+pub fn is_mounted_ro(mounts: &[Mount]) -> bool {
+    mounts.iter().any(is_socket) && mounts.iter().filter(|mount| is_socket(mount)).all(|mount| mount.read_only)
 }
 
 /// Removes the variable that a manager of 0.8.0 adds to a task with the label.

@@ -520,6 +520,8 @@ pub enum Assignment {
     LeaseLength {
         length_ms: u64,
     },
+    /// The task ports of the receiver's processes that protected routes lead to. Sent only to nodes of level 10.
+    ProtectedPorts(BTreeSet<u16>),
 }
 
 /// What the store says of a task.

@@ -27,6 +27,7 @@ use serde_json::json;
 use super::exchange::{Call, Reply, TIMEOUT};
 use crate::docker_model::Labels;
 use crate::docker_model::error::Result;
+use crate::docker_model::swarm::{JoinTokens, Swarm};
 use skep_base::image::platform::Platform;
 use skep_base::sys::lookup;
 use skep_base::types::Kind;
@@ -103,6 +104,20 @@ pub fn find<'a>(method: &str, path: &'a str) -> Option<(Route, &'a str)> {
         _ => return None,
     };
     Some((route, parts.get(1).copied().unwrap_or_default()))
+}
+
+/// As [`find`], for a caller who may not write. A join token would allow any write.
+pub fn find_without_keys<'a>(method: &str, path: &'a str) -> Option<(Route, &'a str)> {
+    if method == "GET" && path.trim_end_matches('/') == "/swarm" {
+        return Some(((Read, swarm_without_tokens), ""));
+    }
+    find(method, path)
+}
+
+fn swarm_without_tokens(call: &mut Call<'_>) -> Result<Reply> {
+    let mut swarm = Swarm::from(swarm::cluster(call, false)?);
+    swarm.join_tokens = Some(JoinTokens { worker: String::new(), manager: String::new() });
+    Ok(Reply::json(200, &swarm))
 }
 
 /// The look-up with which clients pin a tag. A pushed name is found before any registry is asked.

@@ -45,11 +45,12 @@ fn passing(facts: &Facts) -> Vec<Found> {
 }
 
 pub(super) fn task_ports(facts: &Facts) -> Vec<Found> {
-    const OPEN: &str = "the task ports of containers are open to everybody, also behind ufw";
+    const OPEN: &str = "task ports are open to everybody, those of containers also behind ufw";
     match &facts.addresses.firewall_error {
         Some(error) => warn(
             format!("{OPEN}: {error}"),
-            "closing them needs nftables and a shim that runs as root; `skep run --task-ports-allow all` leaves them open",
+            "closing them needs nftables and a shim that runs as root; until then the node rejects tasks with a protected \
+             route, unless it runs with `--task-ports-allow all`",
         ),
         None if facts.addresses.notes.has_old_task_ports && runs(facts) && facts.dir.engine.is_some() => warn(
             format!("{OPEN}, because the data directory is from an earlier version"),

@@ -6,7 +6,8 @@
 //! - Any manager calls it through [`read`], for `status`, `why`, `doctor`, the metrics and the status page. There, each
 //!   failure counts at once.
 //!
-//! Alerts and commands therefore cannot disagree, and the commands are current even while nothing can be stored.
+//! Alerts and commands therefore cannot disagree, and the commands are current even while nothing can be stored. Only
+//! [`read`] names the services that are `older` than a default, because an upgrade must raise no alert.
 //!
 //! | file | job |
 //! |---|---|
@@ -40,6 +41,7 @@ mod mounted;
 mod network;
 mod nodes;
 mod notices;
+mod older;
 pub mod round;
 mod schedules;
 mod services;
@@ -120,6 +122,7 @@ pub fn read(state: &State, now_ms: u64) -> Judgement {
     let mut tracker = ServiceTracker::default();
     tracker.rebuild(state);
     let mut sites = judge(&mut round, &mut tracker);
+    older::judge(&mut round);
     sites.order_by(|one, other| (one.state, &one.address).cmp(&(other.state, &other.address)));
 
     let mut failures = present_failures(round);

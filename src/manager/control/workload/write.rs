@@ -270,7 +270,8 @@ fn create(
     consent: Consent,
     now_ms: u64,
 ) -> Result<Vec<Operation>, Reject> {
-    let spec = checked_spec(state, None, spec, consent)?;
+    let mut spec = checked_spec(state, None, spec, consent)?;
+    let of_user = defaults::give_user(state, None, &mut spec).map_err(Reject::Precondition)?;
     let last_execution = (!settings::Settings::of(&spec).defers_first_run()).then_some(Timestamp(now_ms));
     let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution });
     let mut service = Service { id, spec, spec_version: Some(Revision(0)), job_status, ..Service::default() };
@@ -284,6 +285,7 @@ fn create(
     let write = ServiceWrite::Put(outline(&service.spec));
     operations.extend(guarded::admit(state, write, consent).map_err(Reject::Precondition)?);
     operations.extend(volumes::writes::pin(state, &service).map_err(Reject::Precondition)?);
+    operations.extend(of_user);
     operations.push(Operation::Create(service.into()));
     Ok(operations)
 }
@@ -295,8 +297,10 @@ fn replace_spec(
     consent: Consent,
     now_ms: u64,
 ) -> Result<Vec<Operation>, Reject> {
-    let spec = updated_spec(state, old, spec, consent)?;
-    rewrite(state, old, update::begin(state, old, spec, true, now_ms), ServiceWrite::Put, consent)
+    let mut spec = updated_spec(state, old, spec, consent)?;
+    let mut operations = defaults::give_user(state, Some(&old.spec), &mut spec).map_err(Reject::Precondition)?;
+    operations.extend(rewrite(state, old, update::begin(state, old, spec, true, now_ms), ServiceWrite::Put, consent)?);
+    Ok(operations)
 }
 
 fn roll_back(state: &State, old: &Service, consent: Consent, now_ms: u64) -> Result<Vec<Operation>, Reject> {
@@ -344,6 +348,7 @@ fn checked_spec(
     }
     defaults::apply(state, old, &mut spec);
     if !is_restored(state, &spec, consent) {
+        defaults::protect(state, old, &mut spec);
         exposure::apply(state, old, &mut spec);
     }
     validate::service(&spec)?;

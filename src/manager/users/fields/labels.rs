@@ -96,6 +96,10 @@ const FREE: &[&Label] = &[
     &DNS_UNREADY,
     &DRAIN,
     &FILES_OWNER,
+    // These three can only restrict. The manager replaces a uid that a spec names.
+    &FILTERS_TASK_PORTS,
+    &PROCESS_USER,
+    &SOCKET_RO,
     &INTERNAL,
     &JOB_TIMEOUT,
     &KEEPS_UNHEALTHY,

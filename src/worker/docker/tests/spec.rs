@@ -119,7 +119,8 @@ fn files_and_the_docker_socket_are_bound_from_the_shim() {
         configs: vec![file("c")],
         ..launch(1, ContainerSpec { mounts, ..ContainerSpec::default() })
     };
-    let api = Some(ApiTarget { socket: "/data/docker.sock".into(), group: None, is_read_only: false });
+    let api =
+        Some(ApiTarget::new("/data/docker.sock".into(), None, skep_base::types::workload::docker_socket::Access::Full));
     let config =
         &body(&launch, "", &Reservation { files: Some("/f".into()), api, ..Reservation::default() })["HostConfig"];
     let expected = [("/data/shim/docker.sock", "/m"), ("/f/0", "/run/secrets/a"), ("/f/1", "/etc/b"), ("/f/2", "/c")];

@@ -1,4 +1,4 @@
-//! Guards the ports of containers, whose packets are translated before a host firewall like ufw sees them.
+//! Guards the ports of tasks. The packets for a container are translated before a host firewall like ufw sees them.
 //!
 //! | file | its nft table |
 //! |---|---|
@@ -11,7 +11,9 @@
 //! [`Firewall`] belongs to the shim's main thread. The `firewall` thread runs `nft`, restores a table that is flushed, and
 //! keeps the state in a file for the next shim. Containers outlive a shim that stops, so the tables do too.
 //!
-//! Not here: the ports of processes, which a host firewall sees, and VXLAN (`overlay`).
+//! A task with a protected route starts only once its ports are filtered (see [`Firewall::clear_protected`]).
+//!
+//! Not here: VXLAN (`overlay`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -48,6 +50,25 @@ pub struct Firewall {
     thread: Option<Handle>,
 }
 
+/// A task port of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ProcessPort {
+    pub protocol: Protocol,
+    pub number: u32,
+    pub filtering: Filtering,
+}
+
+/// What a process said of a task port when it started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Filtering {
+    /// Its service is older than the filter.
+    Open,
+    ByDefault,
+    /// A protected route leads to it.
+    Protected,
+}
+
 /// What is kept in the file. A new field needs a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -59,9 +80,10 @@ struct State {
     clients: Option<Vec<String>>,
     /// The addresses and host names of the nodes. `None` while the managers name none.
     peers: Option<Vec<String>>,
-    /// By task.
+    /// The task ports of each container.
     ports: BTreeMap<ObjectId, Vec<(Protocol, u32)>>,
-    /// Containers can reach the task ports, which is false for a node that listens on the loopback.
+    process_ports: BTreeSet<ProcessPort>,
+    /// Others can reach the task ports, which is false for a node that listens on the loopback.
     are_ports_reachable: bool,
     /// The ports that each task has only for routes. They are closed before the managers have heard of them.
     reserved_for_routes: BTreeMap<ObjectId, BTreeSet<u16>>,
@@ -77,7 +99,22 @@ impl State {
     }
 
     fn guards_task_ports(&self) -> bool {
-        self.clients.is_some() && !self.ports.is_empty()
+        let has_ports = !self.ports.is_empty() || self.process_ports.iter().any(|port| self.filters(port));
+        self.clients.is_some() && has_ports
+    }
+
+    /// On the loopback, a process is reachable only if it ignores `SKEP_HOST`. That is worth a table only for a protected route.
+    fn filters(&self, port: &ProcessPort) -> bool {
+        let is_listed = || u16::try_from(port.number).is_ok_and(|it| self.route_ports.protected.contains(&it));
+        if port.filtering == Filtering::Protected || is_listed() {
+            return self.are_ports_reachable || rustix::process::geteuid().is_root();
+        }
+        port.filtering == Filtering::ByDefault && self.are_ports_reachable
+    }
+
+    fn filtered_ports(&self) -> BTreeSet<(Protocol, u32)> {
+        let of_processes = self.process_ports.iter().filter(|port| self.filters(port));
+        self.ports.values().flatten().copied().chain(of_processes.map(|port| (port.protocol, port.number))).collect()
     }
 
     fn guards_route_ports(&self) -> bool {
@@ -119,6 +156,7 @@ impl Firewall {
         if !saved.boot_id.is_empty() && saved.boot_id != state.boot_id {
             // Nothing releases the tasks of an earlier boot, and their ports may be another task's by now.
             state.retain(|_| false);
+            state.process_ports.clear();
         }
         for (task, reserved, firewalled) in reservations {
             state.add(task, reserved, firewalled);
@@ -155,6 +193,33 @@ impl Firewall {
     /// Guards the ports that a container has reserved.
     pub fn add(&mut self, task: ObjectId, reserved: &[PortConfig], firewalled: &[Binding]) {
         self.change(|state| state.add(task, reserved, firewalled));
+    }
+
+    /// Replaces the task ports of all processes.
+    pub fn set_process_ports(&mut self, ports: BTreeSet<ProcessPort>) {
+        self.change(|state| state.process_ports = ports);
+    }
+
+    /// Decides whether a task with a protected route may start, `waited` after its ports were added. Returns `None` while the
+    /// task must wait.
+    pub fn clear_protected(&self, waited: Duration) -> Option<Result<(), String>> {
+        if self.state.clients.is_none() || !self.state.are_ports_reachable {
+            return Some(Ok(()));
+        }
+        if self.state.peers.is_none() {
+            // A leader of 0.8.0 names no nodes to a node without containers. The port closes when the leader is upgraded.
+            return (waited > PEERS_PATIENCE).then_some(Ok(()));
+        }
+        let error = match &self.thread {
+            Some(thread) if thread.is_current() => thread.task_ports_error(),
+            _ if waited <= LOAD_PATIENCE => return None,
+            _ => Some("the rules were not loaded in time".to_owned()),
+        };
+        let Some(error) = error else { return Some(Ok(())) };
+        Some(Err(format!(
+            "the node cannot filter its task ports, so anybody could pass by the protection of its route: {error}; that needs \
+             root and nftables, and `skep run --task-ports-allow all` leaves the ports open"
+        )))
     }
 
     pub fn retain(&mut self, is_kept: impl Fn(&ObjectId) -> bool) {
@@ -209,7 +274,7 @@ pub fn remove(files: &StateFiles) {
     }
 }
 
-/// Why the task ports of the node's containers are open to everybody, although they should not be.
+/// Why the node's task ports are open to everybody, although they should not be.
 pub fn error(files: &StateFiles) -> Option<String> {
     fs::read_to_string(files.firewall_error()).ok()
 }
@@ -225,14 +290,22 @@ pub fn firewalled_ports(files: &StateFiles) -> BTreeSet<Binding> {
     ports
 }
 
-/// A port that is also published in host mode is meant for everybody.
-fn task_ports(reserved: &[PortConfig]) -> Vec<(Protocol, u32)> {
-    let of_mode = |mode| {
-        reserved.iter().filter(move |port| port.publish_mode == mode).map(|port| (port.protocol, port.published_port))
-    };
-    of_mode(PublishMode::Ingress).filter(|port| of_mode(PublishMode::Host).all(|public| public != *port)).collect()
+/// Returns whether `port`, among `all` ports of a task, is only for proxies. A port that is also published in host mode is
+/// meant for everybody.
+pub fn is_task_port(port: &PortConfig, all: &[PortConfig]) -> bool {
+    let is_same = |other: &&PortConfig| (other.protocol, other.published_port) == (port.protocol, port.published_port);
+    all.iter().filter(is_same).all(|other| other.publish_mode == PublishMode::Ingress)
 }
 
+fn task_ports(reserved: &[PortConfig]) -> Vec<(Protocol, u32)> {
+    let ports = reserved.iter().filter(|port| is_task_port(port, reserved));
+    ports.map(|port| (port.protocol, port.published_port)).collect()
+}
+
+/// The managers name the nodes along with the first task that needs them.
+const PEERS_PATIENCE: Duration = Duration::from_secs(2);
+/// It is shorter than an executor's wait for a reservation.
+const LOAD_PATIENCE: Duration = Duration::from_secs(10);
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
@@ -252,5 +325,32 @@ mod tests {
         let host = PublishMode::Host;
         let reserved = [port(ingress, 20_001), port(ingress, 20_002), port(host, 20_002), port(host, 20_003)];
         assert_eq!(task_ports(&reserved), [(Protocol::Tcp, 20_001)]);
+    }
+
+    #[test]
+    fn the_port_of_an_older_process_is_filtered_only_while_a_protected_route_leads_to_it() {
+        let port = |number, filtering| ProcessPort { protocol: Protocol::Tcp, number, filtering };
+        let ports = [port(1, Filtering::Open), port(2, Filtering::ByDefault), port(3, Filtering::Protected)];
+        let mut state = State { process_ports: ports.into(), are_ports_reachable: true, ..State::default() };
+        let numbers = |state: &State| state.filtered_ports().iter().map(|port| port.1).collect::<Vec<_>>();
+        assert_eq!(numbers(&state), [2, 3]);
+        state.route_ports.protected = [1, 4].into();
+        assert_eq!(numbers(&state), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_protected_task_needs_the_filter_unless_its_port_is_unreachable_or_meant_to_be_open() {
+        let check = |state: &State, waited| {
+            let files = StateFiles { root: "/nonexistent".into() };
+            let firewall = Firewall { files, state: state.clone(), wake: Arc::new(|| {}), thread: None };
+            firewall.clear_protected(waited).map(|result| result.is_ok())
+        };
+        let filtering =
+            State { clients: Some(Vec::new()), peers: Some(Vec::new()), are_ports_reachable: true, ..State::default() };
+        assert_eq!(check(&filtering, Duration::ZERO), None);
+        assert_eq!(check(&filtering, Duration::MAX), Some(false));
+        assert_eq!(check(&State { are_ports_reachable: false, ..filtering.clone() }, Duration::ZERO), Some(true));
+        assert_eq!(check(&State { clients: None, ..filtering.clone() }, Duration::ZERO), Some(true));
+        assert_eq!(check(&State { peers: None, ..filtering }, Duration::MAX), Some(true));
     }
 }

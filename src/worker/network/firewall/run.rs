@@ -36,6 +36,8 @@ struct Shared {
     must_stop: AtomicBool,
     /// Why the host's firewall does not apply to the ports in host mode.
     host_ports_error: Mutex<Option<String>>,
+    /// Why the task ports are not filtered.
+    task_ports_error: Mutex<Option<String>>,
 }
 
 impl Handle {
@@ -46,6 +48,7 @@ impl Handle {
             applied: AtomicU64::new(0),
             must_stop: AtomicBool::new(false),
             host_ports_error: Mutex::default(),
+            task_ports_error: Mutex::default(),
         });
         let runner = Runner {
             files,
@@ -54,7 +57,6 @@ impl Handle {
             is_saved: true,
             scripts: BTreeMap::new(),
             delivery: Delivery::Translated,
-            error: None,
             names: BTreeMap::new(),
             resolve_at: Instant::default(),
         };
@@ -75,6 +77,10 @@ impl Handle {
         lock(&self.shared.host_ports_error).clone()
     }
 
+    pub fn task_ports_error(&self) -> Option<String> {
+        lock(&self.shared.task_ports_error).clone()
+    }
+
     /// False if the thread has not ended in time.
     pub fn finish(self, patience: Duration) -> bool {
         self.shared.must_stop.store(true, Ordering::SeqCst);
@@ -92,7 +98,6 @@ struct Runner {
     scripts: BTreeMap<String, String>,
     /// It is [`Delivery::Relayed`] once the kernel has refused the other.
     delivery: Delivery,
-    error: Option<String>,
     /// The addresses of the nodes that have a host name.
     names: BTreeMap<String, Vec<IpAddr>>,
     resolve_at: Instant,
@@ -107,7 +112,7 @@ impl Runner {
                 if !self.state.is_wanted() || before.is_wanted() && before.node != self.state.node {
                     remove(&self.files, if before.is_wanted() { before.node } else { self.state.node });
                     self.scripts.clear();
-                    self.error = None;
+                    *lock(&self.shared.task_ports_error) = None;
                 }
                 self.is_saved = false;
                 self.delivery = Delivery::Translated;
@@ -133,19 +138,19 @@ impl Runner {
         self.guard_host_ports();
         self.resolve_names();
         let error = self.guard_task_ports().and(self.guard_route_ports()).err();
-        if error != self.error {
+        let before = std::mem::replace(&mut *lock(&self.shared.task_ports_error), error.clone());
+        if error != before {
             match &error {
-                Some(error) => warn!("the task ports of containers are open to everybody: {error}"),
-                None => info!("the task ports of containers are closed to all but the swarm's nodes"),
+                Some(error) => warn!("cannot filter the task ports: {error}"),
+                None => info!("the task ports are closed to all but the swarm's nodes"),
             }
         }
         // The log has it too.
         let _ = match &error {
-            Some(error) if self.error.as_ref() != Some(error) => fs::write(self.files.firewall_error(), error),
+            Some(error) if before.as_ref() != Some(error) => fs::write(self.files.firewall_error(), error),
             Some(_) => Ok(()),
             None => fs::remove_file(self.files.firewall_error()),
         };
-        self.error = error;
     }
 
     fn guard_task_ports(&mut self) -> Result<(), String> {
@@ -158,7 +163,7 @@ impl Runner {
             self.load(rules::table(node), None)?;
             return Err(NO_PEERS.to_owned());
         }
-        let script = rules::guard(node, &self.state.ports.values().flatten().copied().collect(), &self.admitted());
+        let script = rules::guard(node, &self.state.filtered_ports(), &self.admitted());
         self.load(rules::table(node), Some(script))
     }
 

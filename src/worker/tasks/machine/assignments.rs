@@ -61,6 +61,7 @@ impl Machine {
         self.overlays = OverlayView::default();
         self.peers.clear();
         self.route_ports.clear();
+        self.protected_ports.clear();
         self.tunnel.reset();
         self.tunnel_changed = true;
         self.ingress_ports_changed = true;
@@ -154,6 +155,10 @@ impl Machine {
             Assignment::RoutePorts { node, ports } => {
                 self.peers_changed = true;
                 self.route_ports.insert(node, ports);
+            }
+            Assignment::ProtectedPorts(ports) => {
+                self.peers_changed = true;
+                self.protected_ports = ports;
             }
             Assignment::Entry(json) => self.https.set_config(json.as_deref()),
             Assignment::HttpRoutes { service, json } => {

@@ -385,6 +385,9 @@ impl Machine {
         for (node, ports) in &self.route_ports {
             records.push(Assignment::RoutePorts { node: *node, ports: ports.clone() });
         }
+        if !self.protected_ports.is_empty() {
+            records.push(Assignment::ProtectedPorts(self.protected_ports.clone()));
+        }
         records.push(Assignment::Tunnel { settings: self.tunnel.settings, host: self.tunnel.host.clone() });
         for (node, peer) in &self.tunnel.peers {
             records.push(Assignment::TunnelPeer { node: *node, peer: Some(peer.clone()) });

@@ -58,6 +58,8 @@ pub struct Machine {
     overlays: OverlayView,
     overlays_changed: bool,
     peers: BTreeMap<NodeId, Vec<String>>,
+    /// The task ports of this node's processes that protected routes lead to.
+    protected_ports: BTreeSet<u16>,
     peers_changed: bool,
     route_ports: BTreeMap<NodeId, BTreeSet<u16>>,
     tunnel: TunnelView,
@@ -250,6 +252,7 @@ impl Machine {
             overlays: OverlayView::default(),
             overlays_changed: false,
             peers: BTreeMap::new(),
+            protected_ports: BTreeSet::new(),
             peers_changed: false,
             route_ports: BTreeMap::new(),
             tunnel: TunnelView::default(),
@@ -457,7 +460,8 @@ impl Machine {
             let hosts =
                 || self.peers.values().flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>();
             effects.push(Effect::Peers(self.peers.contains_key(&self.node.id).then(hosts)));
-            effects.push(Effect::RoutePorts(RoutePorts::new(self.node.id, &self.route_ports, &self.peers)));
+            let of_routes = RoutePorts::new(self.node.id, &self.route_ports, &self.peers);
+            effects.push(Effect::RoutePorts(RoutePorts { protected: self.protected_ports.clone(), ..of_routes }));
         }
         if std::mem::take(&mut self.overlays_changed) {
             effects.push(Effect::Networks(self.overlays_with_unlisted()));
