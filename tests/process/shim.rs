@@ -122,7 +122,10 @@ fn a_task_gets_its_spec_and_nothing_of_the_daemon() {
     create(&cluster, "probe", flags, script);
     assert_eq!(await_state(&cluster, "probe", "failed")["exit_code"], 7);
     let logs = cluster.run("service logs probe");
-    let uid = if geteuid().is_root() { 65_534 } else { geteuid().as_raw() };
+    let service = cluster.run("service inspect probe").ok();
+    let (_, after_label) = service.split_once("skep.process-user").unwrap();
+    let given: u32 = after_label.split(|it: char| !it.is_ascii_digit()).find_map(|word| word.parse().ok()).unwrap();
+    let uid = if geteuid().is_root() { given } else { geteuid().as_raw() };
     let output = format!("{}{}", logs.stdout, logs.stderr);
     for line in [
         &format!("[] b probe.1 {}", cluster.host("m1")),

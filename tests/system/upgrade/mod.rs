@@ -7,6 +7,7 @@ mod databases;
 mod features;
 mod floor;
 mod outside;
+mod processes;
 mod sessions;
 mod site;
 
@@ -45,7 +46,7 @@ fn an_upgrade_changes_no_pid_and_fails_no_request() {
     // One worker is new beside an old manager, and the other is old beside a new one.
     for host in [w1, m, w2] {
         upgrade(host);
-        m.until("skep service create -q --name once --mode global-job host true && skep service rm once");
+        m.until("skep service create -q --name once --mode global-job -u nobody host true && skep service rm once");
         load.check(&format!("the upgrade of {}", host.name));
     }
     assert_eq!((running_tasks(m, "web client"), processes()), (tasks.clone(), pids));
