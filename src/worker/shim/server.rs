@@ -8,8 +8,8 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mio::unix::SourceFd;
@@ -38,7 +38,9 @@ use crate::network::driver::Networks;
 use crate::network::firewall::Firewall;
 use crate::network::peers::Report;
 use crate::network::proxy::Proxy;
+use crate::network::proxy::host_ports::HostPorts;
 use skep_base::sys::limits::{allow_open_files, forbid_core_dumps};
+use skep_base::sys::mutex;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::ProxyCounts;
@@ -137,6 +139,8 @@ struct Server {
     guards: BTreeMap<PathBuf, (Guard, Claim)>,
     descriptors: Pool,
     proxy: Proxy,
+    /// The thread of `networks` opens and closes them.
+    host_ports: Arc<Mutex<HostPorts>>,
     firewall: Firewall,
     networks: Networks,
     https: Https,
@@ -221,7 +225,8 @@ impl Server {
             signal_hook::low_level::pipe::register(signal, writer.try_clone()?)?;
         }
         register(&poll, &signals, SIGNALS, Interest::READABLE)?;
-        let networks = Networks::start(layout.network(), dns_sockets)?;
+        let host_ports = Arc::new(Mutex::new(HostPorts::recover(inherited)));
+        let networks = Networks::start(layout.network(), dns_sockets, host_ports.clone())?;
         let waker = Arc::new(Waker::new(poll.registry(), PROXY)?);
         // If waking fails, the next tick does the work.
         let wake = move || drop(waker.wake());
@@ -247,6 +252,7 @@ impl Server {
             supervisor,
             layout,
             poll,
+            host_ports,
             networks,
             https,
             signals,
@@ -484,6 +490,7 @@ impl Server {
                 let Err(error) = self.upgrade(&stream);
                 warn!("cannot execute the new {}: {error}", self.program.display());
                 self.proxy.maintain();
+                mutex::lock(&self.host_ports).resume();
             }
             self.attach(stream);
         }
@@ -497,7 +504,12 @@ impl Server {
         journal::flush();
         self.networks.checkpoint();
         let https = self.https.handover()?;
-        let connections = self.proxy.hand_over();
+        let mut connections = self.proxy.hand_over();
+        let mut host_ports = mutex::lock(&self.host_ports);
+        match host_ports.hand_over() {
+            Ok(descriptors) => connections.extend(descriptors),
+            Err(error) => warn!("cannot hand over the ports in host mode: {error}"),
+        }
         self.supervisor.checkpoint();
         let mut command = Command::new(&self.program);
         command.args(Invocation::ConnectedShim { data_dir: &fs::canonicalize("..")?, stays: self.stays }.arguments());

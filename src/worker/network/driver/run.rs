@@ -24,6 +24,7 @@ use crate::network::dns::{Dns, Handover, Inherited, Place, Zone};
 use crate::network::files::{self, StateFiles};
 use crate::network::overlay::{self, Kernel};
 use crate::network::peers::Silence;
+use crate::network::proxy::host_ports::HostPorts;
 use crate::network::routing::Routing;
 use crate::network::sandbox::Sandboxes;
 use crate::network::state::{NetworkErrors, NetworkState, Resolver, TunnelStatus};
@@ -60,7 +61,7 @@ struct Shared {
 
 impl Networks {
     /// Serves the state in the file, and listens for the daemon.
-    pub fn start(files: StateFiles, inherited: Inherited) -> io::Result<Self> {
+    pub fn start(files: StateFiles, inherited: Inherited, host_ports: Arc<Mutex<HostPorts>>) -> io::Result<Self> {
         // An earlier shim's socket. If it cannot be deleted, `bind` says so.
         let _ = fs::remove_file(files.networks_socket());
         let listener = UnixListener::bind(files.networks_socket())?;
@@ -80,7 +81,7 @@ impl Networks {
             departures: Departures::default(),
         });
         let runner = Runner {
-            sandboxes: Sandboxes::new(files.forwarding()),
+            sandboxes: Sandboxes::new(files.forwarding(), host_ports),
             files: files.clone(),
             shared: shared.clone(),
             kernel: Kernel::new(state.node),

@@ -9,7 +9,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut, Read as _, Seek as _, Write as _};
 use std::mem::MaybeUninit;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
@@ -22,6 +22,7 @@ use socket2::SockRef;
 
 use super::Port;
 use super::pktinfo::Local;
+use crate::executor::container::Binding;
 use skep_base::types::ObjectId;
 
 /// What a thread has left open. Nobody moves its data, and dropping it resets the connections.
@@ -29,6 +30,8 @@ use skep_base::types::ObjectId;
 pub struct Suspended {
     pub connections: Vec<SavedConnection>,
     pub flows: Vec<SavedFlow>,
+    /// Only for ports in host mode. The sockets of other ports are inherited one by one, as 0.8.0 expects.
+    pub listeners: Vec<SavedListener>,
     pub store: Store,
 }
 
@@ -99,6 +102,14 @@ pub struct SavedFlow {
     pub is_current: bool,
 }
 
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct SavedListener {
+    pub task: ObjectId,
+    pub binding: Binding,
+    pub container: Ipv4Addr,
+    pub socket: Stored,
+}
+
 /// The first line of the file. The type is generic so that it can be written from references.
 #[derive(Serialize, Deserialize)]
 struct Manifest<C, F> {
@@ -108,6 +119,8 @@ struct Manifest<C, F> {
     places: Vec<bool>,
     connections: C,
     flows: F,
+    #[serde(default)]
+    listeners: Vec<SavedListener>,
 }
 
 impl Suspended {
@@ -125,6 +138,7 @@ impl Suspended {
             places: descriptors.iter().map(Option::is_some).collect(),
             connections: &self.connections,
             flows: &self.flows,
+            listeners: self.listeners.clone(),
         };
         let mut file = File::from(memfd_create(name, MemfdFlags::CLOEXEC)?);
         file.write_all(&serde_json::to_vec(&manifest)?)?;
@@ -161,7 +175,8 @@ impl Suspended {
         for is_taken in manifest.places {
             descriptors.push(if is_taken { received.next() } else { None });
         }
-        Ok(Self { connections: manifest.connections, flows: manifest.flows, store: Store { descriptors, bytes } })
+        let Manifest { connections, flows, listeners, .. } = manifest;
+        Ok(Self { connections, flows, listeners, store: Store { descriptors, bytes } })
     }
 }
 

@@ -15,12 +15,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
 
 use super::overlay::{Kernel, conntrack};
 use super::proxy::host_ports::HostPorts;
 use super::routes::{default_routes, routing_table};
 use super::state::{NetworkErrors, NetworkState, Sandbox};
 use skep_base::sys;
+use skep_base::sys::mutex::lock;
 use skep_base::sys::time::Instant;
 use skep_base::types::ObjectId;
 use skep_base::types::object::Protocol;
@@ -43,7 +45,8 @@ pub use links::{host_end, namespace_path};
 #[derive(Debug)]
 pub struct Sandboxes {
     host: Host,
-    ports: HostPorts,
+    /// The shim's main thread locks them during an upgrade.
+    ports: Arc<Mutex<HostPorts>>,
     /// The links that each namespace is known to have.
     built: BTreeMap<ObjectId, Vec<Veth>>,
     /// The containers that UDP flows may be translated to.
@@ -56,10 +59,10 @@ pub struct Sandboxes {
 
 impl Sandboxes {
     /// `forwarding` is a file of its own.
-    pub fn new(forwarding: PathBuf) -> Self {
+    pub fn new(forwarding: PathBuf, ports: Arc<Mutex<HostPorts>>) -> Self {
         Self {
             host: Host::new(forwarding),
-            ports: HostPorts::default(),
+            ports,
             built: BTreeMap::new(),
             udp_backends: BTreeSet::new(),
             mtu: None,
@@ -96,12 +99,12 @@ impl Sandboxes {
         if !std::mem::replace(&mut self.is_in_use, !wanted.is_empty()) && wanted.is_empty() {
             return errors;
         }
-        self.ports.retain(|(task, binding)| wanted.get(task).is_some_and(|it| it.ports.contains(binding)));
+        lock(&self.ports).retain(|(task, binding)| wanted.get(task).is_some_and(|it| it.ports.contains(binding)));
         for task in links::tasks(state.node).into_iter().filter(|task| !wanted.contains_key(task)) {
             links::destroy(state.node, task, &self.built.remove(&task).unwrap_or_default());
         }
         for (task, sandbox) in wanted {
-            let opened = sandbox.gateway.map(|address| self.ports.open(*task, address, &sandbox.ports));
+            let opened = sandbox.gateway.map(|address| lock(&self.ports).open(*task, address, &sandbox.ports));
             errors.extend(opened.and_then(Result::err).map(|error| (*task, error)));
         }
         // A port that another program has must not be translated.

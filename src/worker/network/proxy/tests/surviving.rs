@@ -1,7 +1,9 @@
 //! Open connections during an upgrade of the shim, and during a switch of the encryption.
 
 use super::*;
+use crate::executor::container::Binding;
 use drain::DrainLimits;
+use host_ports::HostPorts;
 
 #[derive(Clone, Copy, Debug)]
 enum Exec {
@@ -169,6 +171,35 @@ fn a_udp_client_keeps_its_flow_and_gets_a_late_answer_after_an_upgrade() {
     assert_eq!(client.recv_from(&mut [0]).unwrap(), (1, (fixture.ip, PUBLISHED).into()));
     client.send_to(b"?", (fixture.ip, PUBLISHED)).unwrap();
     assert_eq!(backend.recv_from(&mut [0]).unwrap().1, flow);
+}
+
+#[test]
+fn a_port_in_host_mode_keeps_its_clients_and_takes_new_ones_after_an_upgrade() {
+    for exec in [Exec::Succeeds, Exec::Fails] {
+        let fixture = Fixture::new();
+        let (backend, SocketAddr::V4(address)) = fixture.listen() else { panic!("the fixture has IPv4") };
+        let binding = Binding {
+            protocol: Protocol::Tcp,
+            ip: Some(fixture.ip),
+            port: PUBLISHED,
+            target: address.port(),
+            is_public: true,
+        };
+        let mut ports = HostPorts::default();
+        ports.open(ObjectId(1), *address.ip(), &[binding]).unwrap();
+        let client = fixture.connect();
+        let server = backend.accept().unwrap().0;
+
+        let mut inherited = Vec::from(ports.hand_over().unwrap());
+        match exec {
+            Exec::Succeeds => ports = HostPorts::recover(&mut inherited),
+            Exec::Fails => ports.resume(),
+        }
+        drop(inherited);
+        pass(&server, &client);
+        fixture.check(&backend);
+        ports.retain(|_| false);
+    }
 }
 
 #[test]
