@@ -25,6 +25,9 @@ fn an_older_service_keeps_its_way_out_and_no_new_one_runs_on_an_old_node() {
 
     deploy(SHOP).ok();
     assert_eq!(task_ids(&m, "shop_site shop_db shop_mailer"), tasks);
+    for words in ["gives shop_db and shop_site a way out", "skep.internal: strict", "skep.firewall=8081 shop_db"] {
+        m.until_says("status", words);
+    }
     m.skep("service update -q --force shop_db").ok();
     assert_eq!(reached(&lan, &m, "shop_db"), EVERYTHING);
     m.sh("! nft list tables | grep -e -host").ok();
@@ -45,6 +48,8 @@ fn an_older_service_keeps_its_way_out_and_no_new_one_runs_on_an_old_node() {
         .replace("networks: {back:", "networks: {other: {internal: true}, back:");
     deploy(&changed).ok();
     assert_eq!([reached(&lan, &m, "shop_site"), reached(&lan, &m, "shop_db")], ["", ""]);
+
+    assert!(!m.skep("status").stdout.contains("skep.internal"));
 
     w.join(&m, "worker", FLAGS);
     let create = "service create --network shop_back --constraint node.hostname==w --stop-signal KILL";
