@@ -21,6 +21,7 @@ use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::workload::https::route::protection::ProtectedRoute;
 use skep_base::types::workload::left_stopped::LeftStopped;
 use skep_base::types::workload::network::PoolStart;
 use skep_base::types::workload::outdated::ImageReport;
@@ -73,6 +74,7 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<PushedImage>(),
     Entry::of::<SpareImage>(),
     Entry::of::<MissingSpares>(),
+    Entry::of::<ProtectedRoute>(),
     Entry::of::<RevisionSpec>(),
     Entry::of::<SharedData>(),
     Entry::of::<StackData>(),

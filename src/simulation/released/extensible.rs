@@ -86,6 +86,7 @@ fn formats() -> Vec<Format> {
         record::<harm::SharedData>(),
         record::<https::HttpsSettings>(),
         record::<https::maintenance::Pause>(),
+        record::<https::route::protection::ProtectedRoute>(),
         record::<lag::LagReport>(),
         record::<left_stopped::LeftStopped>(),
         record::<network::PoolStart>(),
