@@ -10,6 +10,7 @@ mod outside;
 mod processes;
 mod sessions;
 mod site;
+mod traffic;
 
 use std::path::PathBuf;
 
