@@ -85,6 +85,124 @@ fn mounts_and_the_user_are_as_with_docker() {
     });
 }
 
+/// Prints the mounts, limits and privileges of a container, without the numbers and paths that differ between two starts.
+///
+/// Only the service's own mounts show their propagation. Beside a shared one, crun also shares the root, which has no peer.
+const STATE: &str = r#"
+    awk '$5 ~ "^/(m/|dev/shm$|$)" {
+        tags = ""; for (i = 7; $i != "-"; i++) if ($5 ~ "^/m/") tags = tags " " substr($i, 1, 6)
+        print "mount", $5, $6 tags, $(i + 1), ($(i + 1) == "tmpfs" ? $(i + 3) : "")
+    }' /proc/self/mountinfo | sort
+    stat -c 'mode %n %a %u:%g' /m/*
+    for file in memory.max memory.swap.max cpu.max pids.max memory/memory.limit_in_bytes memory/memory.memsw.limit_in_bytes \
+        memory/memory.swappiness cpu/cpu.cfs_quota_us pids/pids.max; do
+        [ ! -e /sys/fs/cgroup/$file ] || echo limit ${file#*/} $(cat /sys/fs/cgroup/$file)
+    done
+    grep -e ^Cap -e ^NoNewPrivs -e ^Seccomp: -e ^Uid -e ^Gid /proc/self/status
+    id -G; cat /proc/self/limits /proc/self/oom_score_adj /proc/sys/net/core/somaxconn; pwd
+    for path in /proc/sys/kernel/shmmax /dev/spare; do (: >>$path) 2>/dev/null && echo writable $path; done; true"#;
+
+const PROPAGATIONS: [&str; 6] = ["rprivate", "private", "rslave", "slave", "rshared", "shared"];
+
+/// Returns a Compose file whose services use every option that reaches the runtime. The host's directory is `dir`.
+fn services_with_every_option(dir: &str) -> String {
+    let mut with_binds = String::new();
+    for propagation in PROPAGATIONS {
+        let mut binds = Vec::new();
+        for (recursive, is_read_only) in
+            [("enabled", false), ("disabled", false), ("writable", true), ("readonly", true)]
+        {
+            if recursive != "readonly" || propagation == "rprivate" {
+                binds.push(format!(
+                    "{{type: bind, source: {dir}/tree, target: /m/{recursive}, read_only: {is_read_only}, \
+                     bind: {{recursive: {recursive}, propagation: {propagation}}}}}"
+                ));
+            }
+        }
+        with_binds += &format!("  {propagation}: {{<<: *job, volumes: [{}]}}\n", binds.join(", "));
+    }
+    let script = serde_json::json!(format!("exec 2>&1; {STATE}").replace('$', "$$"));
+    format!(
+        "name: all
+x-job: &job {{image: {IMAGE}, command: [sh, -c, {script}], deploy: {{mode: replicated-job}}}}
+volumes: {{data: }}
+services:
+{with_binds}
+  mounts:
+    <<: *job
+    read_only: true
+    shm_size: 5m
+    volumes: [data:/m/volume:ro, /m/anonymous, {dir}/tree:/m/tree:ro]
+    tmpfs:
+      - /m/plain
+      - /m/exec:exec
+      - /m/noexec:exec,noexec
+      - /m/open:exec,suid,dev,noatime,sync
+      - /m/small:ro,size=1m,mode=700,uid=5,gid=6,nr_inodes=50
+  limits:
+    <<: *job
+    tmpfs: [/m/plain]
+    mem_limit: 32m
+    memswap_limit: 48m
+    mem_swappiness: 7
+    cpus: 0.5
+    pids_limit: 50
+    oom_score_adj: 500
+    ulimits: {{nofile: {{soft: 100, hard: 200}}, core: 0}}
+  swapping: {{<<: *job, tmpfs: [/m/plain], mem_limit: 32m, memswap_limit: -1}}
+  confined:
+    <<: *job
+    tmpfs: [/m/plain]
+    init: true
+    user: '7:8'
+    group_add: ['9']
+    working_dir: /m/plain
+    cap_drop: [ALL]
+    cap_add: [KILL]
+    security_opt: [no-new-privileges]
+    sysctls: {{net.core.somaxconn: 77}}
+  trusted: {{<<: *job, tmpfs: [/m/plain], security_opt: [seccomp=unconfined], devices: [/dev/null:/dev/spare]}}
+  privileged: {{<<: *job, tmpfs: [/m/plain], privileged: true}}
+"
+    )
+}
+
+#[test]
+fn every_option_gives_the_same_container_under_both_runtimes() {
+    let states = std::cell::RefCell::new(Vec::new());
+    on_both(|_, host| {
+        host.sh("mkdir -p tree/below; mount -t tmpfs t tree/below; mount --rbind tree tree; mount --make-rshared tree")
+            .ok();
+        host.write("compose.yaml", services_with_every_option(&host.path().display().to_string()));
+        host.skep("stack deploy -q --compose").ok();
+        let mut lines = Vec::new();
+        for service in
+            ["mounts", "limits", "swapping", "confined", "trusted", "privileged"].into_iter().chain(PROPAGATIONS)
+        {
+            let state = host.skep(&format!("service logs --raw all_{service}")).ok();
+            lines.extend(state.lines().map(|line| format!("{service}: {line}")));
+        }
+        states.borrow_mut().push(lines);
+    });
+    let [crun, runc] = &states.into_inner()[..] else { return };
+    let only_in = |one: &[String], other: &[String]| -> Vec<String> {
+        one.iter().filter(|line| !other.contains(line)).cloned().collect()
+    };
+    assert_eq!(only_in(crun, runc), only_in(runc, crun), "crun is on the left, and runc on the right");
+
+    // The runtimes could also agree on a wrong container.
+    let line = |start: &str| crun.iter().find(|line| line.starts_with(start));
+    let is_noexec = |name: &str| line(&format!("mounts: mount /m/{name} ")).unwrap().contains("noexec");
+    assert_eq!(["plain", "exec", "noexec"].map(is_noexec), [true, false, true]);
+    assert!(line("rprivate: mount /m/enabled/below ").is_some());
+    assert_eq!(line("rprivate: mount /m/disabled/below "), None);
+    for service in ["limits", "swapping"] {
+        let limit = line(&format!("{service}: limit memory.limit_in_bytes"));
+        let limit = limit.or(line(&format!("{service}: limit memory.max")));
+        assert!(limit.is_some_and(|line| line.ends_with(" 33554432")), "{crun:#?}");
+    }
+}
+
 #[test]
 fn neither_the_host_nor_a_container_sees_a_mount_on_the_runtime() {
     on_both(|_, host| {

@@ -40,6 +40,26 @@ enum Version {
     V2,
 }
 
+/// The limits on memory that the kernel has accepted for a cgroup.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryLimits {
+    pub memory_bytes: u64,
+    /// The limit on memory and swap together. A kernel that does not account for swap has none.
+    pub with_swap_bytes: Option<u64>,
+}
+
+impl MemoryLimits {
+    /// Reads the limits at a path of [`Cgroup::of_container`]. Returns `None` if version 1 has no such cgroup.
+    pub fn of_version_1(path: &Path) -> Option<Self> {
+        let dir = Path::new(ROOT).join("memory").join(path.strip_prefix("/").unwrap_or(path));
+        let read = |file: &str| fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok();
+        Some(Self {
+            memory_bytes: read("memory.limit_in_bytes")?,
+            with_swap_bytes: read("memory.memsw.limit_in_bytes"),
+        })
+    }
+}
+
 impl Limits {
     fn controllers(&self) -> impl Iterator<Item = &'static str> {
         let limits = [("memory", self.memory_bytes), ("cpu", self.nano_cpus), ("pids", self.pids)];

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::seccomp::Profile;
+use crate::linux::cgroup::MemoryLimits;
 use crate::linux::user;
 use skep_base::types::workload::devices::HostAccess;
 
@@ -129,6 +130,16 @@ struct Namespace {
 #[derive(Debug, Serialize)]
 struct Resources {
     devices: Vec<DeviceRule>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    memory: Option<Memory>,
+}
+
+/// The limits in bytes. `swap` counts memory and swap together.
+#[derive(Debug, Serialize)]
+struct Memory {
+    limit: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    swap: Option<u64>,
 }
 
 /// What is left out matches every device.
@@ -203,7 +214,10 @@ impl Linux {
             cgroups_path: cgroup.to_owned(),
             // The runtime adds null, zero, random and terminals. A container may create device files, so this rule alone
             // keeps it off the disks.
-            resources: Resources { devices: vec![DeviceRule { access: "rwm".to_owned(), ..DeviceRule::default() }] },
+            resources: Resources {
+                devices: vec![DeviceRule { access: "rwm".to_owned(), ..DeviceRule::default() }],
+                memory: None,
+            },
             masked_paths: MASKED
                 .map(str::to_owned)
                 .into_iter()
@@ -212,6 +226,12 @@ impl Linux {
             readonly_paths: vec!["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"],
             devices: Vec::new(),
         }
+    }
+
+    /// Has the runtime write these limits again. crun removes them when it enters a cgroup of version 1
+    /// (`initialize_memory_subsystem` in its `cgroup-setup.c`).
+    pub fn keep_memory_limits(&mut self, limits: MemoryLimits) {
+        self.resources.memory = Some(Memory { limit: limits.memory_bytes, swap: limits.with_swap_bytes });
     }
 
     /// In place of one with the same path.

@@ -18,6 +18,7 @@ use super::paths::{cannot, read_below};
 use super::seccomp::Profile;
 use super::{apparmor, attach, capabilities, devices, filters, mounts, runtime, targets, terminal};
 use crate::executor::container::Description;
+use crate::linux::cgroup::MemoryLimits;
 use crate::linux::procfs::kernel_version;
 use crate::linux::user::Accounts;
 use skep_base::sys::order::Order as _;
@@ -95,6 +96,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         ulimits,
         oom_score_adj,
         host_access: HostAccess { devices: wanted_devices, is_privileged, shm_bytes: _, port_addresses: _ },
+        limits,
         // The daemon has applied these.
         image: _,
         labels: _,
@@ -103,7 +105,6 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         // The shim and `command` apply these.
         stop_signal: _,
         stop_grace_ms: _,
-        limits: _,
         log_driver: _,
         open_stdin: _,
         awaits_client: _,
@@ -127,6 +128,11 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
     }
     let mut linux = Linux::new(cgroup, plan.network.namespace.as_deref());
     linux.sysctl.extend(sysctls);
+    if limits.memory_bytes.is_some()
+        && let Some(accepted) = MemoryLimits::of_version_1(cgroup)
+    {
+        linux.keep_memory_limits(accepted);
+    }
     let has_own_profile = matches!(privileges.seccomp, Some(Seccomp::Custom(_)));
     let profile = seccomp(&privileges, &capabilities)?;
     linux.seccomp = if is_privileged && !has_own_profile { None } else { profile };

@@ -142,7 +142,7 @@ fn complete_root(plan: &Plan) -> io::Result<()> {
 
 /// Without a mode of its own it has that of the image's directory. Only runc sees to that by itself.
 fn tmpfs(mount: &Mount, options: &TmpfsOptions, all: &[Mount]) -> config::Mount {
-    let options = format!("noexec,nosuid,nodev,{}", tmpfs_options(mount, options));
+    let options = final_options(&format!("noexec,nosuid,nodev,{}", tmpfs_options(mount, options)));
     let mut tmpfs = config::Mount::new("tmpfs", &mount.target, &options);
     let mut others = all.iter().map(|it| it.target.as_str()).filter(|it| *it != mount.target).chain(["/dev", "/sys"]);
     let is_in_image = !others.any(|other| Path::new(&mount.target).starts_with(other));
@@ -152,6 +152,18 @@ fn tmpfs(mount: &Mount, options: &TmpfsOptions, all: &[Mount]) -> config::Mount 
         tmpfs.options.extend(covered.map(|dir| format!("mode={:o}", dir.mode() & 0o7777)));
     }
     tmpfs
+}
+
+/// Drops each option that a later one negates. runc lets the last option win, but crun never clears a flag that it has set.
+fn final_options(options: &str) -> String {
+    let mut kept: Vec<&str> = Vec::new();
+    for option in options.split(',') {
+        if let Some(alternatives) = ALTERNATIVE_OPTIONS.iter().find(|alternatives| alternatives.contains(&option)) {
+            kept.retain(|earlier| !alternatives.contains(earlier));
+        }
+        kept.push(option);
+    }
+    kept.join(",")
 }
 
 /// Checks or creates the source of a bind mount. Returns a copy of its mounts if they must propagate back to the host,
@@ -201,6 +213,8 @@ fn bind(index: usize, mount: &Mount, options: &BindOptions, shared: Option<Owned
         MountPropagation::Rslave => "rslave",
         MountPropagation::Slave => "slave",
     };
+    // crun binds recursively if any option is recursive, even the propagation.
+    let propagation = if options.non_recursive { propagation.trim_start_matches('r') } else { propagation };
     let tree = shared.map(Ok).or_else(|| is_deeply_read_only.then(|| copy_tree(&mount.source))).transpose()?;
     if let Some(tree) = tree {
         if is_deeply_read_only {
@@ -270,3 +284,17 @@ fn own_directory(parent: &str, index: usize) -> io::Result<PathBuf> {
     let dir = std::path::absolute(format!("{parent}/{index}"))?;
     fs::create_dir_all(&dir).map(|()| dir)
 }
+
+/// The options of mount(8) that set and clear one flag.
+const ALTERNATIVE_OPTIONS: [[&str; 2]; 10] = [
+    ["ro", "rw"],
+    ["noexec", "exec"],
+    ["nosuid", "suid"],
+    ["nodev", "dev"],
+    ["sync", "async"],
+    ["mand", "nomand"],
+    ["noatime", "atime"],
+    ["nodiratime", "diratime"],
+    ["relatime", "norelatime"],
+    ["strictatime", "nostrictatime"],
+];
