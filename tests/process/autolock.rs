@@ -64,7 +64,7 @@ fn three_managers_lock_change_their_key_and_open_again() {
 
     let key = autolock(&swarm.managers[1]);
     for manager in &swarm.managers {
-        sealed(manager, true);
+        assert!(keys_of(manager, &key).is_some(), "{} is sealed when the command ends", manager.name);
         assert_eq!(manager.skep(&["unlock-key", "show"]).ok(), key);
     }
     // Asked for again: the key that people have written down stays.
@@ -117,7 +117,7 @@ fn three_managers_lock_change_their_key_and_open_again() {
     assert!(ended.stderr.contains(&key), "nobody can show the one before any more: {ended:?}");
     let third = swarm.path().join("new");
     std::fs::write(&third, &new).unwrap();
-    eventually("the third manager is sealed under the new key", || keys_of(&swarm.managers[2], &new));
+    assert!(swarm.managers.iter().all(|manager| keys_of(manager, &new).is_some()));
     swarm.managers[2].stop();
     start_locked(&mut swarm.managers[2]);
     unlock(&swarm.managers[2], &key).refused_with_hint(3, &["not the unlock key"]);
@@ -145,6 +145,24 @@ fn three_managers_lock_change_their_key_and_open_again() {
     swarm.managers[0].start();
     swarm.votes(0);
     swarm.converge();
+}
+
+#[test]
+fn a_manager_that_is_down_is_named_and_the_key_is_still_printed() {
+    let mut swarm = Swarm::of(3);
+    swarm.managers[2].stop();
+    swarm.managers[0].create_config("after-the-election", b"x");
+    for command in [["cluster", "update", "--autolock"], ["unlock-key", "rotate", "--json"]] {
+        let ended = swarm.managers[0].skep(&[&command[..], &["--timeout", "5s"]].concat());
+        let key = swarm.managers[0].skep(&["unlock-key", "show"]).ok();
+        assert!(ended.code == Some(4) && ended.stdout.contains(&key), "{ended:?}");
+        assert!(ended.stderr.contains(&format!("the disk of {} yet", swarm.managers[2].name)), "{ended:?}");
+    }
+    assert!(!is_locked(&swarm.managers[2].dir));
+
+    swarm.managers[2].start();
+    let key = autolock(&swarm.managers[0]);
+    assert!(keys_of(&swarm.managers[2], &key).is_some());
 }
 
 #[test]

@@ -17,7 +17,7 @@ use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_deploy::command::args::{Common, VersionArg, WriteArgs, boolean};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::exit::{Ended, Failure};
 use skep_deploy::command::output::{Output, tell, tell_first};
 use skep_deploy::command::steps::{document, milliseconds, show_written, write_and_show};
 use skep_deploy::command::{parse, several};
@@ -236,14 +236,13 @@ pub(super) fn connected(context: &mut CommandContext, command: &ClusterCommand) 
                 .map_err(|failure| unlock::in_doubt(failure, write, &key, UNLESS))
                 .map_err(|failure| failure.while_attempting(attempted))?;
             unlock::show(context).map_err(|failure| unlock::perhaps(failure, write, &key, UNLESS))?;
-            if context.out.json {
-                return DONE;
-            }
-            tell(
-                "hint: this is the unlock key; store it away from the managers. From its next start, each manager \
+            if !context.out.json {
+                tell(
+                    "hint: this is the unlock key; store it away from the managers. From its next start, each manager \
                  waits for this key (`skep unlock`). `skep unlock-key show` prints it again on any running manager",
-            );
-            DONE
+                );
+            }
+            unlock::await_sealed_keys(context)
         }
     }
 }

@@ -12,12 +12,13 @@ use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{Ended, Exit, Failure};
 use skep_deploy::command::output::tell_first;
+use skep_deploy::command::sealing;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum UnlockKeyCommand {
     /// Print the unlock key
     Show,
-    /// Replace the unlock key, and the managers' keys that it encrypted
+    /// Replace the unlock key, and the managers' keys that it encrypted; exits 4 if a manager does not follow
     Rotate {
         #[command(flatten)]
         write: WriteArgs,
@@ -68,7 +69,15 @@ fn rotate(context: &mut CommandContext, args: &WriteArgs) -> Ended {
         .map_err(|failure| in_doubt(failure, args, &key, ""))
         .map_err(|failure| failure.while_attempting(attempted))?;
     // Not the key that was sent: a command that was given again has made another, and the first one counts.
-    show(context).map_err(|failure| perhaps(failure, args, &key, ""))
+    show(context).map_err(|failure| perhaps(failure, args, &key, ""))?;
+    await_sealed_keys(context)
+}
+
+/// Waits until the unlock key protects the disk of every manager. Print the key first, so that a failure cannot hide it.
+pub fn await_sealed_keys(context: &mut CommandContext) -> Ended {
+    context.out.flush()?;
+    sealing::wait(&mut context.client, context.timeout)?;
+    Ok(Exit::Done)
 }
 
 /// [`perhaps`], when nobody knows whether the change was made.

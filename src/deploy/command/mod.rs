@@ -30,6 +30,7 @@
 //! | `protections` | the one question about what a change takes away |
 //! | `passphrase` | reads the passphrase of a backup |
 //! | `unlock_key` | reads the unlock key |
+//! | `sealing` | waits until the managers have sealed their keys |
 //! | `several` | commands that take several names |
 //! | `labels` | `--label-rm` |
 //! | `nodes` | questions about nodes |
@@ -67,6 +68,7 @@ pub mod progress;
 pub mod protections;
 pub mod question;
 pub mod remote;
+pub mod sealing;
 pub mod several;
 pub mod steps;
 pub mod sudo;

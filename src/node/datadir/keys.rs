@@ -78,6 +78,11 @@ impl KeyStore {
         self.lock().renew
     }
 
+    /// Returns the id of the unlock key that seals the file on disk, or `None` if the file is not sealed.
+    pub fn unlock_key_id(&self) -> Option<u64> {
+        self.lock().lock.key.as_ref().map(UnlockKey::id)
+    }
+
     /// Replaces the private key durably. The file keeps no copy of the old key.
     pub fn replace_node_key(&self, key: PrivateKey) -> io::Result<()> {
         self.change(|file| {

@@ -6,6 +6,7 @@ use super::event_sink::Completion;
 use crate::common::stop::{StopCell, Stopped};
 use crate::common::task_host::TaskHost;
 use crate::datadir::DataDir;
+use crate::datadir::keys::KeyStore;
 use crate::own_address::OwnAddress;
 use skep_base::pki::Identity;
 use skep_base::types::api::SessionItem;
@@ -25,6 +26,7 @@ pub struct ManagerObserver {
     pub net: NetHandle<Completion>,
     pub address: OwnAddress,
     pub store: Arc<Store>,
+    pub keys: KeyStore,
     pub lego: LegoWatch,
     /// The advertised address and the warning that the net thread has.
     pub told: (String, Option<String>),
@@ -50,6 +52,9 @@ impl Observer for ManagerObserver {
         let stored = self.store.view(|state| Some((dns::settings(state)?, dns::settings_version(state)?)));
         if let Some(report) = self.lego.report(stored) {
             description.update_facts(|facts| facts.lego = Some(report));
+        }
+        if let Some(id) = self.keys.unlock_key_id() {
+            description.update_facts(|facts| facts.unlock_key_id = Some(id));
         }
         Some(description)
     }

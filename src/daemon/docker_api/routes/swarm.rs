@@ -14,6 +14,7 @@ use skep_base::types::api::{self, Answer, Autolock, NewRoot, QueryKind, UnlockRe
 use skep_base::types::object::{Cluster, Sensitive};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Kind, Object, Role};
+use skep_deploy::command::sealing;
 use skep_transport::client::{given_root, own_root};
 
 model! {
@@ -74,6 +75,15 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     writes.extend(root.map(|root| Write::RotateRoot { root, skip: Vec::new(), resume: false }));
     for write in writes {
         call.manager()?.write(write, TIMEOUT)?;
+    }
+    if autolock == Some(true) || call.flag("rotateManagerUnlockKey") {
+        sealing::wait(call.manager()?, TIMEOUT).map_err(|error| {
+            let why = error.into_status().message;
+            ApiError::new(
+                503,
+                format!("{why}; autolock stays on, so save the key that `docker swarm unlock-key` prints"),
+            )
+        })?;
     }
     Ok(updated("the swarm", &warnings))
 }

@@ -309,6 +309,7 @@ impl Starter<'_> {
                 net: self.net.clone(),
                 address: self.context.address.clone(),
                 store: member.store.clone(),
+                keys: self.opened.keys.store.clone(),
                 lego: Default::default(),
                 told: (self.identity.advertise.clone(), None),
                 told_resumption: None,
