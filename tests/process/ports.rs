@@ -159,6 +159,25 @@ fn in_host_mode_the_task_binds_the_published_port() {
 }
 
 #[test]
+fn a_removed_port_is_listed_as_long_as_an_old_task_holds_it() {
+    let Some(cluster) = start(0) else { return };
+    let flags = format!("-p mode=host,published={},target=80 --update-order start-first", port());
+    cluster.run(&format!("service create --name web {flags} --update-monitor 1ms host {SERVER}")).ok();
+    let held = format!("{}->80/tcp", port());
+
+    let failed =
+        cluster.run("service update --publish-rm 80 --health-cmd false --health-interval 100ms --health-retries 1 web");
+    assert_eq!(failed.code, Some(7), "{failed:?}");
+    assert!(request(cluster.host("m1")).is_ok());
+    assert_eq!(cluster.rows("service ls")[0]["ports"], held);
+    assert_eq!(cluster.run("service ls --format {{.Ports}}").ok(), held);
+
+    cluster.run("service update --no-healthcheck web").ok();
+    eventually("the port is gone", || (cluster.rows("service ls")[0]["ports"] == "").then_some(()));
+    assert!(request(cluster.host("m1")).is_err());
+}
+
+#[test]
 fn a_daemon_gets_its_ports_whatever_is_published() {
     let Some(mut cluster) = start(0) else { return };
     let own_port = cluster.node("m1").addr.rsplit_once(':').unwrap().1.to_owned();

@@ -14,6 +14,8 @@ pub struct Ports {
     targets: RangeInclusive<u16>,
     /// The protocol and the mode.
     template: PortConfig,
+    /// Whether the flag has `mode=`.
+    has_mode: bool,
 }
 
 impl Ports {
@@ -30,14 +32,15 @@ impl Ports {
         })
     }
 
-    /// Whether `port` is one of these. Without a published number, any matches.
+    /// Whether `port` is one of these. Without a published number or a mode, any matches.
     pub fn contains(&self, port: &PortConfig) -> bool {
         let offset = |range: &RangeInclusive<u16>, number: u32| {
             u16::try_from(number).ok().filter(|number| range.contains(number)).map(|number| number - range.start())
         };
         let Some(target) = offset(&self.targets, port.target_port) else { return false };
         let is_paired = |published| self.targets.len() == 1 || published == target;
-        (port.protocol, port.publish_mode) == (self.template.protocol, self.template.publish_mode)
+        port.protocol == self.template.protocol
+            && (!self.has_mode || port.publish_mode == self.template.publish_mode)
             && self.published.as_ref().is_none_or(|range| offset(range, port.published_port).is_some_and(is_paired))
     }
 
@@ -68,6 +71,7 @@ fn short_form(text: &str) -> Result<Ports, String> {
 fn long_form(text: &str) -> Result<Ports, String> {
     let mut published = String::new();
     let mut target = None;
+    let mut mode = None;
     let mut port = PortConfig::default();
     for (key, value) in fields(text)? {
         let value = value.ok_or_else(|| format!("{key} needs a value"))?;
@@ -75,11 +79,13 @@ fn long_form(text: &str) -> Result<Ports, String> {
             "published" => published = value,
             "target" => target = Some(value),
             "protocol" => port.protocol = protocol(&value)?,
-            "mode" => port.publish_mode = choice(&value, &PUBLISH_MODES)?,
+            "mode" => mode = Some(choice(&value, &PUBLISH_MODES)?),
             _ => return Err(format!("unknown field {key}; the fields are target, published, protocol and mode")),
         }
     }
-    paired(&published, &target.ok_or("target is missing")?, port)
+    port.publish_mode = mode.unwrap_or_default();
+    let ports = paired(&published, &target.ok_or("target is missing")?, port)?;
+    Ok(Ports { has_mode: mode.is_some(), ..ports })
 }
 
 fn paired(published: &str, target: &str, template: PortConfig) -> Result<Ports, String> {
@@ -88,7 +94,7 @@ fn paired(published: &str, target: &str, template: PortConfig) -> Result<Ports, 
     if published.as_ref().is_some_and(|published| targets.len() != 1 && targets.len() != published.len()) {
         return Err("the published and the target range differ in length".to_owned());
     }
-    Ok(Ports { published, targets, template })
+    Ok(Ports { published, targets, template, has_mode: false })
 }
 
 fn range(text: &str) -> Result<RangeInclusive<u16>, String> {

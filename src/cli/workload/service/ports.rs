@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_base::types::Code;
 use skep_base::types::object::{PublishMode, ServiceSpec, TaskState};
-use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::host_ports::{self, Reach};
+use skep_base::types::workload::{Convergence, ServiceSummary, TaskFilter};
 use skep_deploy::command::context::CommandContext;
+use skep_deploy::command::exit::Failure;
 use skep_manager::settings;
+use skep_transport::client::ClientError;
 
 /// Returns a line that says where the service's ports with fixed numbers are open, or `None` if it has none.
 pub fn describe(context: &mut CommandContext, spec: &ServiceSpec) -> Option<String> {
@@ -40,6 +43,29 @@ pub fn in_host_mode(spec: &ServiceSpec, place: impl FnOnce() -> String) -> Optio
         parts.push(format!("port {}{at} on {place}{remark}", listed(&numbers)));
     }
     Some(parts.join(", and "))
+}
+
+/// Adds the ports that running tasks hold although their service no longer has them, as after a failed update. Only a port
+/// in host mode belongs to a task. One in ingress mode closes when the service loses it.
+pub fn add_those_of_old_tasks(context: &mut CommandContext, services: &mut [ServiceSummary]) -> Result<(), Failure> {
+    for summary in services {
+        if summary.update == Convergence::Converged && summary.up_to_date >= summary.running {
+            continue;
+        }
+        let filter = TaskFilter::of_service(&summary.service.id.to_string()).with_states(vec![TaskState::Running]);
+        let endpoints = match context.client.tasks_as(&filter, context.stale, context.timeout, |it| it.task.endpoint) {
+            // The service was removed after it was listed.
+            Err(ClientError::Refused(status)) if status.code == Code::NotFound => continue,
+            listed => listed?,
+        };
+        for port in endpoints.into_iter().flatten().flat_map(|endpoint| endpoint.spec.ports) {
+            let listed = &mut summary.service.endpoint.get_or_insert_default().ports;
+            if port.publish_mode == PublishMode::Host && !listed.contains(&port) {
+                listed.push(port);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Lists the fixed numbers of the ports in one publish mode, or returns `None` if there are none.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::args::{TaskFilterTerm, TaskListArgs};
-use super::rows;
+use super::{ports, rows};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Filter, RaftState};
@@ -32,6 +32,7 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
     let mut services = listed.map_err(cannot("list", "services"))?;
     services.order_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
     if let Some(format) = args.format.get(args.quiet) {
+        ports::add_those_of_old_tasks(context, &mut services)?;
         format.print(&mut context.out, &format::rows::SERVICE, services.iter().map(format::rows::service))?;
     } else if args.quiet && !context.out.json {
         ids(context, services.iter().map(|summary| summary.service.id))?;
@@ -44,6 +45,8 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
 
 /// Prints services as a table, or with `--json` as an array.
 pub fn service_table(context: &mut CommandContext, services: &[ServiceSummary]) -> Result<(), Failure> {
+    let mut services = services.to_vec();
+    ports::add_those_of_old_tasks(context, &mut services)?;
     let row = if context.out.json { rows::service } else { service_for_people };
     context.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
     if services.iter().any(|summary| summary.running < summary.desired) {

@@ -351,7 +351,7 @@ pub struct Removals {
     /// A label of the service
     #[arg(long, value_name = "K")]
     pub label_rm: Vec<String>,
-    /// A published port, by its target port
+    /// A published port, by its target port; in both modes, unless mode= names one
     #[arg(long, value_name = "PORT", value_parser = ports::parse)]
     pub publish_rm: Vec<Ports>,
     /// An HTTPS route

@@ -170,7 +170,7 @@ impl Removals {
         });
         edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {
             for ports in &self.publish_rm {
-                let hint = format!("{} (a port is named by its target, protocol and mode)", ports.target_text());
+                let hint = format!("{} (a port is named by its target and protocol)", ports.target_text());
                 remover.entries("publish", &mut endpoint.ports, &[hint], |old, _| ports.contains(old));
             }
         });

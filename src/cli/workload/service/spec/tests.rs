@@ -159,6 +159,13 @@ fn an_update_gives_the_spec_that_a_create_with_the_result_would() {
         ("-e A=1 -e B=2", "--env-add A=3 --env-rm B --env-add C=4", "-e A=3 -e C=4"),
         ("-p 80:80 -p 81:81", "--publish-rm 81 --publish-add 80:90", "-p 80:90"),
         ("-p 1:1 -p 2:2 -p 3:9 -p 4:4/udp", "--publish-rm 1-8", "-p 3:9 -p 4:4/udp"),
+        ("-p 1:9 -p published=2,target=9,mode=host -p 3:3", "--publish-rm 9", "-p 3:3"),
+        ("-p 1:9 -p published=2,target=9,mode=host", "--publish-rm target=9,mode=host", "-p 1:9"),
+        (
+            "-p 1:9 -p published=2,target=9,mode=host",
+            "--publish-rm target=9,mode=ingress",
+            "-p published=2,target=9,mode=host",
+        ),
         ("-p 80:90 -p 81:90 -p 82:90", "--publish-rm 80-81:90-91 --publish-rm 82-83:90", "-p 81:90"),
         ("--log-driver local", "--log-opt max-file=2", "--log-driver local --log-opt max-file=2"),
         ("--secret src=v1,target=key", "--secret-add src=v2,target=key", "--secret src=v2,target=key"),
