@@ -73,7 +73,7 @@ fn a_backup_taken_while_writes_run_begins_the_swarm_again_elsewhere() {
         let revision = || swarm.managers[follower].status().unwrap()["revision"].as_u64().unwrap();
         let before = revision();
         eventually("some are written", || (revision() > before + 50).then_some(()));
-        let saved = swarm.managers[follower].json(&["backup", "save", path(&file)]);
+        let saved = swarm.managers[follower].json(&["backup", "save", "--unencrypted", path(&file)]);
         let before = revision();
         eventually("more are written", || (revision() > before + 50).then_some(()));
         stop.store(true, Ordering::Relaxed);
@@ -83,7 +83,7 @@ fn a_backup_taken_while_writes_run_begins_the_swarm_again_elsewhere() {
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(saved["bytes"].as_u64().unwrap(), std::fs::metadata(&file).unwrap().len());
     // It is not written over by accident.
-    swarm.managers[0].skep(&["backup", "save", path(&file)]).refused_with_hint(3, &["already exists"]);
+    swarm.managers[0].skep(&["backup", "save", "--unencrypted", path(&file)]).refused_with_hint(3, &["already exists"]);
 
     let seen = inspect(&file, &["--json"]).json();
     assert_eq!((seen["revision"].as_u64().unwrap(), seen["members"].as_array().unwrap().len()), (revision, 3));
@@ -147,14 +147,14 @@ fn without_a_majority_a_stale_backup_is_taken_and_any_other_is_refused() {
     swarm.managers[1].kill();
     let file = swarm.path().join("last.backup");
     let said = eventually("the last manager gives up on the others", || {
-        let ended = swarm.managers[2].skep(&["backup", "save", path(&file), "--timeout", "2s"]);
+        let ended = swarm.managers[2].skep(&["backup", "save", "--unencrypted", path(&file), "--timeout", "2s"]);
         ended.stderr.contains("has no leader").then_some(ended)
     });
     said.refused_with_hint(4, &["cannot save a backup to", "1 of 3 managers"]);
     assert!(!file.exists(), "nothing is left of a backup that failed");
     let left: Vec<String> = names(swarm.path());
     assert!(!left.iter().any(|name| name.contains("backup")), "{left:?}");
-    swarm.managers[2].skep(&["backup", "save", path(&file), "--stale"]).ok();
+    swarm.managers[2].skep(&["backup", "save", "--unencrypted", path(&file), "--stale"]).ok();
     swarm.managers[2].kill();
 
     let dir = swarm.path().join("restored");
@@ -185,8 +185,12 @@ fn a_sealed_backup_opens_with_its_passphrase_only_and_damage_is_told() {
     let ended = manager.skep(&["backup", "save", path(&file), "--passphrase-file", &right]);
     assert!(!ended.stderr.contains("warning"), "{ended:?}");
     ended.ok();
-    let ended = manager.skep(&["backup", "save", path(&swarm.path().join("plain.backup"))]);
-    assert!(ended.stderr.contains("warning") && ended.stderr.contains("--passphrase-file"), "{ended:?}");
+    let plain = swarm.path().join("plain.backup");
+    for target in [path(&plain), "-"] {
+        manager.skep(&["backup", "save", target]).refused_with_hint(3, &["--passphrase-file", "--unencrypted"]);
+    }
+    assert!(!plain.exists());
+    manager.skep(&["backup", "save", "--unencrypted", path(&plain)]).ok();
     manager
         .skep(&["backup", "save", path(&swarm.path().join("x")), "--passphrase-file", &empty])
         .refused_with_hint(3, &["holds no passphrase"]);
@@ -247,7 +251,7 @@ fn a_sealed_backup_opens_with_its_passphrase_only_and_damage_is_told() {
 fn a_directory_that_holds_anything_is_not_restored_to() {
     let swarm = Swarm::of(1);
     let file = swarm.path().join("a.backup");
-    swarm.managers[0].skep(&["backup", "save", path(&file)]).ok();
+    swarm.managers[0].skep(&["backup", "save", "--unencrypted", path(&file)]).ok();
     let photos = swarm.path().join("photos");
     std::fs::create_dir(&photos).unwrap();
     std::fs::write(photos.join("holiday.jpg"), b"x").unwrap();
@@ -287,7 +291,7 @@ fn a_restore_and_a_recovery_that_are_killed_anywhere_can_be_given_again() {
     fill(&swarm.managers[0]);
     let kept = without_nodes(swarm.managers[0].everything());
     let file = swarm.path().join("a.backup");
-    swarm.managers[0].skep(&["backup", "save", path(&file)]).ok();
+    swarm.managers[0].skep(&["backup", "save", "--unencrypted", path(&file)]).ok();
     swarm.managers[0].kill();
     let old = swarm.managers[0].dir.clone();
 

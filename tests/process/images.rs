@@ -53,7 +53,7 @@ fn a_push_needs_a_majority_and_a_returning_manager_catches_up() {
         [&base, "one", "two"].iter().all(|it| has(cluster.node("m3"), it)).then_some(())
     });
 
-    let backup = cluster.run(&format!("backup save {}/backup", cluster.swarm.path().display()));
+    let backup = cluster.run(&format!("backup save --unencrypted {}/backup", cluster.swarm.path().display()));
     assert!(backup.stderr.contains("pushed images"), "{backup:?}");
     for name in &["m2", "m3"] {
         cluster.node_mut(name).kill();

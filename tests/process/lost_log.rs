@@ -45,7 +45,7 @@ fn a_sole_manager_without_its_log_refuses_writes_and_its_state_can_be_saved() {
         .skep_with_input(b"x", &["config", "create", "after", "-", "--timeout", "1s"])
         .refused_with_hint(4, &["removed or replaced", "skep backup save"]);
 
-    manager.skep(&["backup", "save", text(&backup), "--stale"]).ok();
+    manager.skep(&["backup", "save", "--unencrypted", text(&backup), "--stale"]).ok();
     manager.stop();
     fs::rename(&manager.dir, manager.dir.with_extension("aside")).unwrap();
     skep(|command| {
@@ -69,7 +69,7 @@ fn a_manager_without_its_whole_directory_names_a_way_to_its_socket() {
         Some(manager.log_since(0).split_once("--stale --socket ")?.1.split_once('`')?.0.to_owned())
     });
     skep(|command| {
-        command.args(["backup", "save", text(&backup), "--stale", "--socket", &socket]);
+        command.args(["backup", "save", "--unencrypted", text(&backup), "--stale", "--socket", &socket]);
     })
     .ok();
     let inspected = skep(|command| {

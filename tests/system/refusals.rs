@@ -77,7 +77,7 @@ fn a_dropped_manager_that_never_booted_stops_its_tasks_when_its_wait_ends() {
 fn a_swarm_that_was_restored_on_another_machine_turns_its_former_managers_away() {
     let Some(lan) = Lan::start() else { return };
     let [mut a, mut b, mut c] = managers(&lan);
-    a.skep("backup save saved").ok();
+    a.skep("backup save --unencrypted saved").ok();
     cut_power(&lan, [&mut a, &mut b, &mut c]);
     resume(&b);
     c.sh(&format!("rm -r $SKEP_DATA_DIR; cp {}/saved .", a.path().display())).ok();

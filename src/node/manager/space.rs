@@ -48,7 +48,9 @@ pub fn spawn(
     let mut has_told_of_socket = false;
     let mut look = move || -> Duration {
         if let Some(path) = (last.is_log_lost() && !has_told_of_socket).then(|| socket.substitute()).flatten() {
-            error!("the control socket was removed too; use `skep backup save FILE --stale --socket {path}`");
+            error!(
+                "the control socket was removed too; use `skep backup save FILE --stale --unencrypted --socket {path}`"
+            );
             has_told_of_socket = true;
         }
         let space = match files.check(&raft) {

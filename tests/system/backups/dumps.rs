@@ -37,7 +37,7 @@ fn a_migration_ends_a_scheduled_dump_once_and_waits_for_its_repetition_and_for_a
         m.skep("exec shop_db rm /tmp/open").ok();
     };
     m.sh(&up("a", 1)).ok();
-    m.skep("backup enable --schedule @yearly --test-up-to 0 $PWD/repository --key-file key").ok();
+    m.skep("backup enable --schedule @yearly --test-up-to 0 $PWD/repository --key-file key --key-in-project").ok();
     m.until_eq("1", dumps);
 
     // A deploy without a job leaves the dump alone.

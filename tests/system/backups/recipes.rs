@@ -176,7 +176,8 @@ fn redis_is_flushed_unless_it_is_a_cache_and_a_failed_flush_says_that_keys_may_b
     m.start_node("--containers builtin");
     let Some(()) = Official::Redis.push(&m) else { return };
     m.write("compose.yaml", REDIS_SERVICES);
-    m.skep("up; skep backup enable --schedule @yearly --test-up-to 0 $PWD/repository --key-file key").ok();
+    m.skep("up; skep backup enable --schedule @yearly --test-up-to 0 $PWD/repository --key-file key --key-in-project")
+        .ok();
     for (name, login) in [("default", "-a secret"), ("locked", "--user app --pass secret"), ("cache", "")] {
         m.until(&format!("skep exec shop_{name} redis-cli {login} set job 1 | grep OK"));
     }
@@ -208,7 +209,8 @@ fn postgresql_18_is_dumped_from_the_inner_volume_and_a_standby_and_a_client_are_
     psql("create table orders as select generate_series(1, 1000) id");
     psql("create table statements as select 'DROP DATABASE postgres;' line");
     m.until("skep exec shop_standby pg_isready -h 127.0.0.1");
-    m.skep("backup enable --schedule @yearly --test-up-to 0 $PWD/repository --key-file key; skep backup now").ok();
+    m.skep("backup enable --schedule @yearly --test-up-to 0 $PWD/repository --key-file key --key-in-project").ok();
+    m.skep("backup now").ok();
     psql("insert into orders select generate_series(1001, 1500)");
     m.skep("backup now shop_data").ok();
     assert_eq!(row(&m, "shop_data")["method"], "dump");

@@ -77,7 +77,7 @@ fn boxes_outlast_a_boot_alone_a_wiped_disk_and_the_loss_of_all_disks() {
 
     let fence = |host: &Host| host.until("skep map get meter last").parse::<u64>().unwrap();
     let before = fence(&boxes.hosts[0]);
-    boxes.hosts[0].skep("backup save saved").ok();
+    boxes.hosts[0].skep("backup save --unencrypted saved").ok();
     for host in &mut boxes.hosts {
         lan.reboot(host);
         host.sh("rm -r $SKEP_DATA_DIR").ok();

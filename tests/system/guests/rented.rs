@@ -24,7 +24,10 @@ fn the_readme_leads_to_a_site_across_two_firewalls_that_show_a_stranger_nothing_
     let added = run(&one, &format!("skep node add --role manager {second} -- --https --backup --install-packages"));
     assert!(added.contains("two managers"), "{added}");
     run(&one, "skep https enable --email op@shop.test");
-    run(&one, &format!("skep backup enable {} --env-file s3.env --key-file recovery.key", Bucket::ADDRESS));
+    run(
+        &one,
+        &format!("skep backup enable {} --env-file s3.env --key-file recovery.key --key-in-project", Bucket::ADDRESS),
+    );
     let deployed = run(&one, "skep up");
     one.op("test -r recovery.key").ok();
 

@@ -114,8 +114,8 @@ fn under_sudo_the_author_and_the_owner_of_a_saved_file_are_the_user() {
     m.sh("echo op:x:4321:4321::/run/op:/bin/sh >>/etc/passwd; install -d -o 4321 -g 4321 /run/op").ok();
     m.start_node("--executor none");
     let sudo = |line: &str| m.sh(&format!("echo 4321 >/proc/self/loginuid; SUDO_UID=4321 skep {line}")).ok();
-    sudo("backup save /run/op/swarm.skep");
-    sudo("backup save /run/swarm.skep");
+    sudo("backup save --unencrypted /run/op/swarm.skep");
+    sudo("backup save --unencrypted /run/swarm.skep");
     assert_eq!(m.sh("stat -c '%u %a' /run/op/swarm.skep /run/swarm.skep").ok(), "4321 600\n0 600");
     sudo("config create motd /etc/passwd");
     m.until_says("events --user op", "op@m");

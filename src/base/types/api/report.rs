@@ -241,11 +241,11 @@ impl DiskSpace {
     /// If the log is lost: what happened, and what to do about it.
     #[doc(hidden)]
     pub fn log_loss(&self) -> Option<(String, &'static str)> {
-        let hint = "do not stop it yet, because its state is only in memory: run `skep backup save FILE --stale` on \
-             it; then stop it and its tasks (`skep shim --stop --data-dir DIR`); if the other managers are a \
-             majority, run `skep node rm --force NODE` on one of them and join again with an empty data directory; \
-             otherwise move its data directory aside (keep it: it holds the node's volumes) and run `skep backup \
-             restore FILE`";
+        let hint = "do not stop it yet, because its state is only in memory: run `skep backup save FILE --stale \
+             --unencrypted` on it; then stop it and its tasks (`skep shim --stop --data-dir DIR`); if the other \
+             managers are a majority, run `skep node rm --force NODE` on one of them and join again with an empty \
+             data directory; otherwise move its data directory aside (keep it: it holds the node's volumes) and \
+             run `skep backup restore FILE`";
         let message = || format!("the log in {} was removed or replaced, so its manager accepts no writes", self.dir);
         self.is_log_lost().then(|| (message(), hint))
     }

@@ -13,6 +13,9 @@ pub struct SaveArgs {
     pub file: PathBuf,
     #[command(flatten)]
     pub passphrase: PassphraseArgs,
+    /// Write the swarm's root key and all secrets without a passphrase
+    #[arg(long, conflicts_with_all = ["passphrase_file", "passphrase_fd"])]
+    pub unencrypted: bool,
     /// Replace the file if it exists
     #[arg(short, long)]
     pub force: bool,

@@ -15,7 +15,7 @@ use skep_consensus::backup::{Summary, Writer};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::{Output, tell, warn};
+use skep_deploy::command::output::{Output, warn};
 use skep_deploy::command::passphrase::Passphrase;
 use skep_transport::client;
 
@@ -49,11 +49,10 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
             return Err(exists());
         }
     }
-    if passphrase.is_none() && !out.json {
-        tell(
-            "warning: the backup holds the swarm's root key and all secrets unencrypted; encrypt it with \
-             --passphrase-file",
-        );
+    if passphrase.is_none() && !args.unencrypted {
+        let why = "it would hold the swarm's root key and all secrets unencrypted";
+        return Err(Failure::refused(Code::InvalidArgument, why)
+            .with_hint("add `--passphrase-file FILE`, or `--unencrypted` if you protect the backup in another way"));
     }
 
     let mut context = CommandContext::open(common, Output::new(Box::new(io::sink()), out.json))?;

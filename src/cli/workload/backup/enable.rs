@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::key::KeyFile;
+use super::key::{KeyFile, PlaceArgs};
 use super::list;
 use super::source::SourceArgs;
 use super::trial::Trial;
@@ -26,6 +26,8 @@ pub struct EnableArgs {
     repository: Option<String>,
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    key_place: PlaceArgs,
     /// When backups are made, as five cron fields [default: hourly, and daily for a volume or path whose backup is costly]
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     schedule: Option<String>,
@@ -113,9 +115,6 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
             context.client.put_record(&settings, Some(expect), context.timeout)?
         }
     };
-    if let Some(key) = &key {
-        key.warn_if_in_project(is_json);
-    }
 
     let former = old_settings.location.shown.trim_end_matches('/');
     if !former.is_empty() && former != settings.location.shown.trim_end_matches('/') {
@@ -164,6 +163,7 @@ impl EnableArgs {
         if let Some(address) = &self.repository {
             let location = self.source.location(address, is_json)?;
             let key_file = KeyFile::read_or_generate(&self.source)?;
+            key_file.check_place(self.key_place)?;
             return Ok((location, Some(key_file)));
         }
 

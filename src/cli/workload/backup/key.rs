@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use serde_json::json;
 
 use super::source::SourceArgs;
@@ -17,7 +18,7 @@ use skep_base::types::workload::backup::repository::RecoveryKey;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::output::tell;
 use skep_deploy::command::sudo;
 
 /// A recovery key, and the path of its file.
@@ -26,6 +27,14 @@ pub struct KeyFile {
     pub key: RecoveryKey,
     /// Whether the key was just generated, because the file did not exist.
     pub is_new: bool,
+}
+
+/// The flag that says where a key file may lie.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct PlaceArgs {
+    /// Allow the key file beside a Compose file, or in a git work tree
+    #[arg(long)]
+    key_in_project: bool,
 }
 
 impl KeyFile {
@@ -65,12 +74,19 @@ impl KeyFile {
         Ok(())
     }
 
-    /// Warns if the key file lies where it could be committed, or built into an image.
-    pub fn warn_if_in_project(&self, is_json: bool) {
-        if let Some(project) = self.project() {
-            let advice = "move it before it is committed or built into an image";
-            warn(is_json, &format!("{} lies in the project {}; {advice}", self.path.display(), project.display()));
+    /// Refuses a key file that lies where it could be committed or built into an image, unless the user means that.
+    pub fn check_place(&self, args: PlaceArgs) -> Result<(), Failure> {
+        if args.key_in_project {
+            return Ok(());
         }
+        let Some(project) = self.project() else { return Ok(()) };
+        let why = format!(
+            "{} lies in the project {}, where the key could be committed or built into an image",
+            self.path.display(),
+            project.display()
+        );
+        Err(Failure::refused(Code::InvalidArgument, why)
+            .with_hint("keep the file outside the project; or add `--key-in-project` if git and your builds ignore it"))
     }
 
     /// Writes the key as one line, and syncs both the file and its directory to disk.
@@ -104,7 +120,7 @@ impl KeyFile {
 }
 
 /// Runs `skep backup key`.
-pub fn write_out(context: &mut CommandContext, path: &Path) -> Ended {
+pub fn write_out(context: &mut CommandContext, path: &Path, place: PlaceArgs) -> Ended {
     let is_printed = path == Path::new("-");
     if !is_printed && path.symlink_metadata().is_ok() {
         return Err(Failure::refused(Code::AlreadyExists, format!("{} exists already", path.display()))
@@ -122,8 +138,8 @@ pub fn write_out(context: &mut CommandContext, path: &Path) -> Ended {
     }
 
     let file = KeyFile { path: path.to_owned(), key, is_new: false };
+    file.check_place(place)?;
     file.create()?;
-    file.warn_if_in_project(context.out.json);
     let shown = path.to_string_lossy();
     if context.out.json {
         context.out.document(&json!({ "file": shown }))?;

@@ -63,6 +63,8 @@ pub enum Command {
         /// A new file, which only you can read, or - for standard output
         #[arg(value_name = "FILE", default_value = "-")]
         file: PathBuf,
+        #[command(flatten)]
+        place: key::PlaceArgs,
     },
 }
 
@@ -74,7 +76,9 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
         Command::Now { args, force } => request::run(context, args, Work::Save, *force),
         Command::Check(args) => request::run(context, args, Work::Check, false),
         Command::Test(args) => request::run(context, args, Work::Trial, false),
-        Command::Key { file } => key::write_out(context, file).map_err(cannot("write out", "the recovery key")),
+        Command::Key { file, place } => {
+            key::write_out(context, file, *place).map_err(cannot("write out", "the recovery key"))
+        }
         Command::Ls { name: None, format } => list::parts(context, format).map_err(cannot("list", "backups")),
         Command::Ls { name: Some(name), format } => {
             list::copies(context, name, format).map_err(cannot("list the backups of", name))
