@@ -89,6 +89,7 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     }
     let (loaded, mut stack, remarks) = read_result.map_err(cannot("deploy stack", &name))?;
     check_deploy(&mut context, &stack.name, options).map_err(cannot("deploy stack", &stack.name))?;
+    checks::override_file(&mut context, &loaded).map_err(cannot("deploy stack", &stack.name))?;
     checks::values(&mut context, &mut stack).map_err(cannot("deploy stack", &stack.name))?;
     if !options.rollout.is_dry_run {
         remote::announce();

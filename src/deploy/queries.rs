@@ -36,12 +36,23 @@ pub fn tasks_of(stack: &str) -> TaskFilter {
 /// Reads the history of a stack. The history is empty if the stack has no revisions.
 pub fn read_history(context: &mut CommandContext, stack: &str) -> Result<StackHistory, ClientError> {
     let record = context.client.record::<StackHistory>(stack, false, context.timeout)?;
-    Ok(record.map(|record| record.value).unwrap_or_default())
+    let mut history = record.map(|record| record.value).unwrap_or_default();
+    // Only `newest_inputs` returns the little that a plain `stack deploy` records. It cannot be compared with a project.
+    for revision in &mut history.revisions {
+        revision.inputs.take_if(|inputs| !inputs.is_of_project());
+    }
+    Ok(history)
 }
 
 /// Returns the inputs of the stack's newest revision, if they are recorded.
 pub fn deployed_inputs(context: &mut CommandContext, stack: &str) -> Result<Option<DeployInputs>, ClientError> {
     Ok(read_history(context, stack)?.revisions.pop().and_then(|newest| newest.inputs))
+}
+
+/// Works like [`deployed_inputs`], and also returns what a plain `stack deploy` has recorded.
+pub fn newest_inputs(context: &mut CommandContext, stack: &str) -> Result<Option<DeployInputs>, ClientError> {
+    let record = context.client.record::<StackHistory>(stack, false, context.timeout)?;
+    Ok(record.and_then(|mut record| record.value.revisions.pop()?.inputs))
 }
 
 /// Returns whether a stack is a preview. For a deployer this fails if the stack is another's.

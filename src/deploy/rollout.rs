@@ -68,7 +68,7 @@ pub fn deploy(
         return Ok(None);
     }
 
-    let origin = Origin { commit, inputs: super::planning::inputs_of(stack) };
+    let origin = Origin { commit, inputs: stack.with_accepted_misreadings(super::planning::inputs_of(stack)) };
     let (lease, waiter) = take_lease(context, &stack.name, options.wait, origin)?;
     let former_backup_gaps = deploy_under_lease(context, lease, &waiter, stack, options, observer)?;
 

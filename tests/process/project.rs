@@ -141,3 +141,56 @@ fn a_value_that_would_not_run_as_it_is_written_is_refused_and_the_hint_is_accept
     in_project(&cluster, "up").ok();
     assert_eq!(in_project(&cluster, "exec web printenv PIN").ok(), "012345");
 }
+
+#[test]
+fn an_override_file_applies_only_after_somebody_has_named_it() {
+    let cluster = start("\n  web: *app");
+    let write = |name: &str, text: &str| fs::write(cluster.shared_dir().join(name), text).unwrap();
+    let is_debugging = || cluster.run("service inspect shop_web").ok().contains("DEBUG=1");
+    let both = "-c compose.yaml -c compose.override.yaml";
+    let check_refusal = || {
+        for line in ["up --yes", "stack deploy --compose"] {
+            in_project(&cluster, line).refused_with_hint(3, &[both]);
+        }
+    };
+    write("compose.override.yaml", "services: {web: {environment: {DEBUG: '1'}}}");
+    check_refusal();
+    in_project(&cluster, "up -c compose.yaml").ok();
+    check_refusal();
+    assert!(!is_debugging());
+
+    in_project(&cluster, &format!("up {both}")).ok();
+    in_project(&cluster, "up").ok();
+    assert!(is_debugging());
+
+    in_project(&cluster, "up -c compose.yaml").ok();
+    check_refusal();
+    write(".env", "COMPOSE_FILE=compose.yaml:compose.override.yaml");
+    in_project(&cluster, "up").ok();
+    assert!(is_debugging());
+}
+
+#[test]
+fn a_restriction_without_effect_is_refused_also_for_a_service_that_runs() {
+    let cluster = start("\n  web: {<<: *app}");
+    let deploy = "stack deploy --yes -c compose.yaml";
+    in_project(&cluster, deploy).ok();
+    let file = cluster.shared_dir().join("compose.yaml");
+    let original = fs::read_to_string(&file).unwrap();
+    for (keys, hint) in [("network_mode: none", "--compose"), ("ports: ['${NO_PORT}:80']", "${NO_PORT:-}")] {
+        fs::write(&file, original.replace("<<: *app", &format!("<<: *app, {keys}"))).unwrap();
+        in_project(&cluster, deploy).refused_with_hint(3, &[hint]);
+    }
+
+    cluster.run("service update --container-label-add skep.firewall=80 shop_web").refused_with_hint(3, &["--label"]);
+    let option = "network create --opt com.docker.network.bridge.enable_icc";
+    cluster.run(&format!("{option}=false apart")).refused_with_hint(3, &["separate networks"]);
+    cluster.run(&format!("{option}=true together")).ok();
+}
+
+#[test]
+fn a_recovery_key_is_not_put_into_the_project() {
+    let cluster = start("\n  web: *app");
+    in_project(&cluster, "backup enable /nonexistent --key-file key").refused_with_hint(3, &["--key-in-project"]);
+    assert!(!cluster.shared_dir().join("key").exists());
+}

@@ -189,6 +189,22 @@ fn the_readmes_first_ten_minutes() {
     let output = shell.output().unwrap();
     assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("clock.3"), "{output:?}");
     eventually("the service is gone", || (!on("m1", &["task", "ls"]).ok().contains("clock")).then_some(()));
+    // A local cluster takes the laptop's override file, through its context and through a socket.
+    let project = swarm.path().join("project");
+    std::fs::create_dir(&project).unwrap();
+    std::fs::write(project.join("compose.yaml"), "services: {web: {image: host, command: sleep 1}}").unwrap();
+    std::fs::write(project.join("compose.override.yaml"), "services: {web: {scale: 0}}").unwrap();
+    let socket = format!("export SKEP_SOCKET={}\n", dir.join("m1/data/skep.sock").display());
+    for setting in [cluster(&["env"]), socket] {
+        let script = format!("{setting} {} up --dry-run", env!("CARGO_BIN_EXE_skep"));
+        let output = Command::new("sh")
+            .args(["-c", &script])
+            .env("SKEP_CLUSTER_DIR", &dir)
+            .current_dir(&project)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
     let pids = |node: &str| -> Vec<u64> {
         let tasks = on("m1", &["node", "ps", node, "--json"]).json();
         tasks.as_array().unwrap().iter().filter_map(|task| task["pid"].as_u64()).collect()

@@ -72,6 +72,7 @@ pub(super) fn read(client: &mut Client, selection: Selection<'_>) -> Result<Valu
         let history =
             client.record::<StackHistory>(name, true, TIMEOUT)?.map(|record| record.value).unwrap_or_default();
         let inputs = history.revisions.last().and_then(|revision| revision.inputs.as_ref());
+        let inputs = inputs.filter(|inputs| inputs.is_of_project());
         let lease = client.record::<StackLease>(name, true, TIMEOUT)?.map(|record| record.value);
         document["activity"] = json!(lease.map(|it| json!({ "author": it.author, "verb": it.purpose.activity() })));
         document["variables"] = variable_rows(inputs, &stored_variables(client, name)?);

@@ -118,6 +118,20 @@ impl CommandContext {
         self.socket.as_os_str().is_empty() || SshTarget::parse(&self.socket).is_some()
     }
 
+    /// Returns whether the swarm is a cluster of `skep local` on this machine.
+    pub fn is_local_cluster(&self) -> bool {
+        let Some(selected) = &self.selected else {
+            // The control socket of a node is at `NODE/data/skep.sock` in the cluster's directory.
+            return !self.is_remote()
+                && self.socket.ancestors().nth(3).is_some_and(|dir| dir.join("cluster.d").is_dir());
+        };
+        let dir = std::env::var_os("SKEP_CLUSTER_DIR").map(PathBuf::from).or_else(default_cluster_dir);
+        let Some(Ok(line)) = dir.map(|dir| std::fs::read_to_string(dir.join("cluster.d/context"))) else {
+            return false;
+        };
+        remote::Context::from_line(line.trim()).is_ok_and(|local| local.swarm == selected.context.swarm)
+    }
+
     /// A read, linearizable unless `--stale`.
     pub fn query(&mut self, what: QueryKind) -> Result<Answer, Failure> {
         Ok(self.client.query(what, self.stale, self.timeout)?)
@@ -170,12 +184,16 @@ impl CommandContext {
 fn suggest_local_cluster(common: &Common, socket: &Path, error: ClientError) -> Failure {
     let is_default = common.socket.is_empty() && common.data_dir.is_none();
     let has_node = socket.parent().is_some_and(Path::exists);
-    let cluster = std::env::var_os("HOME").map(|home| Path::new(&home).join(".local/state/skep-local"));
     let failure = Failure::from(error);
-    if is_default && !has_node && cluster.is_some_and(|dir| dir.exists()) {
+    if is_default && !has_node && default_cluster_dir().is_some_and(|dir| dir.exists()) {
         return failure.with_hint("to use your local cluster in this terminal, run `eval \"$(skep local env)\"`");
     }
     failure
+}
+
+/// Returns the directory in which `skep local` keeps its cluster by default.
+fn default_cluster_dir() -> Option<PathBuf> {
+    std::env::var_os("HOME").map(|home| Path::new(&home).join(".local/state/skep-local"))
 }
 
 /// The socket that the flags name, or the default one.

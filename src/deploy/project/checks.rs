@@ -1,16 +1,19 @@
-//! Refuses the mistakes that the manager cannot see: where a stack's name came from, and how a value was written.
+//! Refuses the mistakes that the manager cannot see: where a stack's name came from, which files were read, and how a
+//! value was written.
 //!
-//! Both checks come before a build, so that a refused deploy pushes no image. `--yes` waives neither of them.
+//! The checks come before a build, so that a refused deploy pushes no image. `--yes` waives none of them.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use super::LocatedProject;
+use super::files::FoundOverride;
+use super::{LoadedProject, LocatedProject};
 use crate::command::context::CommandContext;
 use crate::command::exit::{Failure, refusal};
-use crate::queries::{deployed_inputs, services_of};
+use crate::queries::{deployed_inputs, newest_inputs, services_of};
 use crate::stack::Stack;
-use skep_base::types::workload::volumes::paths::StackData;
+use skep_base::types::workload::volumes::paths::{StackData, quoted};
 use skep_base::types::workload::volumes::{Claim, DIRECTORY_LABEL};
 
 /// Refuses a project that has only its directory's name, if the stack of that name comes from another directory.
@@ -42,13 +45,36 @@ pub fn directory(context: &mut CommandContext, project: &LocatedProject, option:
     Err(refusal(why, hint))
 }
 
+/// Refuses an override file that nobody has named. Such a file usually holds a laptop's settings, such as the port of a
+/// database. It cannot be skipped instead, because it may hold a site's password.
+pub fn override_file(context: &mut CommandContext, project: &LoadedProject) -> Result<(), Failure> {
+    let Some(FoundOverride { main, path }) = &project.found_override else { return Ok(()) };
+    if context.is_local_cluster() {
+        return Ok(());
+    }
+    // Files are recorded by their paths from the directory of the main file.
+    let recorded = deployed_inputs(context, &project.name)?.unwrap_or_default().compose_files;
+    if recorded.iter().any(|name| Some(OsStr::new(name)) == path.file_name()) {
+        return Ok(());
+    }
+    let why =
+        format!("{} would apply, although nobody has named it and the last deploy did not use it", path.display());
+    let main = quoted(&main.to_string_lossy());
+    let hint = format!(
+        "if it is meant for this swarm, deploy once with `-c {main} -c {}`; if not, add `-c {main}`, or put \
+         `COMPOSE_FILE={main}` into your environment",
+        quoted(&path.to_string_lossy())
+    );
+    Err(refusal(why, hint))
+}
+
 /// Refuses a value that would be deployed in another form than the files give. See [`Stack::check_misread_values`].
 pub fn values(context: &mut CommandContext, stack: &mut Stack) -> Result<(), Failure> {
     let mut deployed = Vec::new();
     let mut former = None;
     if stack.has_misread_values() {
         deployed.extend(services_of(context, Some(&stack.name))?.into_iter().map(|summary| summary.service.spec));
-        former = deployed_inputs(context, &stack.name)?;
+        former = newest_inputs(context, &stack.name)?;
     }
     Ok(stack.check_misread_values(&deployed, former.as_ref())?)
 }

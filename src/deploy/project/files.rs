@@ -33,6 +33,12 @@ impl FileOptions {
     }
 }
 
+/// An override file that is read only because it lies beside the main Compose file.
+pub struct FoundOverride {
+    pub main: PathBuf,
+    pub path: PathBuf,
+}
+
 /// Loads a project once. `name` is the stack's name, if the command line gives one.
 pub fn load(options: FileOptions, name: Option<&str>, warnings: &mut Warnings) -> Result<Project, Failure> {
     Reader::new(options).load(name, warnings)
@@ -52,27 +58,33 @@ impl Reader {
 
     /// Loads the project. `name` is the stack's name, if the command line gives one.
     pub fn load(&self, name: Option<&str>, warnings: &mut Warnings) -> Result<Project, Failure> {
-        Ok(Project::load(self.found_input(name, warnings)?, self, warnings)?)
+        let (input, _) = self.found_input(name, warnings)?;
+        Ok(Project::load(input, self, warnings)?)
     }
 
-    /// Reads where the project is deployed. The warnings are dropped, because [`Self::load`] gives them too.
-    pub fn destination(&self, name: Option<&str>) -> Result<Destination, Failure> {
+    /// Reads where the project is deployed, and tells whether it has an override file that nobody has named. The warnings
+    /// are dropped, because [`Self::load`] gives them too.
+    pub fn destination(&self, name: Option<&str>) -> Result<(Destination, Option<FoundOverride>), Failure> {
         let warnings = &mut Warnings::default();
-        Ok(Destination::read(&self.found_input(name, warnings)?, self, warnings)?)
+        let (input, found_override) = self.found_input(name, warnings)?;
+        Ok((Destination::read(&input, self, warnings)?, found_override))
     }
 
     /// Returns the input with the files that the command line names, or else with the default files.
-    fn found_input(&self, name: Option<&str>, warnings: &mut Warnings) -> Result<Input, Failure> {
-        let mut input = self.input(&self.options.compose_files, name)?;
-        let names_no_compose_file = input.files.is_empty();
-        if names_no_compose_file {
-            // Find the default files, and read the input again with them. `COMPOSE_FILE` may choose those files, from
-            // the environment or from `.env`.
-            let environment = Project::early_environment(&input, self)?;
-            let paths = default_files(&environment, &input.directory, warnings)?;
-            input = Input { searched_from: Some(input.directory), ..self.input(&paths, name)? };
+    fn found_input(
+        &self,
+        name: Option<&str>,
+        warnings: &mut Warnings,
+    ) -> Result<(Input, Option<FoundOverride>), Failure> {
+        let input = self.input(&self.options.compose_files, name)?;
+        if !input.files.is_empty() {
+            return Ok((input, None));
         }
-        Ok(input)
+        // Find the default files, and read the input again with them. `COMPOSE_FILE` may choose those files, from the
+        // environment or from `.env`.
+        let environment = Project::early_environment(&input, self)?;
+        let (paths, found_override) = default_files(&environment, &input.directory, warnings)?;
+        Ok((Input { searched_from: Some(input.directory), ..self.input(&paths, name)? }, found_override))
     }
 
     /// Loads the project as version 0.3.0 did, with its choice of files and names. Returns `None` if that fails.
@@ -163,10 +175,10 @@ fn default_files(
     environment: &BTreeMap<String, String>,
     working_directory: &Path,
     warnings: &mut Warnings,
-) -> Result<Vec<PathBuf>, Failure> {
+) -> Result<(Vec<PathBuf>, Option<FoundOverride>), Failure> {
     let setting = |name: &str| environment.get(name).map(String::as_str).filter(|text| !text.is_empty());
     if let Some(list) = setting("COMPOSE_FILE") {
-        return listed_files(list, setting("COMPOSE_PATH_SEPARATOR").unwrap_or(":"));
+        return Ok((listed_files(list, setting("COMPOSE_PATH_SEPARATOR").unwrap_or(":"))?, None));
     }
 
     // An empty path stands for the working directory, so that messages say `compose.yaml` and not its full path.
@@ -177,11 +189,8 @@ fn default_files(
         if directory != here {
             warnings.push(format!("this directory has no Compose file, so {} is read", main.display()));
         }
-        let mut paths = vec![main];
-        if let Some(override_file) = first_of(directory, OVERRIDE_FILES, warnings) {
-            paths.push(override_file);
-        }
-        return Ok(paths);
+        let Some(path) = first_of(directory, OVERRIDE_FILES, warnings) else { return Ok((vec![main], None)) };
+        return Ok((vec![main.clone(), path.clone()], Some(FoundOverride { main, path })));
     }
     Err(Failure::usage("this directory has neither compose.yaml nor docker-compose.yml")
         .with_hint("name a file with -c"))

@@ -12,7 +12,7 @@ mod former_names;
 
 use std::collections::BTreeSet;
 
-use self::files::{FileOptions, Reader};
+use self::files::{FileOptions, FoundOverride, Reader};
 use super::preview_variables::read_with_inherited;
 use super::variables::{self, Values};
 use crate::command::args::Common;
@@ -27,6 +27,7 @@ pub struct LocatedProject {
     /// The name of the stack.
     pub name: String,
     pub destination: Destination,
+    found_override: Option<FoundOverride>,
     reader: Reader,
     /// The name of the stack as the command line gives it, if it does.
     given: Option<String>,
@@ -40,6 +41,7 @@ pub struct LoadedProject {
     reader: Reader,
     /// The name of the stack as the command line gives it, if it does.
     given: Option<String>,
+    found_override: Option<FoundOverride>,
     /// Whether `name` is the name that Compose's rules give to the project.
     is_compose_name: bool,
 }
@@ -54,12 +56,12 @@ impl LocatedProject {
     /// Finds the files, and names the stack. `given` is the name from the command line. This needs no manager.
     pub fn new(options: FileOptions, given: Option<&str>) -> Result<Self, Failure> {
         let reader = Reader::new(options);
-        let destination = reader.destination(given)?;
+        let (destination, found_override) = reader.destination(given)?;
         let Some(name) = given.or(destination.name.as_deref()) else {
             let hint = "give it as an argument, or as the file's top-level `name`";
             return Err(Failure::usage("the stack has no name").with_hint(hint));
         };
-        Ok(Self { name: name.to_owned(), given: given.map(str::to_owned), destination, reader })
+        Ok(Self { name: name.to_owned(), given: given.map(str::to_owned), destination, found_override, reader })
     }
 
     /// Connects to the swarm that the files name, unless the command line or the environment names one.
@@ -106,10 +108,10 @@ impl LocatedProject {
     }
 
     fn load_with(self, values: Values, warnings: &mut Warnings) -> Result<LoadedProject, Failure> {
-        let Self { name, destination, mut reader, given } = self;
+        let Self { name, destination, mut reader, given, found_override } = self;
         reader.options.swarm_variables = values;
         let project = reader.load(given.as_deref(), warnings)?;
         let is_compose_name = destination.name.as_ref() == Some(&name);
-        Ok(LoadedProject { project, name, reader, given, is_compose_name })
+        Ok(LoadedProject { project, name, reader, given, found_override, is_compose_name })
     }
 }

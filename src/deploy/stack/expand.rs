@@ -224,7 +224,7 @@ impl Expander<'_, '_> {
         {
             self.warnings.add(&item.location, format!("{key:.80} is given more than once; the last value counts"));
         }
-        map.insert(key, value);
+        map.insert(key, value.derived_from(item));
         Ok(())
     }
 
@@ -238,7 +238,7 @@ impl Expander<'_, '_> {
         let written = node.text()?;
         // A scalar with a tag is always a string, because YAML does not infer its type.
         if node.tag.is_some() {
-            return Ok(node.with_text(written));
+            return Ok(node.with_text(written).derived_from(node));
         }
         let is_plain = matches!(node.value, Value::Scalar { is_plain: true, .. });
         if is_plain && self.dialect == Dialect::Compose && ["True", "TRUE", "False", "FALSE"].contains(&written) {
@@ -251,7 +251,7 @@ impl Expander<'_, '_> {
             None => written.to_owned(),
         };
         if text == written {
-            return Ok(node.with_text(text));
+            return Ok(node.with_text(text).derived_from(node));
         }
         let what =
             "YAML reads a number here and changes its spelling; put it in quotes, unless the changed value is in use";

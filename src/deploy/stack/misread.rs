@@ -2,38 +2,59 @@
 //!
 //! Docker's rules cut the command `a && b` after `a`, and turn `1.10` into `1.1`. `expand` follows them, and marks each
 //! such value. A value that is already deployed stays accepted, because the text as written would change a password that
-//! is in use, or run a command that has never run.
+//! is in use, or run a command that has never run. `unset` and `dropped` add the restrictions that would be lost.
 //!
 //! The deployed spec alone cannot show that. It is the same before and after somebody edits `a` into `a && b`. So each
-//! deploy of a Compose project records the settings that it has accepted, and the next deploy accepts no others.
+//! deploy records the settings that it has accepted, and the next deploy accepts no others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use serde_json::json;
 
 use super::node::{Location, Misreading, Node, Value};
-use super::{Project, ServiceDefinition, Stack, name_list};
+use super::{Project, ServiceDefinition, Stack, dropped, name_list, unset};
 use skep_base::types::Status;
 use skep_base::types::object::{MountKind, ServiceSpec};
 use skep_base::types::workload::inputs::DeployInputs;
+use skep_manager::settings::restrictions;
 
 /// A value of the merged project that differs from the text in its file.
 pub(super) struct MisreadValue {
-    location: Location,
+    pub location: Location,
     /// The name of the service, or `None` for a value of a network, volume, secret or config.
-    service: Option<String>,
-    key: String,
-    misreading: Rc<Misreading>,
-    reading: Reading,
+    pub service: Option<String>,
+    /// The name under which a deploy records the setting.
+    pub name: String,
+    /// The words of the refusal.
+    pub why: String,
+    pub hint: String,
+    pub reading: Reading,
 }
 
 /// The value as the swarm gets it.
-enum Reading {
+pub(super) enum Reading {
     /// The words of `command` or `entrypoint`.
-    Words(Vec<String>),
-    /// The text of a number. `is_in_spec` is false if no service's spec shows it, as with an argument of a build.
-    Number { text: String, is_in_spec: bool },
+    Words {
+        key: String,
+        words: Vec<String>,
+    },
+    /// The text of a number.
+    Number {
+        key: String,
+        text: String,
+    },
+    Ports(unset::Ports),
+    /// The value of a label, as [`unset::label_of`] returns it.
+    Label {
+        key: String,
+        text: Option<String>,
+    },
+    /// A setting that [`restrictions::of_service`] names.
+    Restriction(String),
+    /// No spec shows the value, as with an argument of a build or a key that is ignored.
+    Hidden,
+    /// The key is ignored, and would take effect in Compose's dialect. A service that was deployed in that dialect has it.
+    OnlyOfCompose,
 }
 
 impl Stack {
@@ -41,7 +62,7 @@ impl Stack {
         !self.misread.is_empty()
     }
 
-    /// Refuses the misread values that are not deployed yet, and records the others in the stack's inputs. `deployed` has
+    /// Refuses the misread values that are not deployed yet, and notes the others for the revision. `deployed` has
     /// the specs of the stack's services, and `former` the inputs of its last deploy.
     pub fn check_misread_values(
         &mut self,
@@ -52,17 +73,16 @@ impl Stack {
         let mut accepted = BTreeSet::new();
         let mut refused = Vec::new();
         for value in &self.misread {
-            let name = value.name();
             let is_left_out = value.service.as_ref().is_some_and(|service| self.inactive.contains(service));
-            if value.is_deployed(deployed) && accepted_before.is_none_or(|names| names.contains(&name)) {
-                accepted.insert(name);
+            if value.is_deployed(deployed) && accepted_before.is_none_or(|names| names.contains(&value.name)) {
+                accepted.insert(value.name.clone());
             } else if !is_left_out {
                 refused.push(value);
             }
         }
 
         if let Some((first, others)) = refused.split_first() {
-            let mut refusal = first.refusal();
+            let mut refusal = first.location.error(&first.why).with_hint(&first.hint);
             let places: BTreeSet<&Location> =
                 others.iter().map(|other| &other.location).filter(|at| **at != first.location).collect();
             if !places.is_empty() {
@@ -70,54 +90,31 @@ impl Stack {
             }
             return Err(refusal);
         }
-        if let Some(inputs) = &mut self.inputs {
-            inputs.recorded.misread = Some(accepted);
-        }
+        self.accepted_misreadings = Some(accepted);
         Ok(())
+    }
+
+    /// Adds the accepted values to the `inputs` that a revision records. A plain `stack deploy` has no other inputs.
+    pub fn with_accepted_misreadings(&self, inputs: Option<DeployInputs>) -> Option<DeployInputs> {
+        DeployInputs { misread: self.accepted_misreadings.clone(), ..inputs.unwrap_or_default() }.bounded()
     }
 }
 
 impl MisreadValue {
-    /// Returns the name under which a deploy records the setting. Services share numbers, so a number has only its key.
-    fn name(&self) -> String {
-        match (&self.reading, &self.service) {
-            (Reading::Words(_), Some(service)) => format!("{service} {}", self.key),
-            _ => self.key.clone(),
-        }
-    }
-
     fn is_deployed(&self, deployed: &[ServiceSpec]) -> bool {
         let is_owner = |spec: &&ServiceSpec| self.service.as_ref().is_none_or(|name| *name == spec.annotations.name);
         let mut owners = deployed.iter().filter(is_owner);
         match &self.reading {
-            Reading::Words(words) => owners.any(|spec| words_of(spec, &self.key) == words),
+            Reading::Words { key, words } => owners.any(|spec| words_of(spec, key) == words),
             // A new service may need the password that another service already has.
-            Reading::Number { text, is_in_spec: true } => deployed.iter().any(|spec| has_pair(spec, &self.key, text)),
-            Reading::Number { is_in_spec: false, .. } => owners.next().is_some(),
-        }
-    }
-
-    fn refusal(&self) -> Status {
-        let key = &self.key;
-        match &*self.misreading {
-            Misreading::Number { written } => {
-                let mut hint = format!("write `{key:.80}: \"{written:.80}\"`");
-                if let Reading::Number { text, .. } = &self.reading {
-                    hint += &format!("; for the value that Docker would use, write `{key:.80}: \"{text}\"`");
-                }
-                self.location.error("YAML reads a number here, and would change its spelling").with_hint(hint)
+            Reading::Number { key, text } => deployed.iter().any(|spec| has_pair(spec, key, text)),
+            Reading::Ports(ports) => owners.any(|spec| unset::Ports::of(spec) == *ports),
+            Reading::Label { key, text } => owners.any(|spec| unset::label_of(spec, key) == *text),
+            Reading::Restriction(setting) => {
+                owners.any(|spec| restrictions::of_service(spec).iter().any(|stored| stored.setting == *setting))
             }
-            Misreading::Cut { operator, written } => {
-                let script = match written {
-                    Some(text) if text.len() <= MAX_SHOWN_BYTES => text.trim_end().replace('$', "$$"),
-                    _ => "...".to_owned(),
-                };
-                let hint = format!(
-                    "to run all of it, write `{key}: [sh, -c, {}]`; if the {operator} belongs to an argument, put that in quotes",
-                    json!(script)
-                );
-                self.location.error(format!("no shell runs this, so it would end at the {operator}")).with_hint(hint)
-            }
+            Reading::Hidden => owners.next().is_some(),
+            Reading::OnlyOfCompose => owners.any(|spec| !spec.is_of_compose()),
         }
     }
 }
@@ -131,6 +128,8 @@ pub(super) fn find(project: &Project, services: &[ServiceDefinition]) -> Vec<Mis
         for (key, child) in node.map().into_iter().flatten().filter(|(key, _)| project.is_up || *key != "build") {
             collect(key, child, Some(service), services, &mut values);
         }
+        values.extend(unset::find(node, service));
+        values.extend(dropped::find(project, node, service));
     }
     for section in ["networks", "volumes", "secrets", "configs"] {
         for (key, node) in project.root.entries_of(section) {
@@ -140,7 +139,7 @@ pub(super) fn find(project: &Project, services: &[ServiceDefinition]) -> Vec<Mis
     values
 }
 
-/// Adds the misread values in `node`, which is the value of `key`, to `values`. `owner` is the service that has `node`.
+/// Adds the numbers and commands in `node`, which is the value of `key`, to `values`. `owner` is the service that has `node`.
 fn collect(
     key: &str,
     node: &Node,
@@ -153,18 +152,65 @@ fn collect(
             collect(key, child, owner, services, values);
         }
     }
-    let Some(misreading) = node.misreading.clone() else { return };
-    let reading = match (&node.value, owner) {
-        (Value::Scalar { text, .. }, _) => {
-            let candidates = owner.map_or(services, std::slice::from_ref);
-            let is_in_spec = candidates.iter().any(|service| has_pair(&service.spec, key, text));
-            Reading::Number { text: text.clone(), is_in_spec }
+    match (node.misreading.as_deref(), owner) {
+        (Some(Misreading::Number { written }), _) => values.push(changed_number(key, node, written, owner, services)),
+        (Some(Misreading::Cut { operator, written }), Some(service)) => {
+            values.push(cut_command(key, node, *operator, written.as_deref(), service));
         }
-        (_, Some(service)) => Reading::Words(words_of(&service.spec, key).to_vec()),
-        (_, None) => return,
+        _ => {}
+    }
+}
+
+fn changed_number(
+    key: &str,
+    node: &Node,
+    written: &str,
+    owner: Option<&ServiceDefinition>,
+    services: &[ServiceDefinition],
+) -> MisreadValue {
+    let text = node.text().unwrap_or_default();
+    let candidates = owner.map_or(services, std::slice::from_ref);
+    let reading = if candidates.iter().any(|service| has_pair(&service.spec, key, text)) {
+        Reading::Number { key: key.to_owned(), text: text.to_owned() }
+    } else {
+        Reading::Hidden
     };
-    let service = owner.map(|service| service.spec.annotations.name.clone());
-    values.push(MisreadValue { location: node.location.clone(), service, key: key.to_owned(), misreading, reading });
+    MisreadValue {
+        location: node.location.clone(),
+        service: owner.map(|service| service.spec.annotations.name.clone()),
+        // Services share numbers, so a number is recorded with only its key.
+        name: key.to_owned(),
+        why: "YAML reads a number here, and would change its spelling".to_owned(),
+        hint: format!(
+            "write `{key:.80}: \"{written:.80}\"`; for the value that Docker would use, write `{key:.80}: \"{text}\"`"
+        ),
+        reading,
+    }
+}
+
+fn cut_command(
+    key: &str,
+    node: &Node,
+    operator: char,
+    written: Option<&str>,
+    service: &ServiceDefinition,
+) -> MisreadValue {
+    let script = match written {
+        Some(text) if text.len() <= MAX_SHOWN_BYTES => text.trim_end().replace('$', "$$"),
+        _ => "...".to_owned(),
+    };
+    let name = &service.spec.annotations.name;
+    MisreadValue {
+        location: node.location.clone(),
+        service: Some(name.clone()),
+        name: format!("{name} {key}"),
+        why: format!("no shell runs this, so it would end at the {operator}"),
+        hint: format!(
+            "to run all of it, write `{key}: [sh, -c, {}]`; if the {operator} belongs to an argument, put that in quotes",
+            json!(script)
+        ),
+        reading: Reading::Words { key: key.to_owned(), words: words_of(&service.spec, key).to_vec() },
+    }
 }
 
 /// Returns the words that a spec has for the key `command` or `entrypoint` of a Compose file.
@@ -206,7 +252,7 @@ mod tests {
     fn check(old: Option<Stack>, former: Option<&DeployInputs>, mut new: Stack) -> Result<DeployInputs, String> {
         let deployed: Vec<_> = old.into_iter().flat_map(|old| old.services).map(|service| service.spec).collect();
         new.check_misread_values(&deployed, former).map_err(|status| status.hint)?;
-        Ok(new.inputs.unwrap_or_default().recorded)
+        Ok(new.with_accepted_misreadings(None).unwrap())
     }
 
     #[test]

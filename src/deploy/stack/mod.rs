@@ -27,6 +27,7 @@
 mod budget;
 mod build;
 mod convert;
+mod dropped;
 mod environment;
 mod existing;
 mod expand;
@@ -66,6 +67,7 @@ mod travel;
 mod travel_advice;
 mod travel_read;
 mod undone_jobs;
+mod unset;
 mod up_defaults;
 mod up_drain;
 mod variables;
@@ -186,6 +188,8 @@ pub struct Stack {
     unset: Vec<inputs::UnsetVariables>,
     /// The values that the files give in another form than the specs have them.
     misread: Vec<misread::MisreadValue>,
+    /// The names of the misread values that may stay, because they are deployed. It is `None` until they are checked.
+    accepted_misreadings: Option<BTreeSet<String>>,
 }
 
 /// A network that the files declare.

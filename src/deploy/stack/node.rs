@@ -24,6 +24,8 @@ pub enum Misreading {
     Number { written: String },
     /// A command ends at a shell operator. `written` is `None` if it refers to a variable, which may be a password.
     Cut { operator: char, written: Option<String> },
+    /// A variable without a default is not set, and has become an empty text.
+    Unset { variable: String },
 }
 
 /// A YAML tag that controls how files are merged. [`super::tags`] explains both.
@@ -109,6 +111,11 @@ impl Node {
     /// Notes that this value differs from the text in its file.
     pub fn misread_as(self, misreading: Misreading) -> Self {
         Self { misreading: Some(Rc::new(misreading)), ..self }
+    }
+
+    /// Passes the misreading of `source`, from which this value was derived, on to this value.
+    pub fn derived_from(self, source: &Self) -> Self {
+        Self { misreading: source.misreading.clone(), ..self }
     }
 
     /// Returns a string at the same location.

@@ -185,7 +185,7 @@ fn push_long_ports(item: &Node, dialect: Dialect, expanded: &mut Vec<Node>) -> R
             let last = first + range.count() - 1;
             *published = item.with_text(format!("{first}-{last}"));
         }
-        expanded.push(long_form);
+        expanded.push(long_form.derived_from(item));
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 //! | `changes` | names the fields in which two specs differ |
 //! | `level` | refuses labels above the swarm's feature level |
 //! | [`limits`] | bounds the size of a spec |
+//! | [`restrictions`] | finds the restrictions that would have no effect |
 //! | [`warnings`] | lists what a valid spec says without effect |
 
 pub mod backup;
@@ -16,6 +17,7 @@ mod level;
 pub mod limits;
 pub mod proxy_protocol;
 pub mod recipes;
+pub mod restrictions;
 pub mod routes;
 mod template;
 #[cfg(test)]

@@ -40,7 +40,7 @@ fn a_migration_drops_a_column_and_one_command_brings_back_the_code_and_the_rows(
 
     // The second round has a dump, and a protected stack that needs no flag.
     m.write("shop/compose.override.yaml", "services: {db: {deploy: {labels: {skep.backup: dump}}}}");
-    shop(&format!("{first}; skep stack protect")).ok();
+    shop(&format!("{first} -c compose.yaml -c compose.override.yaml; skep stack protect")).ok();
     break_and_undo("");
 
     // A migration fails halfway. Its retry saves the damaged data, and the rollback must not choose that backup.
@@ -94,7 +94,7 @@ fn no_deploy_succeeds_until_an_interrupted_restore_is_finished() {
     let sh = |line: &str| m.sh_within(PATIENCE, line);
     sh("V=1 skep up; skep user add ci --role deployer --stack shop >ci").ok();
     in_db(&m, "echo saved >/data/rows");
-    sh("skep backup enable --schedule @weekly $PWD/repository --key-file key; skep backup now shop_data").ok();
+    sh("skep backup enable --schedule @weekly $PWD/repository --key-file key --key-in-project; skep backup now shop_data").ok();
     m.spawn("restore", "skep volume restore --yes shop_data");
     m.until("skep exec shop_db.1 test -e /data/loading");
     m.kill("restore", "KILL");

@@ -12,7 +12,8 @@ fn a_restore_names_the_undone_migration_and_the_broken_site_and_the_next_deploy_
     let m = deployed(&lan);
     m.skep("https enable").ok();
     m.write("compose.override.yaml", "services: {web: {deploy: {labels: {skep.route: 'shop.internal:80'}}}}");
-    m.sh("V=1 skep up; skep backup now shop_data; V=2 skep up; skep backup now shop_data").ok();
+    m.sh("V=1 skep up -c compose.yaml -c compose.override.yaml; skep backup now shop_data").ok();
+    m.sh("V=2 skep up; skep backup now shop_data").ok();
     let saved = copies(&m, "shop_data");
 
     let restored = m.skep(&format!("volume restore --yes shop_data --at {}", saved[saved.len() - 2]));

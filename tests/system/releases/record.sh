@@ -114,7 +114,7 @@ deploy_stacks() {
         if since 5; then
             skep https enable
             cp "$files/site.yaml" /srv/stacks/shop/compose.override.yaml
-            echo 'cd /srv/stacks/shop; skep up -q' >>/srv/stacks/deploy.sh
+            echo 'cd /srv/stacks/shop; skep up -q -c compose.yaml -c compose.override.yaml' >>/srv/stacks/deploy.sh
         else
             echo 'cd /srv/stacks/shop; skep stack deploy -q --compose' >>/srv/stacks/deploy.sh
         fi

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The inputs of one deploy. Viewers may read them, so they hold names and never a value.
 ///
 /// A variable is listed only if the project has used it, and its value was neither empty nor the default. Files are
-/// named from the project's directory, so that all checkouts agree.
+/// named from the project's directory, so that all checkouts agree. A plain `stack deploy` records only `misread`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeployInputs {
@@ -22,8 +22,9 @@ pub struct DeployInputs {
     pub commit: Option<DatedCommit>,
     /// Whether the command has built and pushed images.
     pub has_built: bool,
-    /// The settings that run with another value than the files give, such as a command that ends at `&&`. Only these may
-    /// stay so. It is `None` after a deploy by 0.8.0 or earlier, which accepted all such settings.
+    /// The settings that run with another value than the files give, such as a command that ends at `&&`, or without a
+    /// restriction that the files ask for. Only these may stay so. It is `None` after a deploy by 0.8.0 or earlier,
+    /// which accepted all such settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub misread: Option<BTreeSet<String>>,
 }
@@ -37,6 +38,11 @@ pub struct DatedCommit {
 }
 
 impl DeployInputs {
+    /// Returns whether the files and variables are recorded, as they are for a Compose project.
+    pub const fn is_of_project(&self) -> bool {
+        !self.compose_files.is_empty()
+    }
+
     /// Returns the variables of all sources.
     pub fn variables(&self) -> BTreeSet<&String> {
         self.from_files.values().flatten().chain(&self.from_environment).chain(&self.from_swarm).collect()

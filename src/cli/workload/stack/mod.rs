@@ -128,6 +128,7 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
         let loaded = located.load(context, warnings)?;
         rollout::read(&options, &loaded, warnings).map(|stack| (loaded, stack))
     })?;
+    checks::override_file(context, &loaded).map_err(cannot("deploy stack", &stack.name))?;
     checks::values(context, &mut stack).map_err(cannot("deploy stack", &stack.name))?;
     loaded.mark(&mut stack, context)?;
     let commit = git::commit_of(&loaded.project.directory);

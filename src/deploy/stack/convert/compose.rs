@@ -422,8 +422,8 @@ fn tmpfs(text: &str) -> Result<Mount, String> {
             "size" if !value.ends_with('%') => options.size_bytes = values::bytes(value)?,
             "mode" => options.mode = u32::from_str_radix(value, 8).map_err(|_| "a mode is an octal number")?,
             "ro" | "rw" => read_only = word == "ro",
-            // These options are accepted and dropped.
-            "noexec" | "nosuid" | "nodev" => {}
+            // These are the defaults, so they only cancel an earlier `exec`, `suid` or `dev`.
+            "noexec" | "nosuid" | "nodev" => other_options.retain(|option: &Vec<&str>| option[0] != &name[2..]),
             // The spec holds any other option as JSON, either `[NAME]` or `[NAME, VALUE]`.
             _ => other_options.push(word.splitn(2, '=').collect::<Vec<_>>()),
         }
@@ -451,8 +451,8 @@ const VALUES_PER_MOUNT: usize = 4;
 const KEYS_READ_ELSEWHERE: [&str; 7] =
     ["platform", "pull_policy", "depends_on", "container_name", "network_mode", "links", "expose"];
 
-/// Keys that are ignored with a warning. Ignoring them never gives a container more privileges, although it can leave
-/// the container without a limit that the file asks for.
+/// Keys that are ignored with a warning. That can leave a container without a limit on resources. `dropped` refuses the
+/// values that would isolate the container.
 pub(super) const IGNORED_KEYS: &[&str] = &[
     "annotations",
     "attach",

@@ -226,6 +226,7 @@ impl<'a> Converter<'a> {
             inputs: self.project.inputs(),
             unset,
             misread,
+            accepted_misreadings: None,
         })
     }
 

@@ -535,7 +535,8 @@ pub(super) const IGNORED_KEYS: &[&str] = &[
     "userns_mode",
 ];
 
-/// Keys that the stack dialect ignores with a warning, but that take effect in Compose's dialect.
+/// Keys that the stack dialect ignores with a warning, but that take effect in Compose's dialect. `dropped` refuses
+/// the values that restrict.
 pub(super) const COMPOSE_KEYS: &[&str] = &[
     "container_name",
     "depends_on",

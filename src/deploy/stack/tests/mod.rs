@@ -4,6 +4,7 @@ mod files;
 mod gaps;
 mod losses;
 mod plans;
+mod restrictions;
 mod rollbacks;
 mod spec_keys;
 mod up;

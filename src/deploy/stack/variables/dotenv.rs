@@ -62,7 +62,7 @@ impl Variables {
         // The template is the value without its quotes, before its variables are substituted.
         let template = dotenv_value(written_value, further_lines, is_compose).map_err(|why| at.error(why))?;
         self.check_literal_value(written_value, &template, at)?;
-        let value = self.substitute(&template, at, 0, warnings)?;
+        let value = self.substitute(&template, at, warnings)?;
         Ok(Assignment { name, value, may_refer_to_variables: template.contains('$') })
     }
 

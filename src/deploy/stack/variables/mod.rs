@@ -294,7 +294,7 @@ mod tests {
         let source = Source { name: ".env".to_owned(), text: dotenv.to_owned() };
         let at = Location::in_file("f", 1);
         let result = variables.read_dotenv(&source, &mut warnings);
-        let result = result.and_then(|()| variables.substitute(text, &at, 0, &mut warnings));
+        let result = result.and_then(|()| variables.substitute(text, &at, &mut warnings));
         result.map(|text| (text, warnings.messages().len())).map_err(|status| status.message)
     }
 

@@ -2,7 +2,7 @@
 
 use super::Variables;
 use crate::stack::Dialect;
-use crate::stack::node::{Location, Node, Value, Warnings};
+use crate::stack::node::{Location, Misreading, Node, Value, Warnings};
 use skep_base::types::Status;
 
 impl Variables {
@@ -10,8 +10,12 @@ impl Variables {
     pub fn interpolate(&self, node: &mut Node, warnings: &mut Warnings) -> Result<(), Status> {
         match &mut node.value {
             Value::Scalar { text, is_plain } if text.contains('$') => {
-                *text = self.substitute(text, &node.location, 0, warnings)?;
+                let mut unset = Vec::new();
+                *text = self.substitute_nested(text, &node.location, 0, &mut unset, warnings)?;
                 *is_plain = false;
+                if let Some(variable) = unset.into_iter().next() {
+                    node.misreading = Some(Misreading::Unset { variable }.into());
+                }
                 Ok(())
             }
             Value::Null | Value::Scalar { .. } => Ok(()),
@@ -20,13 +24,19 @@ impl Variables {
         }
     }
 
-    /// Returns `text` with each reference to a variable replaced by its value. `depth` is the number of references
-    /// around `text`: for the default in `${A:-default}` it is 1.
-    pub(super) fn substitute(
+    /// Returns `text` with each reference to a variable replaced by its value.
+    pub(super) fn substitute(&self, text: &str, at: &Location, warnings: &mut Warnings) -> Result<String, Status> {
+        self.substitute_nested(text, at, 0, &mut Vec::new(), warnings)
+    }
+
+    /// Works like [`Self::substitute`], and adds the variables that have neither a value nor a default to `unset`. `depth`
+    /// is the number of references around `text`: for the default in `${A:-default}` it is 1.
+    fn substitute_nested(
         &self,
         text: &str,
         at: &Location,
         depth: usize,
+        unset: &mut Vec<String>,
         warnings: &mut Warnings,
     ) -> Result<String, Status> {
         // Inside a default, Docker takes every `$` literally (docker/cli's `cli/compose/template/template.go`). So in
@@ -57,7 +67,7 @@ impl Variables {
             if !is_compose && !has_braces {
                 warn_of_default_without_braces(reference.name, after_reference, at, warnings);
             }
-            result += &self.evaluate(&reference, at, depth, warnings)?;
+            result += &self.evaluate(&reference, at, depth, unset, warnings)?;
             rest = after_reference;
         }
         Ok(result + rest)
@@ -89,6 +99,7 @@ impl Variables {
         reference: &Reference,
         at: &Location,
         depth: usize,
+        unset: &mut Vec<String>,
         warnings: &mut Warnings,
     ) -> Result<String, Status> {
         let Reference { name, operator, argument } = *reference;
@@ -114,10 +125,10 @@ impl Variables {
         }
 
         let replacement = match (operator.trim_start_matches(':'), value) {
-            ("+", Some(_)) => self.substitute(argument, at, depth + 1, warnings)?,
+            ("+", Some(_)) => self.substitute_nested(argument, at, depth + 1, unset, warnings)?,
             ("+", None) => String::new(),
             (_, Some(value)) => value.to_owned(),
-            ("-", None) => self.substitute(argument, at, depth + 1, warnings)?,
+            ("-", None) => self.substitute_nested(argument, at, depth + 1, unset, warnings)?,
             ("?", None) => {
                 let reason = if argument.is_empty() { String::new() } else { format!(": {argument:.200}") };
                 let error = at.error(format!("the variable {name} needs a value{reason}"));
@@ -129,6 +140,7 @@ impl Variables {
             (_, None) => {
                 let file = if self.dialect == Dialect::Compose { "a .env file" } else { "an --env-file" };
                 warnings.add(at, format!("${name} is empty: neither the environment nor {file} sets it"));
+                unset.push(name.to_owned());
                 String::new()
             }
         };

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::validate::{Checked, demand};
-use crate::settings;
+use crate::{records, settings};
 use skep_base::types::object::{ContainerSpec, MountKind, ServiceSpec};
 use skep_base::types::workload::devices::{self, HostAccess, MAX_PATHS};
 use skep_base::types::workload::network::HOST_NETWORK_ID;
-use skep_base::types::{Code, Status, labels};
+use skep_base::types::workload::revision::StackLease;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{Code, Kind, Status, labels};
 use skep_consensus::store::State;
 
 pub(super) fn check(spec: &ServiceSpec) -> Checked {
@@ -58,5 +60,17 @@ pub(super) fn check_swarm(state: &State, spec: &ServiceSpec) -> Checked {
         let hint = "name a directory of devices, such as /dev/dri";
         return Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
     }
-    Ok(())
+    check_restrictions(state, spec)
+}
+
+/// Refuses a new label that should restrict the access to the host, and would have no effect.
+fn check_restrictions(state: &State, spec: &ServiceSpec) -> Checked {
+    // A deploy has checked its files before its first write, and its undo or a rollback must be able to write any old spec.
+    let stack = spec.annotations.labels.get(STACK_LABEL);
+    if stack.is_some_and(|stack| records::get::<StackLease>(state, stack).is_some()) {
+        return Ok(());
+    }
+    let stored = state.by_name(Kind::Service, &spec.annotations.name);
+    let old = stored.and_then(|stored| state.service(stored.object.id()));
+    settings::restrictions::check_service(old.map(|old| &old.spec), spec)
 }

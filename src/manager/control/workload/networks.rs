@@ -25,6 +25,7 @@ use skep_consensus::store::State;
 
 pub(super) fn create(state: &State, id: ObjectId, spec: &NetworkSpec) -> Result<Vec<Operation>, Reject> {
     check_spec(spec)?;
+    crate::settings::restrictions::check_network(spec).map_err(Reject::Invalid)?;
     let name = &spec.annotations.name;
     if let Some(holder) = networks::all(state).find(|other| other.name().eq_ignore_ascii_case(name)) {
         return Err(Reject::Precondition(refusal::already_exists(Kind::Network, name, holder.id)));
