@@ -266,7 +266,7 @@ impl Server {
     /// Takes over what the previous thread has left open. A search needs its balancer, and a flow its listener.
     fn resume(&mut self, now: Instant) {
         self.has_resumed = true;
-        let Some(Suspended { connections, flows, mut store }) = self.suspended.take() else { return };
+        let Some(Suspended { connections, flows, mut store, .. }) = self.suspended.take() else { return };
         let mut lost = 0;
         for saved in connections {
             lost += usize::from(self.connections.resume(saved, &mut store, now).is_none());
