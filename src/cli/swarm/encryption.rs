@@ -2,6 +2,8 @@
 //!
 //! Turning it on or off takes two writes. Between them every node has a tunnel and still takes plain traffic, so the nodes need
 //! not switch at one instant. A swarm that needs no tunnels for now only stores the setting.
+//!
+//! A node follows a switch only when the connections from before it have ended, so the command waits for those too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use clap::{ArgGroup, Args};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Node, NodeState};
-use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
+use skep_base::types::workload::tunnel::{DRAIN_LIMIT, Encryption, TunnelSettings};
 use skep_base::types::workload::wire::{EncryptionChange, WorkloadWrite};
 use skep_base::types::{Code, Kind, NodeId, Object, Revision};
 use skep_deploy::command::args::boolean;
@@ -50,9 +52,38 @@ impl EncryptionArgs {
 
 struct Rollout<'a> {
     context: &'a mut CommandContext,
+    /// When a node that does not follow is given up. It moves while connections drain, but not beyond `limit`.
     deadline: Instant,
+    limit: Instant,
+    /// The connections that were draining at the last look.
+    draining: Option<Draining>,
     /// Nodes that a forced rotation does not wait for.
     cut_off: Vec<NodeId>,
+}
+
+/// The connections from before a switch that are still open.
+struct Draining {
+    count: u64,
+    nodes: Vec<String>,
+}
+
+impl Draining {
+    fn of<'a>(nodes: impl Iterator<Item = &'a Node>) -> Option<Self> {
+        let mut draining = Self { count: 0, nodes: Vec::new() };
+        for node in nodes {
+            if let Some(count) = node.description.facts().draining_connections {
+                draining.count = draining.count.saturating_add(count.get());
+                draining.nodes.push(node.description.hostname.clone());
+            }
+        }
+        (draining.count > 0).then_some(draining)
+    }
+
+    fn describe(&self) -> String {
+        let noun = if self.count == 1 { "connection" } else { "connections" };
+        let nodes = self.nodes[..self.nodes.len().min(MAX_WARNINGS)].join(", ");
+        format!("{} {noun} of routes and published ports from before the switch, on {nodes}", self.count)
+    }
 }
 
 /// Returns the last write, once every node that is up follows it.
@@ -62,7 +93,8 @@ pub fn change(
     if_version: Option<Revision>,
 ) -> Result<Written, Failure> {
     let deadline = monotonic() + if context.is_limited { context.timeout } else { PATIENCE };
-    let mut rollout = Rollout { context, deadline, cut_off: Vec::new() };
+    let limit = if context.is_limited { deadline } else { deadline + DRAIN_LIMIT + PATIENCE_AFTER_DRAINING };
+    let mut rollout = Rollout { context, deadline, limit, draining: None, cut_off: Vec::new() };
     if args.rotate_traffic_keys {
         rollout.check_key_holders(args.force)?;
     }
@@ -88,7 +120,14 @@ pub fn change(
         Some(_) => {
             // A node that does not follow must not keep the operator from turning it off.
             rollout.deadline = rollout.deadline.min(monotonic() + PATIENCE_FOR_OFF);
-            rollout.await_nodes(false).map_or_else(|failure| rollout.warn(&failure.message), drop);
+            match rollout.await_nodes(false) {
+                Ok(_) => {}
+                // Removing the tunnels would cut them.
+                Err(failure) if rollout.draining.is_some() => {
+                    return Err(with_outcome(failure, "new connections are plain, and the tunnels stay"));
+                }
+                Err(failure) => rollout.warn(&failure.message),
+            }
             for peer in rollout.nodes()?.iter().filter_map(peer).filter(|it| it.is_behind_nat).take(MAX_WARNINGS) {
                 rollout
                     .warn(&format!("node {} seems to be behind NAT, where plain traffic cannot reach it", peer.name));
@@ -116,6 +155,10 @@ pub fn change(
         }
     }
     Ok(written)
+}
+
+fn drain_limit_text() -> String {
+    format!("skep closes what is still open after {} minutes", DRAIN_LIMIT.as_secs() / 60)
 }
 
 fn with_outcome(mut failure: Failure, outcome: &str) -> Failure {
@@ -158,9 +201,16 @@ impl Rollout<'_> {
     }
 
     fn await_preparation(&mut self, is_forced: bool) -> Result<(), Failure> {
-        let faults = faults(self.await_nodes(true)?.iter(), |_, _| true);
+        let find_faults = |nodes: Vec<Node>| faults(nodes.iter(), |_, _| true);
+        let mut faults = find_faults(self.await_nodes(true)?);
         if is_forced {
             return Ok(());
+        }
+        // A node that was ready long before its peer has found a fault, and takes a moment to report that it is over.
+        let deadline = self.deadline.min(monotonic() + PATIENCE_FOR_FAULTS);
+        while !faults.is_empty() && monotonic() < deadline {
+            std::thread::sleep(POLL);
+            faults = find_faults(self.nodes()?);
         }
         let Some((text, hint)) = faults.first() else { return Ok(()) };
         for (text, hint) in faults.iter().skip(1).take(MAX_WARNINGS) {
@@ -193,6 +243,8 @@ impl Rollout<'_> {
             };
             let awaited: Vec<_> =
                 nodes.iter().filter(is_awaited).map(|node| node.description.hostname.as_str()).collect();
+            let draining = Draining::of(nodes.iter().filter(is_awaited));
+            self.note_draining(draining);
             if awaited.is_empty() {
                 if encryption == Encryption::On {
                     for (node, why) in nodes.iter().filter_map(obstacle).take(MAX_WARNINGS) {
@@ -202,6 +254,11 @@ impl Rollout<'_> {
                 return Ok(nodes);
             }
             if monotonic() >= self.deadline {
+                if let Some(draining) = &self.draining {
+                    let message = format!("the time is over while waiting for {}", draining.describe());
+                    return Err(Failure::refused(Code::DeadlineExceeded, message)
+                        .with_hint(format!("run the command again; {}", drain_limit_text())));
+                }
                 let names = awaited[..awaited.len().min(MAX_WARNINGS)].join(", ");
                 return Err(Failure::refused(
                     Code::DeadlineExceeded,
@@ -211,6 +268,17 @@ impl Rollout<'_> {
             }
             std::thread::sleep(POLL);
         }
+    }
+
+    /// Says what the command waits for, and keeps the deadline from passing meanwhile.
+    fn note_draining(&mut self, draining: Option<Draining>) {
+        if let Some(draining) = &draining {
+            self.deadline = self.deadline.max(self.limit.min(monotonic() + PATIENCE_AFTER_DRAINING));
+            if self.draining.as_ref().is_none_or(|before| before.nodes != draining.nodes) {
+                self.tell(&format!("waiting for {}; {}", draining.describe(), drain_limit_text()));
+            }
+        }
+        self.draining = draining;
     }
 
     fn write(&mut self, change: EncryptionChange, if_version: Option<Revision>) -> Result<Written, Failure> {
@@ -247,5 +315,8 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const PATIENCE_FOR_OFF: Duration = Duration::from_secs(20);
 /// For a daemon that has just started, or is changing its manager.
 const PATIENCE_FOR_SESSIONS: Duration = Duration::from_secs(5);
+const PATIENCE_AFTER_DRAINING: Duration = Duration::from_secs(20);
+/// It covers one more handshake of WireGuard, a probe and a report.
+const PATIENCE_FOR_FAULTS: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(250);
 const MAX_WARNINGS: usize = 10;

@@ -20,12 +20,13 @@ use super::table::Table;
 use super::{config, handshakes, log, ports};
 use crate::linux::net::in_namespace;
 use crate::linux::procfs::uptime_ms;
-use crate::network::proxy::{DRAIN_LIMIT, is_local};
+use crate::network::proxy::is_local;
 use skep_base::sys::backoff::Backoff;
 use skep_base::sys::error::describe;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault};
+use skep_base::types::workload::tunnel::DRAIN_LIMIT;
 
 /// All running processes of HAProxy, and the sockets that they share.
 #[derive(Default)]

@@ -144,6 +144,11 @@ impl EntryThread {
         !is_entry || (outputs.is_encrypted == Some(encryption == Encryption::On) && outputs.draining_connections == 0)
     }
 
+    /// See [`Status::draining_connections`].
+    pub fn draining_connections(&self) -> u64 {
+        lock(&self.shared.outputs).draining_connections
+    }
+
     fn wake_thread(&self) {
         if let Some(wake) = &self.wake {
             wake.wake();

@@ -13,6 +13,7 @@ mod maintenance;
 mod mounted;
 mod requests;
 mod speed;
+mod switching;
 mod updates;
 
 use std::time::Duration;

@@ -48,6 +48,9 @@ pub struct NodeFacts {
     /// The volumes of running tasks that had files before a boot and none after it, each with when the node found that.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub emptied_volumes: BTreeMap<String, Timestamp>,
+    /// The connections of routes and published ports that must end before the node follows a switch of the encryption.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub draining_connections: Option<std::num::NonZeroU64>,
     /// The id of the unlock key that seals the key file on the node's disk. Only a manager of level 10 or later states it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unlock_key_id: Option<u64>,

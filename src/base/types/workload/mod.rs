@@ -531,6 +531,8 @@ pub type Route = IngressPort;
 pub struct ProxyCounts {
     /// Open TCP connections.
     pub connections: u64,
+    /// Those of them that lead to other nodes, and were opened before encryption was last turned on or off.
+    pub draining: u64,
     /// Open UDP flows.
     pub flows: u64,
     /// TCP connections since the shim started.

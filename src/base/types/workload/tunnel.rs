@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,8 @@ pub const DEFAULT_PORT: u16 = 4243;
 pub const PATH_MTUS: RangeInclusive<u32> = 800..=1500;
 /// WireGuard's headers over IPv6. Over IPv4 they are 20 bytes less, but a peer may be of either family.
 pub const OVERHEAD_BYTES: u32 = 80;
+/// How long a connection to another node may stay open after encryption has been turned on or off.
+pub const DRAIN_LIMIT: Duration = Duration::from_mins(5);
 
 /// How the traffic of a swarm, an overlay or a published port crosses between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

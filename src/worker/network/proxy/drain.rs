@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use super::dialer::Dialer;
 use super::handover::{SavedBackend, Suspended};
-
-pub const DRAIN_LIMIT: Duration = Duration::from_mins(5);
+use skep_base::types::workload::tunnel::DRAIN_LIMIT;
 
 #[derive(Clone, Copy, Debug)]
 pub struct DrainLimits {

@@ -64,7 +64,6 @@ mod tests;
 mod udp;
 
 use dialer::Dialer;
-pub use drain::DRAIN_LIMIT;
 use handover::Suspended;
 use inlet::{Backends, Inlet};
 use overload::Overloads;
@@ -299,7 +298,7 @@ impl Proxy {
     }
 
     /// The number of connections to other nodes that were opened before encryption was last turned on or off.
-    pub fn draining_count(&self) -> u64 {
+    fn draining_count(&self) -> u64 {
         self.meters.draining.get()
     }
 
@@ -328,6 +327,7 @@ impl Proxy {
         let Meters { connections, flows, accepted, failed, .. } = &self.meters;
         ProxyCounts {
             connections: connections.get(),
+            draining: self.draining_count(),
             flows: flows.get(),
             accepted: accepted.get(),
             failed: failed.get(),

@@ -112,6 +112,8 @@ struct SharedState {
     /// By name. `None` until the executor has said whether it is ready.
     readiness: BTreeMap<String, Option<Result<(), String>>>,
     port_errors: BTreeMap<String, String>,
+    /// The connections through published ports that hold up a switch of the encryption.
+    draining_connections: u64,
     engine_labels: BTreeMap<String, String>,
     engine_version: Option<String>,
     needs_init_program: bool,
@@ -240,6 +242,8 @@ impl TaskManager {
         facts.emptied_volumes = state.volumes.emptied();
         facts.tunnel = lock(&self.shared.tunnel).report();
         facts.tunnel.follows.take_if(|(encryption, _)| !lock(&self.shared.entry).follows(*encryption));
+        let draining = state.draining_connections + lock(&self.shared.entry).draining_connections();
+        facts.draining_connections = std::num::NonZeroU64::new(draining);
         facts.port_errors.clone_from(&state.port_errors);
         state.engine_labels.clone()
     }
@@ -581,6 +585,7 @@ impl Runner {
                 }
             }
             if let Some(counts) = reports.proxy.take() {
+                self.shared.lock().draining_connections = counts.draining;
                 self.meters.set_proxy(counts);
             }
             if let Some(memo) = reports.memo.take() {
