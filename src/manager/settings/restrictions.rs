@@ -3,8 +3,9 @@
 //! Other settings without effect only get [`warnings`](super::warnings). These are refused, because their author would
 //! rely on them. A stored spec keeps them.
 
-use skep_base::types::labels::{FIREWALL, PORT_ADDRESSES};
+use skep_base::types::labels::{DOCKER_SOCKET, FIREWALL, PORT_ADDRESSES};
 use skep_base::types::object::{NetworkSpec, ServiceSpec};
+use skep_base::types::workload::https::route::{self, HttpRoute};
 use skep_base::types::{Code, Status};
 
 /// A restriction that would have no effect.
@@ -20,7 +21,7 @@ pub struct Restriction {
 pub fn of_service(spec: &ServiceSpec) -> Vec<Restriction> {
     let labels = &spec.annotations.labels;
     let mut found = Vec::new();
-    for own in [FIREWALL.key, PORT_ADDRESSES.key] {
+    for own in [DOCKER_SOCKET.key, FIREWALL.key, PORT_ADDRESSES.key] {
         // The service has the setting, so a stray copy takes nothing away.
         if labels.contains_key(own) {
             continue;
@@ -32,6 +33,28 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<Restriction> {
         }
         for (key, _) in spec.task.container().iter().flat_map(|container| &container.labels).filter(asks_for_it) {
             found.push(Restriction { setting: format!("the container label {key}"), hint: hint.clone() });
+        }
+    }
+    found.extend(stray_routes(spec));
+    found
+}
+
+/// Returns the protected routes whose labels are misspelt or misplaced, while another route may serve their pages.
+fn stray_routes(spec: &ServiceSpec) -> Vec<Restriction> {
+    let labels = &spec.annotations.labels;
+    let of_service = labels.iter().filter(|(key, _)| route::name_in(key).is_none());
+    let of_container = spec.task.container().into_iter().flat_map(|container| &container.labels);
+    let mut found = Vec::new();
+    for (key, text) in of_service.chain(of_container).filter(|(key, _)| loosely(key).starts_with("skep")) {
+        let Ok(meant) = route::syntax::parse(text.trim()) else { continue };
+        let routes = route::of(labels);
+        let is_lost = |meant: &HttpRoute| {
+            let is_in_effect = routes.iter().any(|route| route.is_protected() && route.address() == meant.address());
+            meant.is_protected() && !is_in_effect && routes.iter().any(|route| route.port() == meant.port())
+        };
+        if meant.iter().any(is_lost) {
+            let hint = "make it a label skep.route.NAME of the service, with --route or under deploy.labels".to_owned();
+            found.push(Restriction { setting: format!("the protected route in the label {key:.80?}"), hint });
         }
     }
     found
@@ -80,6 +103,16 @@ mod tests {
         let mut spec = ServiceSpec::default();
         spec.annotations.labels.extend(labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
         spec
+    }
+
+    #[test]
+    fn a_protected_route_in_a_misspelt_label_is_refused_if_another_route_would_serve_it() {
+        let admin = "host=a.test,path=/admin,port=80,auth=staff";
+        let is_refused = |labels: &[(&str, &str)]| check_service(None, &labelled(labels)).is_err();
+        assert!(is_refused(&[("skep.route", "a.test:80"), ("skep-route-admin", admin)]));
+        assert!(!is_refused(&[("skep.route", "a.test:80"), ("skep.route.admin", admin), ("skep-route", admin)]));
+        assert!(!is_refused(&[("skep.route", "a.test:80"), ("skep-route-www", "www.a.test:80")]));
+        assert!(!is_refused(&[("skep-route-admin", admin)]));
     }
 
     #[test]
