@@ -13,7 +13,7 @@ pub struct RolloutOptions {
     pub is_dry_run: bool,
     /// Whether new volumes are pinned even if some node does not answer. That node may have a volume of the same name.
     pub skips_silent_nodes: bool,
-    /// The user is not asked before a service leaves its data behind, or a route loses a protection.
+    /// The user is not asked before a service leaves its data behind, or a route loses one of its protections.
     pub assumes_yes: bool,
     /// The deploy returns after its writes, and waits for no task.
     pub is_detached: bool,

@@ -149,7 +149,7 @@ pub struct UpdateArgs {
     /// Return to the previous spec, as `skep service rollback` does
     #[arg(long)]
     pub rollback: bool,
-    /// Do not ask before pinned data is left behind or put at risk, or a route loses a protection
+    /// Do not ask before pinned data is left behind or put at risk, or a route loses one of its protections
     #[arg(short, long)]
     pub yes: bool,
     #[command(flatten)]
