@@ -99,13 +99,13 @@ fn a_node_that_cannot_filter_rejects_only_new_tasks_whose_protection_would_have_
 fn a_node_without_root_on_the_loopback_runs_a_protected_process_as_its_own_user() {
     let Some(lan) = Lan::start() else { return };
     let m = lan.host("m");
-    m.sh("install -d -o 1234 /tmp/own; install $(command -v skep) /tmp/own/skep").ok();
-    let skep = "setpriv --reuid 1234 --regid 1234 --clear-groups env -C /tmp/own SKEP_DATA_DIR=data ./skep";
+    m.sh("mount -t tmpfs -o uid=1234,mode=755 tmpfs /mnt; install $(command -v skep) /mnt/skep").ok();
+    let skep = "setpriv --reuid 1234 --regid 1234 --clear-groups env -C /mnt SKEP_DATA_DIR=data ./skep";
     m.spawn("node", &format!("{skep} run --listen 127.0.0.1:4242"));
     m.until(&format!("{skep} status --timeout 1s"));
     m.sh(&format!("{skep} {CREATE} --name site --route host=site.test,{PROTECTED} {SERVER}")).ok();
     assert_eq!(m.sh(&format!("{skep} exec site id -u")).ok(), "1234");
-    m.sh("! test -e /tmp/own/data/shim/firewall").ok();
+    m.sh("! test -e /mnt/data/shim/firewall").ok();
 }
 
 const SHOP: &str = r#"
