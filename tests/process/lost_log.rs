@@ -66,7 +66,7 @@ fn a_manager_without_its_whole_directory_names_a_way_to_its_socket() {
     manager.create_config("before", b"x");
     eventually("the directory is removed", || fs::remove_dir_all(&manager.dir).ok());
     let socket = eventually("the manager names a path", || {
-        Some(manager.log_since(0).split_once("--stale --socket ")?.1.split_once('`')?.0.to_owned())
+        Some(manager.log_since(0).split_once("--stale --unencrypted --socket ")?.1.split_once('`')?.0.to_owned())
     });
     skep(|command| {
         command.args(["backup", "save", "--unencrypted", text(&backup), "--stale", "--socket", &socket]);

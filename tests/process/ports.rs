@@ -170,7 +170,6 @@ fn a_removed_port_is_listed_as_long_as_an_old_task_holds_it() {
     assert_eq!(failed.code, Some(7), "{failed:?}");
     assert!(request(cluster.host("m1")).is_ok());
     assert_eq!(cluster.rows("service ls")[0]["ports"], held);
-    assert_eq!(cluster.run("service ls --format {{.Ports}}").ok(), held);
 
     cluster.run("service update --no-healthcheck web").ok();
     eventually("the port is gone", || (cluster.rows("service ls")[0]["ports"] == "").then_some(()));

@@ -32,7 +32,6 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
     let mut services = listed.map_err(cannot("list", "services"))?;
     services.order_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
     if let Some(format) = args.format.get(args.quiet) {
-        ports::add_those_of_old_tasks(context, &mut services)?;
         format.print(&mut context.out, &format::rows::SERVICE, services.iter().map(format::rows::service))?;
     } else if args.quiet && !context.out.json {
         ids(context, services.iter().map(|summary| summary.service.id))?;
