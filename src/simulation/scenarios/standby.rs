@@ -49,6 +49,9 @@ fn a_swarm_on_standby_starts_only_what_is_admitted_and_then_all_that_was_lost() 
     let db = world.summary("db").service.id;
     change(&mut world, |standby| standby.admitted = [db].into());
     world.run(10_000);
+    assert!(world.node(2).processes.is_empty(), "a process cannot be cut off, so it waits until a way out is allowed");
+    change(&mut world, |standby| standby.allows_outside = true);
+    world.run(10_000);
     assert_eq!((world.serving("db").len(), world.node(2).processes.len()), (1, 1));
 
     resume(&mut world);
