@@ -125,13 +125,13 @@ fn row_of_route(exposure: &Exposure) -> (&'static str, Vec<Attempt>) {
                 Rollback("tightened"),
             ],
         ),
+        // Only a spec from before the guard can bring an alias back in a rollback, so a unit test has that.
         Exposure::Alias { .. } => (
             "leads to the same port and path as",
             vec![
                 Edit("labels: {", "labels: {skep.route.www: 'www.STACK.test:80', "),
                 Both("update -d --label-add skep.route.www=www.shop.test:80 shop_site"),
                 Library("site", |spec| label(spec, "skep.route.www", "www.shop.test:80")),
-                Rollback("aliased"),
             ],
         ),
         Exposure::Bypass { .. } => (
@@ -190,7 +190,7 @@ fn each_harm_is_refused_through_each_interface_and_its_hint_works() {
     host.sh("skep up -c shop.yaml shop").refused(3, &["which the files no longer have", "--prune"]);
     write_file(&host, "shop", &FILE.replace("port=80,allow=10.0.0.0/8", "port=80"));
     host.sh("skep up --yes -c shop.yaml shop").refused(3, &["open to everybody", "host=shop.test,port=80,public=true"]);
-    for service in ["twin", "swapped", "moved", "upgraded", "closed", "tightened", "aliased", "published", "proxied"] {
+    for service in ["twin", "swapped", "moved", "upgraded", "closed", "tightened", "published", "proxied"] {
         host.skep(&format!("service rollback -d --yes {service}")).ok();
     }
     host.skep("service rm twin").ok();
@@ -233,22 +233,18 @@ fn prepare(host: &Host) {
         update --mount-rm /data --mount-add src=moved,dst=/later moved
         update --image REGISTRY/postgres upgraded
         site() { create $1 --replicas 0 --label skep.route=host=$1.test,port=80,$2 IMAGE; }
-        for name in removed tightened aliased published; do site $name allow=::1; done
+        for name in removed tightened; do site $name allow=::1; done
         site closed public=true
         site proxied compress=false
         skep service rm removed
         update --route-add host=closed.test,port=80,allow=::1 closed
         update --route-add host=tightened.test,port=80,allow=::1,forward-auth=http://sso/v -d tightened
-        # A rollback returns to a way around without its option only if that option was removed meanwhile.
-        update --route-add host=www.aliased.test,port=80,public=true aliased
-        update --route-add www.aliased.test:80 aliased
-        update --route-rm www.aliased.test aliased
-        update --route-add host=published.test,port=80,allow=::1,bypass=true --publish-add 8081:80 published
-        update --route-add host=published.test,port=80,allow=::1 published
-        update --publish-rm 80 published
-        update --route-add host=proxied.test,port=80,public=true --label-add caddy.basicauth.ann=x proxied
-        update --route-add proxied.test:80 proxied
-        update --label-rm caddy.basicauth.ann proxied";
+        create published --replicas 0 -p 8081:80 IMAGE
+        update --publish-rm 80 --route-add host=published.test,port=80,allow=::1 published
+        # The middleware is unknown while the service has it.
+        update --label-add traefik.http.routers.a.middlewares=late proxied
+        update --label-rm traefik.http.routers.a.middlewares proxied
+        create definer --replicas 0 --label traefik.http.middlewares.late.basicauth.users=ann:x IMAGE";
     host.sh(&format!("set -e; {}", expand(script))).ok();
 }
 

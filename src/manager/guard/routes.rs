@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::other_proxies::Definitions;
-use super::{stored_service, ways_around};
+use super::stored_service;
+use super::ways_around::{self, is_on_host};
 use crate::records::{self, Limit, Rules, Series};
 use skep_base::types::Operation;
 use skep_base::types::access::Permission;
@@ -104,6 +105,8 @@ impl RemovedRoutes {
             let worst = losses.into_iter().min_by_key(|(successor, _)| successor.is_protected());
             exposures.extend(worst.map(|(successor, loss)| change.exposure(&former, successor, loss)));
         }
+        let of_service = self.0.values().filter(|former| former.service == change.service);
+        exposures.extend(of_service.filter_map(|former| change.added_port_to(former)));
         exposures
     }
 
@@ -142,11 +145,15 @@ struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// Returns `None` if the service has no route, before or afterwards.
+    /// Returns `None` if the service has no route before or afterwards, and its ports and networks stay.
     fn new(old: Option<&'a ServiceSpec>, new: Option<&'a ServiceSpec>, is_rollback: bool) -> Option<Self> {
         let routes = |spec: Option<&ServiceSpec>| spec.map(|it| route::of(&it.annotations.labels)).unwrap_or_default();
-        let routed = old.into_iter().chain(new).find(|spec| route::is_routed(&spec.annotations.labels))?;
-        let service = &routed.annotations.name;
+        let routed = old.into_iter().chain(new).find(|spec| route::is_routed(&spec.annotations.labels));
+        let keeps_ports = |new: &ServiceSpec| match old {
+            Some(old) => old.endpoint == new.endpoint && is_on_host(old) == is_on_host(new),
+            None => new.endpoint.is_none() && !is_on_host(new),
+        };
+        let service = &routed.or(new.filter(|new| !keeps_ports(new)))?.annotations.name;
         Some(Self { service, old, new, old_routes: routes(old), new_routes: routes(new), is_rollback })
     }
 
@@ -164,14 +171,27 @@ impl<'a> Change<'a> {
         if successor.is_protected() {
             return Exposure::Weakened { loss };
         }
-        let mut line = RouteLine::of(spec, successor, PUBLIC);
-        if successor.is_public {
-            // The option cannot be added to that route, so the former address needs a route of its own.
-            let path = if former.path.is_empty() { "/" } else { &former.path };
-            line.text = format!("host={},path={path},port={}", former.host, former.port);
-            line.key = route::key("opened");
-        }
+        // If the successor has the option already, the former address needs a route of its own.
+        let line =
+            if successor.is_public { line_that_opens(spec, former) } else { RouteLine::of(spec, successor, PUBLIC) };
         Exposure::Opened { loss, line }
+    }
+
+    /// Returns a port that this write opens to the pages of a route which the service no longer has.
+    fn added_port_to(&self, former: &ProtectedRoute) -> Option<Exposure> {
+        let new = self.new?;
+        // A route that leads there now says itself whether a port may too.
+        if self.new_routes.iter().any(|route| route.is_protected() && route.port() == Some(former.port)) {
+            return None;
+        }
+        let known = self.old.map(|old| ways_around::direct_ways(old, former.port)).unwrap_or_default();
+        let way = ways_around::direct_ways(new, former.port).into_iter().find(|way| !known.contains(way))?;
+        Some(Exposure::Bypass {
+            address: former.address(),
+            is_protected: true,
+            way,
+            line: line_that_opens(new, former),
+        })
     }
 
     /// Returns the ways around the new routes that the old spec did not have, and that no option allows.
@@ -183,14 +203,24 @@ impl<'a> Change<'a> {
             // A rollback that brings a protection back opens nothing by leaving a port as it is. But whoever adds a
             // protection must learn that it would be in vain.
             let guarded = if self.is_rollback { &self.new_routes } else { &self.old_routes };
-            let known = ways_around::of(old, &self.old_routes, guarded, definitions);
+            let mut known = ways_around::of(old, &self.old_routes, guarded, definitions);
+            // What an option has allowed ends with that option.
+            known.retain(|way| self.is_rollback || !way.is_allowed);
             found.retain(|way| !known.iter().any(|old| old.is_same(way)));
         }
         found.into_iter().map(|way| way.exposure).collect()
     }
 }
 
-/// Returns the writes that concern a service with routes. Each has the spec that the writes before it leave.
+/// Returns a new label that opens the address of `former` on purpose.
+fn line_that_opens(spec: &ServiceSpec, former: &ProtectedRoute) -> RouteLine {
+    let path = if former.path.is_empty() { "/" } else { &former.path };
+    let route = HttpRoute { name: "opened".to_owned(), ..HttpRoute::default() };
+    let text = format!("host={},path={path},port={}", former.host, former.port);
+    RouteLine { text, ..RouteLine::of(spec, &route, PUBLIC) }
+}
+
+/// Returns the writes that concern a service with routes or ports. Each has the spec that the writes before it leave.
 fn changes<'a>(state: &'a State, writes: &'a [ServiceWrite]) -> Vec<Change<'a>> {
     let mut written: BTreeMap<&str, Option<&ServiceSpec>> = BTreeMap::new();
     let mut changes = Vec::new();

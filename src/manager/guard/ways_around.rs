@@ -28,9 +28,10 @@ impl WayAround {
             | (Exposure::IgnoredSetting { address: one, .. }, Exposure::IgnoredSetting { address: two, .. }) => {
                 one == two
             }
-            (Exposure::Bypass { way: one, .. }, Exposure::Bypass { way: two, .. }) => {
-                one == two && self.port == other.port
-            }
+            (
+                Exposure::Bypass { way, is_protected, .. },
+                Exposure::Bypass { way: other_way, is_protected: other_is_protected, .. },
+            ) => (way, is_protected, self.port) == (other_way, other_is_protected, other.port),
             _ => false,
         }
     }
@@ -61,6 +62,20 @@ pub(super) fn of(
 pub fn bypasses(spec: &ServiceSpec, route: &HttpRoute) -> Vec<WayAround> {
     let is_protected = route.is_protected();
     let Some(port) = route.port().filter(|_| is_protected || route.is_behind_front) else { return Vec::new() };
+    let mut found = Vec::new();
+    for way in direct_ways(spec, port) {
+        let line = RouteLine::of(spec, route, BYPASS);
+        let exposure = Exposure::Bypass { address: route.address(), is_protected, way, line };
+        found.push(WayAround { exposure, is_allowed: route.allows_bypass, port });
+    }
+    found
+}
+
+/// Returns how other machines reach this port of the tasks without a route.
+pub(super) fn direct_ways(spec: &ServiceSpec, port: u16) -> Vec<Bypass> {
+    if is_on_host(spec) {
+        return vec![Bypass::HostNetwork];
+    }
     let mut ways = Vec::new();
     for config in settings::ports(spec) {
         if (config.publish_mode, config.protocol, config.target_port)
@@ -75,19 +90,13 @@ pub fn bypasses(spec: &ServiceSpec, route: &HttpRoute) -> Vec<WayAround> {
             ways.push(Bypass::Port(host_port.port.number.into()));
         }
     }
-    // A process listens on a task port, which its node closes.
-    let is_container = spec.task.container().is_some_and(|container| !container.is_host());
-    if is_container && spec.task.networks.iter().any(|network| network.target == HOST_NETWORK_ID) {
-        ways = vec![Bypass::HostNetwork];
-    }
+    ways
+}
 
-    let mut found = Vec::new();
-    for way in ways {
-        let line = RouteLine::of(spec, route, BYPASS);
-        let exposure = Exposure::Bypass { address: route.address(), is_protected, way, line };
-        found.push(WayAround { exposure, is_allowed: route.allows_bypass, port });
-    }
-    found
+/// Whether the tasks are containers on the network `host`. A process does not count, because it listens on a task port.
+pub fn is_on_host(spec: &ServiceSpec) -> bool {
+    let is_container = spec.task.container().is_some_and(|container| !container.is_host());
+    is_container && spec.task.networks.iter().any(|network| network.target == HOST_NETWORK_ID)
 }
 
 /// Returns the addresses at which `route`, if it is open, serves the pages of a `protected` route. `all` has the routes of

@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::users::{self, MAX_USERS};
 use crate::constraint::Constraint;
+use crate::guard::ways_around::is_on_host;
 use crate::settings;
 use skep_base::types::limits::MAX_LABEL_BYTES;
 use skep_base::types::object::{Node, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
 use skep_base::types::workload::https::dns::wildcard_over;
 use skep_base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
 use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT, HttpsSettings};
-use skep_base::types::workload::network::HOST_NETWORK_ID;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, Expect, Kind, Operation, Selector, Status};
 use skep_consensus::store::State;
@@ -296,14 +296,6 @@ pub fn entry_ports(spec: &ServiceSpec) -> Vec<PortConfig> {
     let web_ports = [HTTP_PORT, HTTPS_PORT].map(u32::from);
     node_ports.retain(|port| port.protocol == Protocol::Tcp && web_ports.contains(&port.published_port));
     node_ports
-}
-
-/// Whether the tasks are containers on the network `host`. Processes do not count, because they are given a free port.
-fn is_on_host(spec: &ServiceSpec) -> bool {
-    let uses_host_network = spec.task.networks.iter().any(|network| network.target == HOST_NETWORK_ID);
-    let Some(container) = spec.task.container() else { return false };
-    let is_plain_process = container.is_host();
-    uses_host_network && !is_plain_process
 }
 
 /// Whether the service could occupy this port on an entry node. An ingress port is open on every node. A port in host

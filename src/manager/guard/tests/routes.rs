@@ -118,6 +118,7 @@ fn a_new_way_around_a_protection_needs_its_option() {
         let mut world = World::new();
         assert_eq!(world.judge(&[&service]), harm);
         world.accept(&[&allowed]);
+        assert_eq!(world.judge(&[&service]), harm);
         assert_eq!(world.judge_rollback(&service), "");
         World::upgraded(&[&service]).accept(&[&format!("{service} x2")]);
     }
@@ -137,5 +138,28 @@ fn a_password_is_not_added_in_vain_but_a_rollback_may_bring_it_back() {
     let world = World::deployed(&[&format!("{OPEN} p8080->80")]);
     assert_eq!(world.judge(&[&format!("{CLOSED} p8080->80")]), PORT);
     assert_eq!(world.judge_rollback(&format!("{CLOSED} p8080->80")), "");
-    assert_eq!(World::deployed(&[CLOSED]).judge_rollback(&format!("{CLOSED} p8080->80")), PORT);
+    let world = World::deployed(&[CLOSED]);
+    assert_eq!(world.judge_rollback(&format!("{CLOSED} p8080->80")), PORT);
+    assert!(world.judge_rollback(&format!("{CLOSED} skep.route.www=www.a.test:80")).starts_with("www.a.test is open"));
+}
+
+#[test]
+fn a_port_does_not_take_the_place_of_a_protected_route() {
+    let published = "s_web i p8080->80";
+    let mut world = World::deployed(&[CLOSED]);
+    assert_eq!([world.judge(&[published]), world.judge_rollback(published)], [PORT; 2]);
+    world.accept(&["s_web i"]);
+    assert_eq!(world.judge(&[published]), PORT);
+    world.accept(&["s_web i p8080->81", "s_other i p8081->80"]);
+    assert!(world.hint(published).contains("host=a.test,path=/,port=80,public=true"));
+    world.accept(&[&format!("{PUBLIC} p8080->80")]);
+    world.accept(&[published]);
+
+    World::upgraded(&[&format!("{CLOSED} p8080->80")]).accept(&[published]);
+}
+
+#[test]
+fn a_port_beside_a_proxy_in_front_does_not_excuse_one_beside_a_new_password() {
+    let world = World::upgraded(&["s_web i skep.route=host=a.test,port=80,tls=front p8080->80"]);
+    assert_eq!(world.judge(&[&format!("{CLOSED},tls=front p8080->80")]), PORT);
 }

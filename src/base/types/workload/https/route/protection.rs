@@ -97,7 +97,7 @@ impl ProtectedRoute {
         old: &[HttpRoute],
         new: &'a [HttpRoute],
     ) -> Vec<(&'a HttpRoute, Loss)> {
-        let mut losses = self.losses(service, new);
+        let mut losses = self.with_present_port(old, new).losses(service, new);
         if losses.is_empty() {
             return losses;
         }
@@ -112,6 +112,14 @@ impl ProtectedRoute {
         let known = self.losses(service, old);
         losses.retain(|(route, loss)| !was_open(route) && known.iter().all(|(_, it)| it.successor != loss.successor));
         losses
+    }
+
+    /// Follows a program that moves to another port. The shorter route to the same tasks shows where it listens afterwards.
+    fn with_present_port(&self, old: &[HttpRoute], new: &[HttpRoute]) -> Self {
+        let others = old.iter().filter(|route| route.host != self.host || route.path != self.path);
+        let shorter = route_for(&self.host, &self.path, others).filter(|route| route.port() == Some(self.port));
+        let moved = shorter.and_then(|shorter| new.iter().find(|route| route.address() == shorter.address()));
+        Self { port: moved.and_then(HttpRoute::port).unwrap_or(self.port), ..self.clone() }
     }
 }
 
@@ -272,6 +280,7 @@ mod tests {
     #[test]
     fn a_protection_is_lost_through_a_shorter_path_a_wildcard_or_a_new_host() {
         assert!(check(&["a.test:80", ADMIN], &["a.test:80"]).ends_with("everybody through the route a.test"));
+        assert!(check(&["a.test:80", ADMIN], &["a.test:8080"]).ends_with("everybody through the route a.test"));
         assert!(check(&[WIKI], &["b.test:80"]).ends_with("everybody through the route b.test"));
         let private = "host=x.a.test,port=80,auth=b";
         assert!(check(&[private, "*.a.test:80"], &["*.a.test:80"]).ends_with("through the route *.a.test"));
