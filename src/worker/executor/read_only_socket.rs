@@ -10,11 +10,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::volumes::check_device;
-use skep_base::types::object::{ContainerSpec, Driver, MountKind, Task};
-use skep_base::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, node_path};
+use skep_base::types::object::{ContainerSpec, Driver, Mount, MountKind, Task};
+use skep_base::types::workload::docker_socket::{
+    Access, LABEL, SOCKET_NAMES, USUAL_PATHS, clean, is_named_as_socket, is_socket, node_path,
+};
 use skep_base::types::workload::volumes::system::is_bind;
 
-/// The spec, with the usual path as the source of each mount of a socket. Without the label it is unchanged.
+/// The spec, with the usual path as the source of each mount of a socket. With full access it is unchanged.
 ///
 /// `sockets` serve the full Docker API besides the node's own `api_socket`. `existing` has the driver of each volume of
 /// the spec that exists: such a volume keeps it, whatever the mount says.
@@ -26,12 +28,17 @@ pub fn apply<'a>(
     sockets: &[PathBuf],
     existing: &BTreeMap<String, Driver>,
 ) -> Result<Cow<'a, ContainerSpec>, String> {
-    if !is_read_only(&task.service_annotations.labels) {
+    let access = Access::of_task(task);
+    if access == Access::Full {
         return Ok(Cow::Borrowed(spec));
     }
     let usual = USUAL_PATHS.iter().map(Path::new).chain(api_socket).map(Path::to_owned);
     let protected = Protected { sockets: usual.chain(sockets.to_vec()).collect(), data_dir };
     let mut spec = spec.clone();
+    if access == Access::NoWrites {
+        use_usual_path(&mut spec.mounts, &protected.sockets)?;
+        return Ok(Cow::Owned(spec));
+    }
     for mount in &mut spec.mounts {
         let target = mount.target.clone();
         let refused = |why: String| format!("mount {target}: label {LABEL} cannot be honoured: {why}");
@@ -56,6 +63,21 @@ pub fn apply<'a>(
         }
     }
     Ok(Cow::Owned(spec))
+}
+
+/// Gives each mount of one of the node's `sockets` the usual path, at which skep enforces `:ro`. The node cannot stand in for
+/// any other engine, such as a rootless one beside its own.
+fn use_usual_path(mounts: &mut [Mount], sockets: &[PathBuf]) -> Result<(), String> {
+    for mount in mounts.iter_mut().filter(|mount| is_named_as_socket(mount) && !is_socket(mount)) {
+        if !sockets.iter().any(|socket| is_same(Path::new(&mount.source), socket)) {
+            return Err(format!(
+                "mount {}: `:ro` cannot keep writes from {}, because this node does not use that engine; drop `:ro` to allow them",
+                mount.target, mount.source
+            ));
+        }
+        USUAL_PATHS[0].clone_into(&mut mount.source);
+    }
+    Ok(())
 }
 
 /// Other file systems can show the node's files without naming them as the device: an overlay, or the node's own disk.
@@ -94,7 +116,7 @@ impl Protected<'_> {
         let real = resolve(path);
         let data_dir = resolve(self.data_dir);
         let is_named = |name: &&str| path.ends_with(name) || real.ends_with(name);
-        if self.sockets.iter().any(|socket| is_same(path, socket)) || ENGINE_SOCKETS.iter().any(is_named) {
+        if self.sockets.iter().any(|socket| is_same(path, socket)) || SOCKET_NAMES.iter().any(is_named) {
             return Exposure::Socket;
         }
         let contains = |inner: &Path| inner.ancestors().chain(resolve(inner).ancestors()).any(|it| is_same(path, it));
@@ -104,7 +126,7 @@ impl Protected<'_> {
             // Such a path leads elsewhere for the process that mounts it.
             || path.ancestors().any(|it| resolve(it).starts_with(resolve(Path::new("/proc/self"))))
             || OTHER_SOCKETS.iter().any(is_named)
-            || ENGINE_SOCKETS.iter().chain(&OTHER_SOCKETS).any(|name| path.join(name).exists());
+            || SOCKET_NAMES.iter().chain(&OTHER_SOCKETS).any(|name| path.join(name).exists());
         if is_exposed { Exposure::Other } else { Exposure::None }
     }
 }
@@ -120,8 +142,6 @@ fn is_same(left: &Path, right: &Path) -> bool {
     left == right || identity(left).is_some_and(|left| Some(left) == identity(right))
 }
 
-/// The names of the sockets of engines that the node does not use, such as a rootless one.
-const ENGINE_SOCKETS: [&str; 2] = ["docker.sock", "podman.sock"];
 const FILE_SYSTEMS: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs"];
 const OTHER_SOCKETS: [&str; 2] = ["skep.sock", "containerd.sock"];
 
@@ -155,6 +175,24 @@ mod tests {
         check(Exposure::None, &["srv", "srv/certs", "srv/certs/db.sock", "missing"]);
         assert_eq!(protected.exposure(Path::new(":/export")), Exposure::None);
         assert_eq!(protected.exposure(Path::new("/proc/self/cwd")), Exposure::Other);
+    }
+
+    #[test]
+    fn ro_covers_the_engine_of_the_node_at_its_own_path_and_rejects_another() {
+        let check = |source: &str| {
+            let mut mounts = [Mount {
+                kind: MountKind::Bind(Default::default()),
+                source: source.to_owned(),
+                target: USUAL_PATHS[0].to_owned(),
+                read_only: true,
+                consistency: Default::default(),
+            }];
+            let result = use_usual_path(&mut mounts, &["/run/podman/podman.sock".into()]);
+            result.map(|()| mounts[0].source.clone())
+        };
+        assert_eq!(check("/run/podman/podman.sock").unwrap(), USUAL_PATHS[0]);
+        assert_eq!(check("/srv/db.sock").unwrap(), "/srv/db.sock");
+        assert!(check("/run/user/1000/docker.sock").unwrap_err().ends_with("drop `:ro` to allow them"));
     }
 
     #[test]

@@ -13,6 +13,8 @@ pub const READ_ONLY: &str = "read-only";
 pub const ENFORCE: &str = "enforce";
 /// The sources with which a bind mount asks for the Docker socket.
 pub const USUAL_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
+/// The file names of engines' sockets.
+pub const SOCKET_NAMES: [&str; 2] = ["docker.sock", "podman.sock"];
 
 /// A request with this header is about the node's own containers, and is not passed to another node.
 pub const LOCAL_ONLY_HEADER: &str = "X-Skep-Local";
@@ -114,9 +116,16 @@ pub fn is_socket(mount: &Mount) -> bool {
     matches!(mount.kind, MountKind::Bind(_)) && USUAL_PATHS.iter().any(is_source)
 }
 
-/// Returns whether a container mounts the Docker socket, and does so only with `:ro`.
+/// Returns whether a mount names the socket of an engine, at a usual path or at another, as that of Podman.
+pub fn is_named_as_socket(mount: &Mount) -> bool {
+    let is_name = |name: &&str| Path::new(&mount.source).ends_with(name);
+    matches!(mount.kind, MountKind::Bind(_)) && SOCKET_NAMES.iter().any(is_name)
+}
+
+/// Returns whether a container mounts an engine's socket, and does so only with `:ro`.
 pub fn is_mounted_ro(mounts: &[Mount]) -> bool {
-    mounts.iter().any(is_socket) && mounts.iter().filter(|mount| is_socket(mount)).all(|mount| mount.read_only)
+    let mut sockets = mounts.iter().filter(|mount| is_named_as_socket(mount)).peekable();
+    sockets.peek().is_some() && sockets.all(|mount| mount.read_only)
 }
 
 /// Removes the variable that a manager of 0.8.0 adds to a task with the label.
