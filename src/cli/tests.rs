@@ -209,11 +209,12 @@ fn check_command(grammar: &clap::Command, line: &str) -> Result<(), String> {
             // The remaining words are for another command.
             break;
         } else if let Some(long) = word.strip_prefix("--") {
+            let name = long.split_once('=').map_or(long, |(name, _)| name);
             let option = current
                 .get_arguments()
-                .find(|argument| argument.get_long() == Some(long))
-                .ok_or_else(|| format!("no option --{long}"))?;
-            if option.get_action().takes_values() {
+                .find(|argument| argument.get_long() == Some(name))
+                .ok_or_else(|| format!("no option --{name}"))?;
+            if option.get_action().takes_values() && name == long {
                 words.next();
             }
         } else if let Some(option) =

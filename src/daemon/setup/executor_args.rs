@@ -212,9 +212,8 @@ mod tests {
             <ExecutorArgs as clap::FromArgMatches>::from_arg_matches(&matches)
                 .is_ok_and(|it| it.without_effect().is_some())
         };
-        assert!(
-            warns("run --executor none --publish-addr all") && warns("run --executor process --task-ports-allow nodes")
-        );
+        assert!(warns("run --executor none --publish-addr all"));
+        assert!(!warns("run --executor process --task-ports-allow nodes"));
         assert!(!warns("run --executor docker --publish-addr all --task-ports-allow nodes"));
     }
 
