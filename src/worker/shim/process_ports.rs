@@ -29,7 +29,8 @@ impl ProcessPorts {
     /// Draws the ports of a process that has a protected route. Returns whether the process must wait for the firewall.
     pub fn reserve(&mut self, spec: &ProcessSpec, settings: &ShimSettings, ports: &mut TaskPorts) -> Clearance {
         self.release(spec.id, ports);
-        if spec.port_filter.protected_targets.is_empty() {
+        // A service from before the filter must keep running on a node that cannot filter.
+        if spec.port_filter.protected_targets.is_empty() || !spec.port_filter.has_all {
             return Clearance::Granted;
         }
         match ports.assign(&spec.ports, spec.former_ports(), &settings.task_ports, monotonic()) {

@@ -364,8 +364,13 @@ pub struct Standby {
     pub abandoned_nodes: BTreeSet<NodeId>,
     /// Whether the tasks that start during the standby may call out. `skep backup resume` sets this before it starts the first
     /// of them, unless it is a drill without `--allow-outside`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default = "tasks_of_older_standby_call_out")]
     pub allows_outside: bool,
+}
+
+/// A standby that 0.8.0 has stored cuts no task off, so an upgrade must not replace the tasks that it has started.
+const fn tasks_of_older_standby_call_out() -> bool {
+    true
 }
 
 impl Standby {
