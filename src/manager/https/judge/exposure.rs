@@ -60,7 +60,8 @@ mod tests {
         definitions.add(&site.spec);
         definitions.add(&service(other).spec);
         let routes = route::of(&site.spec.annotations.labels);
-        problems(&site, &routes[0], &routes, &definitions).first().map(|it| it.text.clone()).unwrap_or_default()
+        let mut found = problems(&site, &routes[0], &routes, &definitions).into_iter();
+        found.find(|it| it.cause == Cause::TraefikGuardIgnored).map(|it| it.text).unwrap_or_default()
     }
 
     const DEFINITIONS: [&str; 9] = [

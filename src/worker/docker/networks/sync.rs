@@ -420,9 +420,11 @@ impl Shared {
 impl State {
     /// Each with the node's address on it. `None` if one is missing, or if the managers have sent no list yet.
     fn overlays_of(&self, member: &Member, node: NodeId) -> Option<Vec<(Overlay, Ipv4Addr)>> {
-        let all = self.overlays.as_ref()?;
+        if member.needs_bridges() && self.overlays.is_none() {
+            return None;
+        }
         let find = |(id, _)| {
-            let overlay = all.iter().find(|overlay| overlay.id == id)?;
+            let overlay = self.overlays.iter().flatten().find(|overlay| overlay.id == id)?;
             Some((overlay.clone(), overlay.address_of(node)?))
         };
         member.addresses().map(find).collect()
