@@ -199,7 +199,9 @@ impl<'a> Change<'a> {
         let Some(new) = self.new else { return Vec::new() };
         let mut found = ways_around::of(new, &self.new_routes, &self.new_routes, definitions);
         found.retain(|way| !way.is_allowed);
-        if let Some(old) = self.old.filter(|_| !found.is_empty()) {
+        if let Some(old) = self.old
+            && !found.is_empty()
+        {
             // A rollback that brings a protection back opens nothing by leaving a port as it is. But whoever adds a
             // protection must learn that it would be in vain.
             let guarded = if self.is_rollback { &self.new_routes } else { &self.old_routes };

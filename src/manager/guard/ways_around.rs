@@ -61,7 +61,10 @@ pub(super) fn of(
 /// Returns the ports by which other machines avoid the protection of `route`, or its proxy in front.
 pub fn bypasses(spec: &ServiceSpec, route: &HttpRoute) -> Vec<WayAround> {
     let is_protected = route.is_protected();
-    let Some(port) = route.port().filter(|_| is_protected || route.is_behind_front) else { return Vec::new() };
+    let Some(port) = route.port() else { return Vec::new() };
+    if !is_protected && !route.is_behind_front {
+        return Vec::new();
+    }
     let mut found = Vec::new();
     for way in direct_ways(spec, port) {
         let line = RouteLine::of(spec, route, BYPASS);

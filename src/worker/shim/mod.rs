@@ -62,8 +62,10 @@
 //! | `protocol` | the messages between the daemon and the shim |
 //! | `manager_access` | the credentials and addresses with which the shim reaches a manager |
 //! | `routing` | reads where the swarm's tasks are while no daemon is connected |
+//! | `volume_owner` | chooses the user of a process by the owner of its volumes |
 //! | `volumes` | gives a process its named volumes, and knows which tasks use a volume |
 //! | `pending` | finds the user and the volumes of a process, off the loop |
+//! | `process_ports` | lists the task ports of processes for the firewall |
 //! | `prepare` | **starts the process of a task** |
 //! | `probe` | one run of a health check |
 //! | `task` | the life of one task |

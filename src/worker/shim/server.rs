@@ -17,8 +17,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use rustix::io::{FdFlags, fcntl_setfd};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
-use super::Reservation;
-use super::calls::{Answer, Call};
+use super::calls::{Answer, Call, Reservation};
 use super::containers::Containers;
 use super::jobs::{Jobs, ReadUsage};
 use super::journal;
