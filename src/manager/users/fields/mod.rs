@@ -50,8 +50,8 @@ use skep_base::types::object::{Annotations, Driver, NetworkSpec, Service, Servic
 use skep_base::types::user::{User, UserRole};
 use skep_base::types::workload::defaults::ServiceDefaults;
 use skep_base::types::workload::network::MTU_OPTION;
-use skep_base::types::workload::tunnel;
 use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX, STACK_LABEL};
+use skep_base::types::workload::{host_ports, tunnel};
 use skep_base::types::{Code, Kind, ObjectId, Status};
 use skep_consensus::store::State;
 
@@ -122,8 +122,11 @@ pub fn check_service(
     // Check the spec as it will be stored, which is with the swarm's defaults.
     let mut new = new.clone();
     crate::defaults::complete(&swarm.defaults(), old, &mut new);
-    crate::exposure::complete(old, &mut new);
     if let Some(old) = old {
+        // With other ports the write is refused, and the refusal should name the port rather than the swarm's label for it.
+        if has_same_ports(old, &new) {
+            crate::exposure::complete(Some(old), &mut new);
+        }
         let old_settings = granted::restricted_settings(&deployer, old);
         let new_settings = granted::restricted_settings(&deployer, &new);
         deployer.check_unchanged(&old_settings, &new_settings)?;
@@ -134,6 +137,13 @@ pub fn check_service(
     granted::check_inherited(&deployer, old, &new)?;
     logins::check(&deployer, old, &new)?;
     images::check(&deployer, &new)
+}
+
+fn has_same_ports(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let ports = |spec: &ServiceSpec| -> BTreeSet<_> {
+        host_ports::of(spec).into_iter().map(|host_port| (host_port.port, host_port.addresses)).collect()
+    };
+    ports(old) == ports(new)
 }
 
 /// Checks that `user` may remove a service of its stack.
