@@ -304,7 +304,7 @@ fn a_route_gets_its_users_from_a_secret_and_what_cannot_work_is_refused() {
         let result = create(&mut world, &spec);
         assert!(result.as_ref().is_err_and(|it| it.contains(why)), "{why}: {result:?}");
     }
-    world.create(&site("a", "host=a.test,port=80,auth=good").publish(PublishMode::Host, 80));
+    world.create(&site("a", "host=a.test,port=80,auth=good,bypass=true").publish(PublishMode::Host, 80));
     world.settle();
     assert_eq!(told(&mut world, 1)[0].users["good"][0].hash.0, hash.as_bytes());
     assert_eq!(world.state().find(Kind::Service, &[claims::users_of_secret("Good")]).len(), 1);

@@ -95,6 +95,7 @@ impl World {
     fn describe_executors(&mut self, number: usize, is_shutting_down: bool) {
         self.change_node(number, |node| {
             node.description.plugins.clear();
+            node.description.state_feature_level();
             node.description.update_facts(|facts| {
                 facts.executors = EXECUTORS.map(|name| (name.to_owned(), Ok(()))).into();
                 facts.is_shutting_down = is_shutting_down;
