@@ -117,6 +117,8 @@ fn containers_on_two_hosts_reach_each_other_by_name_without_the_daemons_and_leav
     all.run("network disconnect front solo").ok();
     all.hosts[0].docker("rm -f solo").ok();
     all.run("service rm client db web late").ok();
+    // The tunnel belongs to the swarm, and not to a service.
+    all.run("cluster update --encrypt-traffic=false").ok();
     eventually("the hosts are as they were", || (all.state() == before).then_some(()));
 }
 

@@ -7,10 +7,23 @@ use super::swarm::eventually;
 
 #[test]
 fn traffic_avoids_a_silent_node_and_returns_when_it_answers() {
+    check_silent_node(true, "to the proxy");
+}
+
+#[test]
+fn plain_traffic_avoids_a_silent_node_too() {
+    check_silent_node(false, "on its task ports");
+}
+
+/// `port_path` is how `doctor` names the path of a published port.
+fn check_silent_node(encrypts: bool, port_path: &str) {
     if !engine::is_possible() || !needs::tool("nft") {
         return;
     }
     let mut all = Hosts::start(2, &[]);
+    if !encrypts {
+        all.run("cluster update --encrypt-traffic=false").ok();
+    }
     all.run("network create front").ok();
     all.create("web", "--network front --replicas 2 --replicas-max-per-node 1 --publish 8080:80");
     let web = all.container("web");
@@ -35,7 +48,7 @@ fn traffic_avoids_a_silent_node_and_returns_when_it_answers() {
     eventually("doctor names both paths", || {
         assert_eq!(published(), own);
         let said = all.run("doctor --timeout 100ms").stdout;
-        let paths = ["on the network front", "on its task ports"];
+        let paths = ["on the network front", port_path];
         paths.iter().all(|path| said.contains(&format!("node 192.0.2.2 does not answer {path}"))).then_some(())
     });
 
