@@ -186,10 +186,10 @@ fn each_harm_is_refused_through_each_interface_and_its_hint_works() {
     // A confirmation allows an event, and no lasting state.
     write_file(&host, "shop", &FILE.replace("app: {", "app: {deploy: {replicas: 2}, "));
     host.sh("skep up --yes -c shop.yaml shop").refused(3, &["several replicas"]);
-    write_file(&host, "shop", &FILE.replace("app: {", "renamed: {"));
-    host.sh("skep up -c shop.yaml shop").refused(3, &["which the files no longer have", "--prune"]);
     write_file(&host, "shop", &FILE.replace("port=80,allow=10.0.0.0/8", "port=80"));
     host.sh("skep up --yes -c shop.yaml shop").refused(3, &["open to everybody", "host=shop.test,port=80,public=true"]);
+    write_file(&host, "shop", &FILE.replace("app: {", "renamed: {"));
+    host.sh("skep up -c shop.yaml shop").refused(3, &["which the files no longer have", "--prune"]);
     for service in ["twin", "swapped", "moved", "upgraded", "closed", "tightened", "published", "proxied"] {
         host.skep(&format!("service rollback -d --yes {service}")).ok();
     }

@@ -27,8 +27,8 @@ fn a_label_is_all_that_a_site_needs() {
     m.sh("echo \"ann:$(openssl passwd -6 open)\" | skep secret create staff -").ok();
     let routes = [
         "shop.lan:80",
-        "host=*.shop.lan,port=80,header=X-Kind: 100% $HOME # 'any'",
-        "host=shop.lan,path=/api,port=80,strip=true",
+        "host=*.shop.lan,port=80,header=X-Kind: 100% $HOME # 'any',public=true",
+        "host=shop.lan,path=/api,port=80,strip=true,public=true",
         "host=shop.lan,path=/admin,port=80,auth=staff",
         "host=shop.lan,path=/office,port=80,allow=192.0.2.0/24",
         "host=old.lan,redirect=https://shop.lan,status=301",

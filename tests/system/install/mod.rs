@@ -209,9 +209,10 @@ fn check_firewall(lan: &Lan, m: &Host, flags: &str, rules: &str, allow: &str) {
         flags.trim_start_matches("--open-firewall "),
         allow,
     ];
-    says(&sh(m, &format!("skep install {flags}")), 0, &opened);
+    // skep's own filter admits the outside, so that only the firewall decides about the task port below.
+    says(&sh(m, &format!("skep install --task-ports-allow {} {flags}", lan.outside.address)), 0, &opened);
     assert!(is_open(4242) && !is_open(27017));
-    let create = "skep service create -q --name web -p 80:80 host sh -c 'exec busybox httpd -f -p $PORT'";
+    let create = "skep service create -q --name web --user nobody -p 80:80 host sh -c 'exec busybox httpd -f -p $PORT'";
     says(&sh(m, create), 0, &["has no rule for 80/tcp", allow]);
     assert!(!is_open(80));
     // On a node with tasks, only another program's port is closed again.

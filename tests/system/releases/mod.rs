@@ -17,7 +17,8 @@ use skep_base::types::api::{FEATURE_LEVEL, OLDEST_LEVEL};
 use self::listings::Scope;
 use crate::frame::{Host, Lan, Runtime, quote};
 
-const RELEASE_0_5_0: &str = "8d9152fc";
+/// The deploys of 0.4.0 and 0.5.0 have read an override file, and have not recorded that.
+const RELEASES_WITH_UNRECORDED_OVERRIDE: [&str; 2] = ["490d203e", "8d9152fc"];
 
 #[test]
 fn the_data_of_1acec49_opens() {
@@ -42,7 +43,7 @@ fn the_data_of_0_4_0_opens() {
 
 #[test]
 fn the_data_of_0_5_0_opens() {
-    check(RELEASE_0_5_0, None);
+    check("8d9152fc", None);
 }
 
 #[test]
@@ -88,8 +89,7 @@ fn check(release: &str, slot_without_name: Option<&str>) {
     m1.until_eq(BTreeSet::new(), || &stack_tasks(m1, "--filter state=running") & &recorded_tasks);
     listings::compare(m1, &recorded.join("m1.json"), Scope::Lasting);
     check_write(m2);
-    if release == RELEASE_0_5_0 {
-        // This release has not recorded that its deploys read an override file.
+    if RELEASES_WITH_UNRECORDED_OVERRIDE.contains(&release) {
         m1.sh("sh -e /srv/stacks/deploy.sh").refused_with_hint(3, &["-c compose.yaml -c compose.override.yaml"]);
         m1.sh("echo COMPOSE_FILE=compose.yaml:compose.override.yaml >>/srv/stacks/shop/.env").ok();
     }
