@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use super::other_proxies::Definitions;
 use super::stored_service;
-use super::ways_around::{self, is_on_host};
+use super::ways_around::{self, WayAround, is_on_host};
 use crate::records::{self, Limit, Rules, Series};
 use skep_base::types::Operation;
 use skep_base::types::access::Permission;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::harm::{GUARD_LEVEL, ServiceWrite};
-use skep_base::types::workload::https::route::exposure::{Exposure, PUBLIC, RouteLine};
+use skep_base::types::workload::https::route::exposure::{Exposure, PUBLIC, RouteLine, Step};
 use skep_base::types::workload::https::route::protection::{Loss, ProtectedRoute};
 use skep_base::types::workload::https::route::{self, HttpRoute, MAX_PER_SWARM};
 use skep_consensus::store::State;
@@ -23,7 +23,8 @@ impl Rules for ProtectedRoute {
     const WRITE: Permission = Permission::Administer;
 
     fn redacted(self) -> Self {
-        let Self { host: _, path: _, port: _, strips_path: _, protections: _, service: _, stack: _ } = &self;
+        let Self { host: _, path: _, port: _, strips_path: _, protections: _, service: _, repository: _, stack: _ } =
+            &self;
         self
     }
 
@@ -43,8 +44,9 @@ pub fn exposures(state: &State, writes: &[ServiceWrite]) -> Vec<Exposure> {
     let mut removed = RemovedRoutes::stored(state);
     let mut exposures = Vec::new();
     for change in &changes {
-        exposures.extend(removed.apply(change));
-        exposures.extend(change.added_ways_around(&definitions));
+        for exposure in removed.apply(change).into_iter().chain(change.added_ways_around(&definitions)) {
+            exposures.push(if change.is_rollback { exposure.with_step(Step::Confirm) } else { exposure });
+        }
     }
     exposures
 }
@@ -123,7 +125,10 @@ impl RemovedRoutes {
 
         let mut lost = Vec::new();
         for (address, former) in formers {
-            let losses = former.added_losses(change.service, &change.old_routes, &change.new_routes);
+            let created = if change.old.is_none() { change.new } else { None };
+            let moved = created.and_then(|spec| former.moved_to(spec));
+            let losses =
+                moved.as_ref().unwrap_or(&former).added_losses(change.service, &change.old_routes, &change.new_routes);
             if !losses.is_empty() {
                 lost.push((former, losses));
             } else if former.holder(&change.new_routes).is_none() {
@@ -162,8 +167,13 @@ impl<'a> Change<'a> {
     /// An earlier `public=true` says nothing about a protection that came after it. So the option does not count in a
     /// rollback, nor for a path that loses its own route below a site that was opened before.
     fn opens_on_purpose(&self, former: &ProtectedRoute, successor: &HttpRoute) -> bool {
-        let was_public = self.old_routes.iter().any(|old| old.is_public && old.address() == successor.address());
-        successor.is_public && !self.is_rollback && (!was_public || successor.address() == former.address())
+        let is_stated_now = !self.was_public(&successor.name) || successor.address() == former.address();
+        successor.is_public && !self.is_rollback && is_stated_now
+    }
+
+    /// Whether the old spec has `public=true` in the label of the routes with this name.
+    fn was_public(&self, name: &str) -> bool {
+        self.old_routes.iter().any(|old| old.is_public && old.name == name)
     }
 
     fn exposure(&self, former: &ProtectedRoute, successor: &HttpRoute, loss: Loss) -> Exposure {
@@ -197,20 +207,38 @@ impl<'a> Change<'a> {
     /// Returns the ways around the new routes that the old spec did not have, and that no option allows.
     fn added_ways_around(&self, definitions: &Definitions) -> Vec<Exposure> {
         let Some(new) = self.new else { return Vec::new() };
-        let mut found = ways_around::of(new, &self.new_routes, &self.new_routes, definitions);
-        found.retain(|way| !way.is_allowed);
-        if let Some(old) = self.old
-            && !found.is_empty()
-        {
-            // A rollback that brings a protection back opens nothing by leaving a port as it is. But whoever adds a
-            // protection must learn that it would be in vain.
-            let guarded = if self.is_rollback { &self.new_routes } else { &self.old_routes };
-            let mut known = ways_around::of(old, &self.old_routes, guarded, definitions);
+        let found = ways_around::of(new, &self.new_routes, &self.new_routes, definitions);
+        // A rollback that brings a protection back opens nothing by leaving a port as it is. But whoever adds a
+        // protection must learn that it would be in vain.
+        let guarded = if self.is_rollback { &self.new_routes } else { &self.old_routes };
+        let known =
+            self.old.map(|old| ways_around::of(old, &self.old_routes, guarded, definitions)).unwrap_or_default();
+
+        let mut exposures = Vec::new();
+        for way in found {
             // What an option has allowed ends with that option.
-            known.retain(|way| self.is_rollback || !way.is_allowed);
-            found.retain(|way| !known.iter().any(|old| old.is_same(way)));
+            let goes_on =
+                |old: &WayAround| old.is_same(&way) && (self.is_rollback || way.is_allowed || !old.is_allowed);
+            if known.iter().any(goes_on) {
+                continue;
+            }
+            if !way.is_allowed {
+                exposures.push(way.exposure);
+            } else if self.is_option_outdated(&way.exposure) {
+                exposures.push(way.exposure.with_step(Step::Repeat));
+            }
         }
-        found.into_iter().map(|way| way.exposure).collect()
+        exposures
+    }
+
+    /// Whether the option that allows a new way around was written for something else. In a rollback, the service has closed
+    /// that way since. In an update, the option is left over from the launch of the site.
+    fn is_option_outdated(&self, exposure: &Exposure) -> bool {
+        match exposure {
+            Exposure::Alias { .. } | Exposure::Bypass { .. } if self.is_rollback => self.old.is_some(),
+            Exposure::Alias { line, .. } => route::name_in(&line.key).is_some_and(|name| self.was_public(name)),
+            _ => false,
+        }
     }
 }
 

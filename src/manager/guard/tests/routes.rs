@@ -163,3 +163,34 @@ fn a_port_beside_a_proxy_in_front_does_not_excuse_one_beside_a_new_password() {
     let world = World::upgraded(&["s_web i skep.route=host=a.test,port=80,tls=front p8080->80"]);
     assert_eq!(world.judge(&[&format!("{CLOSED},tls=front p8080->80")]), PORT);
 }
+
+#[test]
+fn the_option_of_a_launch_does_not_open_a_protected_path_at_a_new_host() {
+    let mut world = World::deployed(&[&format!("{PUBLIC} {ADMIN}")]);
+    let with_www = format!("{PUBLIC},host=www.a.test {ADMIN}");
+    assert!(world.judge(&[&with_www]).starts_with("www.a.test/admin is open to all"));
+    assert!(world.hint(&with_www).contains("rename the label skep.route of s_web"));
+    assert!(world.judge(&[&PUBLIC.replace("a.test", "b.test")]).ends_with("through the route b.test"));
+    let renamed = with_www.replace("skep.route=", "skep.route.site=");
+    world.accept(&[&renamed]);
+    world.accept(&[&format!("{renamed} x2")]);
+}
+
+#[test]
+fn a_rollback_asks_before_it_reopens_a_port_and_brings_back_a_removed_service_unasked() {
+    let with_port = format!("{CLOSED},bypass=true p8080->80");
+    let mut world = World::deployed(&[&with_port]);
+    assert_eq!(world.judge_rollback(&with_port), "");
+    world.accept(&[CLOSED]);
+    assert_eq!(world.judge_rollback(&with_port), PORT);
+    world.accept(&["-s_web"]);
+    assert_eq!(world.judge_rollback(&with_port), "");
+}
+
+#[test]
+fn a_service_keeps_its_password_if_its_name_and_its_host_change_at_once() {
+    let world = World::deployed(&[CLOSED]);
+    let judge = |service: &str| world.judge(&["-s_web", service]);
+    assert_eq!(judge("s_app i skep.route=b.test:80"), format!("{OPENED} through the route b.test"));
+    assert_eq!([judge("s_app other skep.route=b.test:80"), judge("t_web i skep.route=b.test:80")], [""; 2]);
+}

@@ -43,6 +43,19 @@ pub struct RouteLine {
     pub text: String,
     pub option: String,
     pub is_in_stack: bool,
+    pub step: Step,
+}
+
+/// What the author of a write must do with the option.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    #[default]
+    Add,
+    /// The label has had the option since before this exposure, so its author has meant something else.
+    Repeat,
+    /// The write is a rollback, in which no option counts.
+    Confirm,
 }
 
 impl Exposure {
@@ -70,6 +83,18 @@ impl Exposure {
                 )
             }
         }
+    }
+
+    /// Returns the exposure with another step in its hint.
+    pub fn with_step(mut self, step: Step) -> Self {
+        match &mut self {
+            Self::Weakened { .. } => {}
+            Self::Opened { line, .. }
+            | Self::Alias { line, .. }
+            | Self::Bypass { line, .. }
+            | Self::IgnoredSetting { line, .. } => line.step = step,
+        }
+        self
     }
 
     /// Returns one exposure of each kind, in the order of the manual's table.
@@ -137,6 +162,7 @@ impl RouteLine {
             key,
             option: option.to_owned(),
             is_in_stack: labels.contains_key(STACK_LABEL),
+            step: Step::Add,
         }
     }
 }
@@ -144,8 +170,15 @@ impl RouteLine {
 /// Writes the step that a user takes, such as "write the route as …".
 impl fmt::Display for RouteLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { service, key, text, option, is_in_stack } = self;
-        if !is_in_stack {
+        let Self { service, key, text, option, is_in_stack, step } = self;
+        if *step == Step::Confirm {
+            write!(f, "roll back with skep's own command, and add --yes")
+        } else if *step == Step::Repeat {
+            write!(
+                f,
+                "rename the label {key} of {service} to skep.route.NAME, because its {option} is older than this change"
+            )
+        } else if !is_in_stack {
             write!(f, "write the route as `{text},{option}`")
         } else if syntax::data(text).is_empty() {
             write!(f, "give {service} the label `{key}: {}`", serde_json::json!(format!("{text},{option}")))

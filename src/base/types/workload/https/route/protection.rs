@@ -8,6 +8,7 @@ use super::syntax::is_at_or_below;
 use super::{HttpRoute, Target};
 use crate::types::object::ServiceSpec;
 use crate::types::record::Record;
+use crate::types::workload::image;
 use crate::types::workload::volumes::STACK_LABEL;
 
 /// A protected route that leads to tasks. The manager stores one as a record while no service has its address, because
@@ -21,6 +22,8 @@ pub struct ProtectedRoute {
     pub strips_path: bool,
     pub protections: Protections,
     pub service: String,
+    /// The repository of the service's image, by which a renamed service is recognised.
+    pub repository: String,
     pub stack: Option<String>,
 }
 
@@ -37,6 +40,7 @@ impl ProtectedRoute {
                 strips_path,
                 protections: Protections::of(route),
                 service: spec.annotations.name.clone(),
+                repository: repository_of(spec).to_owned(),
                 stack: spec.annotations.labels.get(STACK_LABEL).cloned(),
             });
         }
@@ -45,6 +49,14 @@ impl ProtectedRoute {
 
     pub fn address(&self) -> String {
         format!("{}{}", self.host, self.path)
+    }
+
+    /// Returns this route as one of the new service `spec`, if that looks like its own service under another name.
+    pub fn moved_to(&self, spec: &ServiceSpec) -> Option<Self> {
+        let is_in_same_stack = self.stack.is_some() && self.stack.as_ref() == spec.annotations.labels.get(STACK_LABEL);
+        let has_same_image =
+            spec.task.container().is_some_and(|it| !it.is_host()) && self.repository == repository_of(spec);
+        (is_in_same_stack && has_same_image).then(|| Self { service: spec.annotations.name.clone(), ..self.clone() })
     }
 
     /// Returns the route that has this address and leads to tasks. A redirect reveals nothing, and so does not count.
@@ -207,6 +219,10 @@ impl fmt::Display for Loss {
 pub fn fallback<'a>(route: &HttpRoute, all: &'a [HttpRoute]) -> Option<&'a HttpRoute> {
     let others = all.iter().filter(|other| other.host != route.host || other.path != route.path);
     route_for(&route.host, &route.path, others)
+}
+
+fn repository_of(spec: &ServiceSpec) -> &str {
+    spec.task.container().map_or("", |container| image::repository(&container.image))
 }
 
 /// Returns the route that an entry node chooses for this host and path.
