@@ -348,7 +348,7 @@ fn a_deployer_cannot_alter_what_bounds_a_given_part() {
         ),
         (
             "labels: {skep.route: 'host=a.test,port=80,auth=own'}",
-            "labels: {skep.route: 'a.test:80'}",
+            "labels: {skep.route: 'host=a.test,port=80,public=true'}",
             "change the label skep.route",
         ),
     ] {

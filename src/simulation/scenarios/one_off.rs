@@ -103,7 +103,9 @@ fn it_has_nothing_that_brings_traffic_and_takes_its_overrides_literally() {
     overrides.command.env = vec!["A={{.Node.ID}}{{{".to_owned()];
     let task = start(&mut world, overrides);
     let mut container = task.spec.container().unwrap().clone();
-    assert!(task.endpoint.is_none() && task.service_annotations.labels.is_empty());
+    assert!(task.endpoint.is_none());
+    // The swarm has stored this label for the port, and it opens nothing.
+    assert_eq!(task.service_annotations.labels.keys().collect::<Vec<_>>(), ["skep.firewall"]);
     assert!(container.labels.is_empty() && !container.has_health_check());
     assert_eq!((task.networks[0].addresses.len(), task.networks[0].aliases.len()), (1, 0));
     Context::new(&task, &NodeFields::default()).expand_spec(&mut container).unwrap();

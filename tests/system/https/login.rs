@@ -163,10 +163,10 @@ fn a_deploy_that_adds_a_password_and_then_crashes_never_opens_the_site() {
         m.write("compose.yaml", file.to_string());
         m.skep("up --yes")
     };
-    let curl = Curl::new(&lan, &m);
 
     // The earlier revision says that it is public, which its author no longer means.
     up("/usr/bin/python3", "public=true").ok();
+    let curl = Curl::new(&lan, &m);
     m.until_eq("200", || curl.status("https://wiki.lan"));
     up("/bin/false", "auth=staff").refused(7, &["wiki.lan loses its password (auth=) and is open to everybody"]);
     assert_eq!(curl.status("https://wiki.lan"), "401");
