@@ -65,12 +65,13 @@ pub(super) fn label_of(spec: &ServiceSpec, key: &str) -> Option<String> {
 fn check(node: &Node, spec: &ServiceSpec, setting: &str, reading: impl FnOnce() -> Reading) -> Option<MisreadValue> {
     let Misreading::Unset { variable } = node.misreading.as_deref()? else { return None };
     let service = &spec.annotations.name;
+    let caution = if setting == "ports" { ", but a port without an address is open to other machines" } else { "" };
     Some(MisreadValue {
         location: node.location.clone(),
         service: Some(service.clone()),
         name: format!("{service} {setting} ${variable}"),
         why: format!("the variable {variable:.80} is not set"),
-        hint: format!("set it; or write `${{{variable:.80}:-}}` if it may be empty"),
+        hint: format!("set it; or write `${{{variable:.80}:-}}` if it may be empty{caution}"),
         reading: reading(),
     })
 }

@@ -52,7 +52,7 @@ pub fn add_those_of_old_tasks(context: &mut CommandContext, services: &mut [Serv
         if summary.update == Convergence::Converged && summary.up_to_date >= summary.running {
             continue;
         }
-        let filter = TaskFilter::of_service(&summary.service.id.to_string()).with_states(vec![TaskState::Running]);
+        let filter = TaskFilter::of_service(summary.service.id.to_string()).with_states(vec![TaskState::Running]);
         let endpoints = match context.client.tasks_as(&filter, context.stale, context.timeout, |it| it.task.endpoint) {
             // The service was removed after it was listed.
             Err(ClientError::Refused(status)) if status.code == Code::NotFound => continue,

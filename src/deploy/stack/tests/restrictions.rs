@@ -94,7 +94,10 @@ fn a_setting_that_is_applied_or_restricts_nothing_is_accepted() {
 fn a_restriction_that_is_in_effect_is_never_lost() {
     let on_loopback = specs(stack(COMPOSE, "ports: ['127.0.0.1:5432:5432']"));
     let hint = check(&on_loopback, None, stack(COMPOSE, "ports: ['${BIND}:5432:5432']")).unwrap_err();
-    assert_eq!(hint, "set it; or write `${BIND:-}` if it may be empty");
+    assert_eq!(
+        hint,
+        "set it; or write `${BIND:-}` if it may be empty, but a port without an address is open to other machines"
+    );
 
     let for_office = specs(stack(COMPOSE, "labels: {skep.route: 'host=a.test,port=80,allow=10.0.0.0/8'}"));
     assert!(check(&for_office, None, stack(COMPOSE, "labels: {skep.route: 'host=a.test,port=80$ALLOW'}")).is_err());

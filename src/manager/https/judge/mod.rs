@@ -370,7 +370,8 @@ impl<'a> Judge<'a> {
                 Cause::BackendUnreachable,
                 format!("entry node {node} gets no answer from the tasks of {name}"),
                 format!(
-                    "unless their machines are down, let it through the firewalls to their task ports; see `skep doctor` on {node}"
+                    "unless their machines are down, let it through the firewalls to the tunnel's port (4243/udp), or without \
+                     encryption to their task ports; see `skep doctor` on {node}"
                 ),
             ),
         };
