@@ -432,6 +432,9 @@ impl State {
 
     /// Returns the gateway network of a member. While its overlays are unknown, a member that may be cut off is.
     fn gateway_of(&self, member: &Member) -> Option<Gateway> {
+        if !member.needs_bridges() {
+            return None;
+        }
         let find = |(id, _)| self.overlays.iter().flatten().find(|overlay| overlay.id == id);
         let Some(overlays) = member.addresses().map(find).collect::<Option<Vec<_>>>() else {
             return (member.confinement != Confinement::UnlessPublished).then_some(Gateway::Closed);
