@@ -92,6 +92,7 @@ impl Cli {
                 | Command::Task(TaskCommand::Logs { .. })
                 | Command::Volume(VolumeCommand::Export(_))
         );
+        cli.common.needs_stream = matches!(cli.command, Command::Service(ServiceCommand::Why(_)));
         cli.common.is_limited = given("timeout", ValueSource::CommandLine);
         if given("data_dir", ValueSource::CommandLine) && given("socket", ValueSource::EnvVariable) {
             // An explicit directory overrides a socket from the environment.

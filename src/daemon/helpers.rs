@@ -77,6 +77,7 @@ fn check_node(data_dir: &Path, socket: &Path) -> Ended {
         timeout: DOCTOR_TIMEOUT,
         is_limited: true,
         works_alone: false,
+        needs_stream: false,
         socket: vec![socket.to_owned()],
         data_dir: Some(data_dir.to_owned()),
         is_dir_given: true,

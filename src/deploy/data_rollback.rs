@@ -10,11 +10,12 @@
 use std::collections::BTreeSet;
 use std::io::stdin;
 
-use super::apply::{self, PlanRun, RunError};
+use super::follow;
 use super::lease::Lease;
 use super::observer::{Observer, Silent, with_warnings};
-use super::queries::{no_history, read_history, services_of, swarm};
-use super::rollback::{self, RollbackOptions};
+use super::queries::{check_level, no_history, read_history, services_of, swarm};
+use super::removal::write_step;
+use super::rollback::RollbackOptions;
 use super::start_stop::{self, Switch};
 use super::wait::{WaitOptions, Waiter};
 use crate::command::context::CommandContext;
@@ -86,9 +87,10 @@ pub fn run(
     }
     if options.is_dry_run {
         let planned = plan_and_ask(context, stack, options, data).map_err(refused)?;
-        return Ok(apply::show(context, &planned.specs, observer)?);
+        return Ok(follow::show(context, &planned.specs, observer)?);
     }
 
+    check_level(context).map_err(refused)?;
     let wait = WaitOptions { is_quiet: options.is_quiet, fails_fast: false };
     let lease_waiter = Waiter::new(context, wait);
     let lease = Lease::take(context, stack, Purpose::Rollback(options.to), &lease_waiter).map_err(refused)?;
@@ -174,12 +176,20 @@ fn plan_and_ask(
     Ok(Planned { history, from, to, specs: rollback.plan, paused })
 }
 
-/// Returns the backup of revision `to`, or else the newest sound one whose revision has worked.
+/// Returns the backup of revision `to`, or else the newest sound one whose revision has worked. Without `to`, it never
+/// passes over the backup of a deploy that has succeeded.
 fn choose_backup(history: &StackHistory, to: Option<u64>) -> Result<&DeployBackup, Failure> {
     let chosen = match to {
         Some(to) => history.revision(to).and_then(|_| history.backup_of(to)),
         None => history.sound_backups().rfind(|it| history.revision(it.revision).is_some_and(StackRevision::is_good)),
     };
+    // A stack may serve for days after a failed deploy. An older backup would lose all those writes.
+    let place = |backup: &DeployBackup| history.backups.iter().position(|listed| std::ptr::eq(listed, backup));
+    let passed_over =
+        history.backup_before_last_success().filter(|newer| to.is_none() && place(newer) > chosen.and_then(place));
+    if let Some(newer) = passed_over {
+        return Err(refuse_to_choose(history, newer));
+    }
     if let Some(backup) = chosen {
         return Ok(backup);
     }
@@ -197,13 +207,32 @@ fn choose_backup(history: &StackHistory, to: Option<u64>) -> Result<&DeployBacku
     Err(Failure::refused(Code::FailedPrecondition, why).with_hint(hint))
 }
 
+/// Returns the refusal for a stack whose `newest` backup follows a failed deploy. Only its user knows which data is right.
+fn refuse_to_choose(history: &StackHistory, newest: &DeployBackup) -> Failure {
+    let why = format!(
+        "the backup of {:.19}Z follows a failed deploy, and an older one would lose the writes in between",
+        newest.began.to_string()
+    );
+    let mut choices = Vec::new();
+    for backup in history.backups.iter().rev().take(LISTED_BACKUPS) {
+        choices.push(format!("{} restores the data of {:.19}Z", way_to(history, backup), backup.began.to_string()));
+    }
+    Failure::refused(Code::FailedPrecondition, why).with_hint(format!("choose one: {}", choices.join("; ")))
+}
+
+/// Returns the option or the command that restores `backup`.
+fn way_to(history: &StackHistory, backup: &DeployBackup) -> String {
+    let revision = backup.revision;
+    let is_selectable = history.revision(revision).is_some() && history.backup_of(revision) == Some(backup);
+    if is_selectable { format!("--to {revision}") } else { "`skep volume restore --at`".to_owned() }
+}
+
 /// Returns the lines that list the backups of other deploys, newest first.
 fn describe_others(history: &StackHistory, chosen: &DeployBackup) -> Vec<String> {
     let mut lines = Vec::new();
     for other in history.backups.iter().rev().filter(|other| *other != chosen).take(LISTED_BACKUPS) {
         let revision = other.revision;
-        let is_selectable = history.revision(revision).is_some() && history.backup_of(revision) == Some(other);
-        let way = if is_selectable { format!("--to {revision}") } else { "`skep volume restore --at`".to_owned() };
+        let way = way_to(history, other);
         let is_sound = history.sound_backups().any(|sound| sound == other);
         let doubt = if is_sound { "" } else { ", after a failed deploy that may have migrated" };
         lines.push(format!("  {:.19}Z of revision {revision}{doubt}, with {way}", other.began.to_string()));
@@ -270,10 +299,17 @@ impl Swap<'_> {
     /// Writes the specs of a revision, and waits for nothing. The plan is made anew, so that it keeps services stopped.
     fn write_specs(&mut self, revision: u64, observer: &mut dyn Observer) -> Result<(), CommandError> {
         let planned = swarm(self.context).plan_rollback(&self.planned.history, revision, &mut Warnings::default());
-        let mut run =
-            PlanRun { lease: self.lease, observer, waiter: None, stays_up: false, settled: None, handover: None };
-        rollback::carry_out(self.context, &mut run, revision, planned.map_err(repeatable)?)
-            .map_err(|RunError { error, .. }| *error)
+        let mut plan = planned.map_err(repeatable)?.plan;
+        self.lease.roll_back(self.context, revision).map_err(repeatable)?;
+        self.lease.accept_plan(self.context, &plan).map_err(repeatable)?;
+        observer.planned(self.context, &plan);
+        let written = (0..plan.steps.len()).try_for_each(|index| {
+            write_step(self.context, self.lease, &mut plan, index)?;
+            observer.step(self.context, &plan.steps[index])
+        });
+        // The observer reports the steps that were written, even if a later step has failed.
+        observer.applied(self.context)?;
+        Ok(written?)
     }
 
     /// Starts the services that load dumps, and those that they depend on.
@@ -384,11 +420,15 @@ mod tests {
         assert_eq!(check(&[good, good, good], &[1], None), Some(1));
         assert_eq!(check(&[good, good, good], &[1], Some(1)), Some(1));
         assert_eq!(check(&[good], &[7], Some(7)), None);
+        // The failed revision was kept and has served, so the older backup lacks its writes.
+        assert_eq!(check(&[good, good, bad, good], &[1, 3], None), None);
+        assert_eq!(check(&[good, good, bad, good], &[1, 3], Some(3)), Some(3));
 
         let mut history = history_of(&[good, bad, ("succeeded", Some(1)), good], &[1, 3]);
         history.backups[1].follows_migration = true;
-        let chosen = choose_backup(&history, None).unwrap();
-        assert_eq!(chosen.revision, 1);
+        let refusal = choose_backup(&history, None).unwrap_err();
+        assert!(refusal.hint.contains("--to 3 restores") && refusal.hint.contains("--to 1 restores"), "{refusal:?}");
+        let chosen = choose_backup(&history, Some(1)).unwrap();
         assert_eq!(
             describe_others(&history, chosen)[1],
             "  1970-01-01T00:00:00Z of revision 3, after a failed deploy that may have migrated, with --to 3"

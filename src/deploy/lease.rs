@@ -1,9 +1,8 @@
 //! The client's side of a stack's lease, which keeps two commands from changing the stack at once.
 //!
-//! A thread renews the lease, and gives it back when the process gets SIGINT or SIGTERM, or when a rollback has ended
-//! the deploy.
+//! A thread renews the lease until the command has stored a plan. It gives the lease back, or halts that plan, when the
+//! process gets SIGINT or SIGTERM.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -24,20 +23,20 @@ use skep_base::sys::metrics::Gauge;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::queue::{Received, Receiver, Sender, bounded};
 use skep_base::sys::thread;
-use skep_base::sys::time::{monotonic, wall_ms};
-use skep_base::types::workload::backup::deploy::{DeployBackupProgress, DumpHold};
-use skep_base::types::workload::handover::Handover;
+use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::object::Sensitive;
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{
     DeployOutcome, DeployStep, GitCommit, LEASE_MS, LeaseAction, Purpose, StackLease,
 };
+use skep_base::types::workload::rollout::Rollout;
 use skep_base::types::workload::wire::WorkloadWrite;
-use skep_base::types::{Code, Revision, Status};
+use skep_base::types::{Code, Status};
 use skep_manager::revisions;
 use skep_transport::client::{Client, ClientError};
 
-/// The lease of one stack. The caller must always end it with [`Self::finish`], even after an error. Otherwise other
-/// commands have to wait until the lease expires.
+/// The lease of one stack. The caller must always end it with [`Self::finish`], even after an error, unless it has
+/// stored a plan. Otherwise other commands have to wait until the lease expires.
 pub struct Lease {
     /// The lease, or `None` if the command runs without one, as a removal does if the leader's disk is full.
     held: Option<Arc<HeldLease>>,
@@ -63,8 +62,12 @@ struct HeldLease {
     writing: Mutex<()>,
     /// The warning for a user who interrupts the command, once there is something to say.
     farewell: OnceLock<String>,
-    /// The command's [`CommandContext::ending`].
-    ending: Arc<OnceLock<Status>>,
+    /// Why the command must end, once a rollback has ended its deploy.
+    ending: OnceLock<Status>,
+    /// When the last confirmed renewal was sent, by the monotonic clock and in milliseconds of the wall clock.
+    renewed_at: Mutex<(Instant, u64)>,
+    /// Whether the leader runs a plan under the lease, which then needs no renewal.
+    has_plan: AtomicBool,
     json: bool,
 }
 
@@ -126,13 +129,17 @@ impl Lease {
         waiter: &Waiter,
         rival: Rival,
     ) -> Result<Self, Failure> {
+        // The wait for another command polls.
+        context.client.forget_reads();
         let held = Arc::new(HeldLease {
             stack: stack.to_owned(),
             origin,
             id: OsEntropy.next_u64(),
             writing: Mutex::new(()),
             farewell: OnceLock::new(),
-            ending: context.ending.clone(),
+            ending: OnceLock::new(),
+            renewed_at: Mutex::default(),
+            has_plan: AtomicBool::new(false),
             json: context.out.json,
         });
         heartbeat::set_activity(&format!("waiting until the stack {stack} is free"));
@@ -153,32 +160,51 @@ impl Lease {
         Ok(Self { held: Some(held), _stop_renewals: Some(stop) })
     }
 
-    /// Returns false if the command runs without a lease.
-    pub const fn is_held(&self) -> bool {
-        self.held.is_some()
+    /// Stores the `parts` of a plan, which the leader then runs. Returns the key of its [`Rollout`]. `farewell` is the
+    /// warning for a user who interrupts the command from then on.
+    pub fn store_plan(
+        &self,
+        context: &mut CommandContext,
+        parts: Vec<Sensitive>,
+        farewell: String,
+    ) -> Result<String, ClientError> {
+        let Some(held) = &self.held else {
+            let status = Status::new(Code::FailedPrecondition, "the leader has refused the stack's lease");
+            return Err(ClientError::Refused(status.with_hint("`skep status` shows whether its disk is full")));
+        };
+        let _writing = lock(&held.writing);
+        let count = parts.len();
+        for (json, index) in parts.into_iter().zip(0..) {
+            held.exit_if_signalled(Some(&mut context.client));
+            held.check_not_ended()?;
+            let is_last = index as usize + 1 == count;
+            // A renewal that reached the leader after the plan would mean something else.
+            held.has_plan.store(is_last, SeqCst);
+            let write = WorkloadWrite::StorePlan { stack: held.stack.clone(), lease: held.id, index, is_last, json };
+            context.client.write_workload(write, None, context.timeout)?;
+        }
+        held.farewell.get_or_init(|| farewell);
+        Ok(Rollout::key_of(&held.stack, held.id))
     }
 
-    /// Returns the name of the stack, if the lease is held.
-    pub fn stack(&self) -> Option<&str> {
-        self.held.as_ref().map(|held| held.stack.as_str())
+    /// Tells the leader that the command has read the output of the failed tasks, which the undo is about to remove.
+    pub fn confirm_output_read(&self, context: &mut CommandContext) {
+        if let Some(held) = &self.held {
+            // Without this, the leader goes on a little later.
+            let _ = held.send(&mut context.client, LeaseAction::Renew, REQUEST_TIMEOUT);
+        }
     }
 
-    /// Asks the leader to finish `work` if this command dies.
-    pub fn hand_over(&self, context: &mut CommandContext, work: Handover) -> Result<(), ClientError> {
-        let Some(held) = &self.held else { return Ok(()) };
-        let stack = &held.stack;
-        let undoes = work.undo_to.is_some();
-        let sequel = if undoes { "goes on, and is rolled back if it fails" } else { "goes on" };
-        held.farewell.get_or_init(|| {
-            format!(
-                "interrupted: no further service is changed; what has begun {sequel}; see `skep stack history {stack}`"
-            )
-        });
-        let step = DeployStep { handover: Some(work), ..DeployStep::new(held.id, LeaseAction::Renew) };
-        context.client.deploy_step(stack, &step, context.timeout)
+    /// Lets go of a lease whose plan has ended, or that the command can no longer follow.
+    pub fn release(self) {
+        let Some(held) = &self.held else { return };
+        let _writing = lock(&held.writing);
+        held.has_plan.store(false, SeqCst);
+        Signals::get().is_fatal.store(true, SeqCst);
+        held.exit_if_signalled(None);
     }
 
-    /// Has the guard judge the whole plan, whose harms the user has confirmed. It must precede the plan's first write.
+    /// Has the guard judge a plan that the command writes itself, and whose harms the user has confirmed.
     pub fn accept_plan(&self, context: &mut CommandContext, plan: &DeployPlan) -> Result<(), ClientError> {
         let writes = plan.guarded_writes();
         let Some(held) = &self.held else { return Ok(()) };
@@ -196,56 +222,13 @@ impl Lease {
         }
     }
 
-    /// Asks the leader to begin the backup of the stack's data, or to note how far it has come.
-    pub fn advance_backup(&self, context: &mut CommandContext) -> Result<(), ClientError> {
-        let Some(held) = &self.held else { return Ok(()) };
-        held.send(&mut context.client, LeaseAction::BackUp, context.timeout)
-    }
-
-    /// Returns what the leader has noted of this command's backup, or `None` if none has begun.
-    pub fn backup(&self, context: &mut CommandContext) -> Result<Option<DeployBackupProgress>, ClientError> {
-        let Some(held) = &self.held else { return Ok(None) };
-        let stored = context.client.record::<StackLease>(&held.stack, false, context.timeout)?;
-        Ok(stored.and_then(|stored| stored.value.backup))
-    }
-
-    /// Asks the leader to keep the stack's dumps away until the lease ends, and returns its answer so far.
-    pub fn hold_dumps(&self, context: &mut CommandContext) -> Result<DumpHold, ClientError> {
-        let Some(held) = &self.held else { return Ok(DumpHold::default()) };
-        held.send(&mut context.client, LeaseAction::HoldDumps, context.timeout)?;
-        let stored = context.client.record::<StackLease>(&held.stack, false, context.timeout)?;
-        Ok(stored.and_then(|stored| stored.value.dump_hold).unwrap_or_default())
-    }
-
-    /// Returns the store's revision at the last renewal. Whatever happens during the command has a later one.
-    pub fn revision(&self, context: &mut CommandContext) -> Result<Revision, ClientError> {
-        let Some(held) = &self.held else { return Ok(Revision(0)) };
-        held.send(&mut context.client, LeaseAction::Renew, context.timeout)?;
-        let stored = context.client.record::<StackLease>(&held.stack, false, context.timeout)?;
-        Ok(stored.map_or(Revision(0), |stored| stored.version))
-    }
-
-    /// Tells the leader that the revision which this rollback restores has made something worse.
-    pub fn reject_revision(&self, context: &mut CommandContext) -> Result<(), ClientError> {
-        let Some(held) = &self.held else { return Ok(()) };
-        let step = DeployStep { rejects_revision: true, ..DeployStep::new(held.id, LeaseAction::Renew) };
-        context.client.deploy_step(&held.stack, &step, context.timeout)
-    }
-
-    /// Keeps exactly these jobs from starting a retry.
-    pub fn hold_jobs(&self, context: &mut CommandContext, jobs: &BTreeSet<String>) -> Result<(), ClientError> {
-        let Some(held) = &self.held else { return Ok(()) };
-        let step = DeployStep { held_jobs: Some(jobs.clone()), ..DeployStep::new(held.id, LeaseAction::Renew) };
-        context.client.deploy_step(&held.stack, &step, context.timeout)
-    }
-
     /// Asks for a new round of visits to the stack's sites.
     pub fn ask_for_visits(&self, context: &mut CommandContext) -> Result<(), ClientError> {
         let Some(held) = &self.held else { return Ok(()) };
         held.send(&mut context.client, LeaseAction::Visit, context.timeout)
     }
 
-    /// Renews the lease, and then calls `write` with a timeout that runs out before the lease can expire.
+    /// Renews the lease unless that was just done, and then calls `write` with a timeout that runs out before the lease can expire.
     pub fn write<T>(
         &self,
         context: &mut CommandContext,
@@ -255,26 +238,18 @@ impl Lease {
         let _writing = lock(&held.writing);
         loop {
             held.exit_if_signalled(Some(&mut context.client));
-            let sent = monotonic();
-            let sent_ms = wall_ms();
-            held.send(&mut context.client, LeaseAction::Renew, context.timeout)?;
+            held.check_not_ended()?;
 
-            // Write only if the renewal is recent, and otherwise renew again: the process may have been suspended
-            // meanwhile. The age is measured with both clocks, because the monotonic clock stops while the computer
-            // sleeps.
+            // Write only if the last renewal is recent: the process may have been suspended since. The age is measured
+            // with both clocks, because the monotonic clock stops while the computer sleeps.
+            let (sent, sent_ms) = *lock(&held.renewed_at);
             let age_by_wall_clock = Duration::from_millis(wall_ms().saturating_sub(sent_ms));
             let age = monotonic().since(sent).max(age_by_wall_clock);
             if age < LEASE / 2 {
                 return write(&mut context.client, context.timeout.min(LEASE.saturating_sub(age)));
             }
+            held.send(&mut context.client, LeaseAction::Renew, context.timeout)?;
         }
-    }
-
-    /// Renews the lease, and returns whether the leader confirmed it within `REQUEST_TIMEOUT`. Returns true if the
-    /// command has no lease.
-    pub fn try_renew(&self, context: &mut CommandContext) -> bool {
-        let Some(held) = &self.held else { return true };
-        held.send(&mut context.client, LeaseAction::Renew, REQUEST_TIMEOUT).is_ok()
     }
 
     /// Tells the leader that this command restarts the stack. The entry nodes then delay HTTP requests for the stopped
@@ -288,25 +263,18 @@ impl Lease {
 
     /// Tells the leader that the command goes on as a rollback to revision `to`.
     pub fn roll_back(&self, context: &mut CommandContext, to: u64) -> Result<(), ClientError> {
-        self.roll_back_with(context, to, None)
-    }
-
-    /// Works like [`Self::roll_back`]. An undo passes its new `handover`, so that the leader gets both at once.
-    pub fn roll_back_with(
-        &self,
-        context: &mut CommandContext,
-        to: u64,
-        handover: Option<Handover>,
-    ) -> Result<(), ClientError> {
         let Some(held) = &self.held else { return Ok(()) };
-        context.check_not_ended()?;
-        let step = DeployStep { handover, ..DeployStep::new(held.id, LeaseAction::RollBack(to)) };
-        context.client.deploy_step(&held.stack, &step, context.timeout)
+        held.send(&mut context.client, LeaseAction::RollBack(to), context.timeout)
     }
 
     /// Gives the lease back, and tells the leader the outcome. If the request fails, the lease expires.
     pub fn finish(self, context: &mut CommandContext, outcome: DeployOutcome) {
         self.end(context, outcome, false);
+    }
+
+    /// Gives the lease back after the command has failed, and has changed no service.
+    pub fn give_up(self, context: &mut CommandContext, failure: &Failure) {
+        self.end(context, DeployOutcome::Interrupted, failure.is_refusal());
     }
 
     /// Gives the lease back after the command was refused. Unlike [`Self::finish`], it tells the leader of the refusal,
@@ -341,16 +309,21 @@ impl Lease {
 }
 
 impl HeldLease {
+    fn check_not_ended(&self) -> Result<(), ClientError> {
+        self.ending.get().map_or(Ok(()), |status| Err(ClientError::Refused(status.clone())))
+    }
+
     fn send(&self, client: &mut Client, action: LeaseAction, timeout: Duration) -> Result<(), ClientError> {
-        if let Some(status) = self.ending.get() {
-            return Err(ClientError::Refused(status.clone()));
-        }
+        self.check_not_ended()?;
+        let sent = (monotonic(), wall_ms());
         let mut step = DeployStep::new(self.id, action);
         step.commit.clone_from(&self.origin.commit);
         if matches!(action, LeaseAction::Begin(_)) {
             step.inputs.clone_from(&self.origin.inputs);
         }
-        client.deploy_step(&self.stack, &step, timeout)
+        client.deploy_step(&self.stack, &step, timeout)?;
+        *lock(&self.renewed_at) = sent;
+        Ok(())
     }
 
     /// Asks the leader for the lease until it is granted. Returns false if the command is to go on without a lease.
@@ -398,7 +371,7 @@ impl HeldLease {
         let mut renew_at = Some(monotonic() + RENEWAL_PERIOD);
         while matches!(stopped.recv_until(monotonic() + SIGNAL_POLL), Received::TimedOut) {
             let is_signalled = Signals::get().caught.load(SeqCst) != 0;
-            let is_due = renew_at.is_some_and(|at| monotonic() >= at);
+            let is_due = renew_at.is_some_and(|at| monotonic() >= at) && !self.has_plan.load(SeqCst);
             if !is_signalled && !is_due {
                 continue;
             }
@@ -451,11 +424,16 @@ impl HeldLease {
             return;
         }
         let Ok(signal) = i32::try_from(caught_signal) else { return };
-        if let Some(client) = client {
-            // If this request fails, the lease expires.
-            let _ = self.send(client, LeaseAction::Finish(DeployOutcome::Interrupted), REQUEST_TIMEOUT);
-        }
-        if let Some(farewell) = self.farewell.get() {
+        // If this request fails, a lease without a plan expires.
+        let finish = LeaseAction::Finish(DeployOutcome::Interrupted);
+        let result = client.map(|client| self.send(client, finish, REQUEST_TIMEOUT));
+        let is_unheard = result.is_none_or(|result| result.is_err_and(|error| !error.is_definite()));
+        if is_unheard && self.has_plan.load(SeqCst) {
+            let stack = &self.stack;
+            let text =
+                format!("interrupted, but no manager answers, so the leader goes on; see `skep stack history {stack}`");
+            warn(self.json, &clean(&text));
+        } else if let Some(farewell) = self.farewell.get() {
             warn(self.json, &clean(farewell));
         }
         let _ = signal_hook::low_level::emulate_default_handler(signal);

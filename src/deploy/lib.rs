@@ -2,17 +2,17 @@
 //! `stack start`. The crate is part of the client, and knows nothing of a node's code. It also holds `command`, because a
 //! deploy connects, asks and fails as every other command does.
 //!
-//! A deploy runs in the client. The swarm sees only ordinary writes, and a lease that keeps other commands away from
-//! the stack. The leader records a revision when the lease ends (`manager::revisions`).
+//! The leader runs a deploy (`manager::rollout`). The command builds, plans, asks its questions, stores the plan under the
+//! stack's lease, and shows what the leader reports.
 //!
 //! ```text
-//! connect -> read the files -> build, push -> pin tags -> take the lease -> plan -> write, wait -> give the lease back
-//! `----- project -----------'  `------- images -------'        lease        rollout    procedure
+//! connect -> read the files -> build, push -> pin tags -> take the lease -> plan -> store the plan -> follow
+//! `----- project -----------'  `------- images -------'        lease      planning  `------ follow -------'
 //! ```
 //!
 //! [`prepare::for_up`] takes the steps up to the push, and [`rollout::deploy`] takes the rest. `stack deploy` builds
-//! nothing. [`rollback::run`] plans from the specs of an earlier revision instead of files, and then writes and waits
-//! in the same way.
+//! nothing. [`rollback::run`] plans from the specs of an earlier revision instead of files, and a restart from the
+//! stack's services.
 //!
 //! What callers may rely on:
 //!
@@ -26,13 +26,11 @@
 //!
 //! - Images are built and pushed before the lease is taken, so a long build blocks no other deploy.
 //! - The plan is made after the lease is taken, so no other deploy can outdate it.
-//! - The manager's guard judges the whole plan before its first write (`manager::guard`).
-//! - Every write of a plan goes through [`lease::Lease::write`], which first renews the lease. A command that has lost
-//!   its lease therefore writes nothing more.
-//! - Every path gives the lease back, also after SIGINT and SIGTERM. If the client dies, the leader ends the lease.
-//!   Before that it judges what `skep up` has written, and undoes it if it fails (`manager::finisher`).
-//! - A deploy is undone whole or not at all. It is undone only if something has got worse, and not if the
-//!   command has merely lost its manager.
+//! - The number of round trips does not grow with the stack. Independent reads are sent together (`queries`).
+//! - A write that the command makes itself goes through [`lease::Lease::write`]. A command that has lost its lease
+//!   therefore writes nothing more.
+//! - Until the plan is stored, every path gives the lease back. Afterwards SIGINT and SIGTERM halt the plan, and nothing
+//!   else that happens to the command changes the outcome.
 //!
 //! Not here: what a Compose file means and how it differs from the swarm (`stack`), whether a deploy is good
 //! (`manager::verdict`), and flags and tables (`skep-cli`).
@@ -60,14 +58,9 @@
 //! | `options` | the options of one deploy |
 //! | `reversals` | warns when a deploy reverses a stop, a scaling or a rollback |
 //! | `planning` | plans a deploy, and asks before it takes something away |
-//! | `untouched` | finds the unchanged services, and notes how all were before a deploy |
-//! | `sites` | reads the sites before and after the writes, for the verdict |
-//! | `migrations` | waits for the one-shot jobs that a plan would cut short |
-//! | `saving` | backs up the stack's data before a deploy |
-//! | `dumps` | keeps the stack's dumps away from a deploy's jobs |
-//! | `apply` | writes the steps of a plan in order, and waits for their services |
-//! | `undo` | plans the undo of a failed deploy, and describes how it has ended |
-//! | `procedure` | writes and judges a plan, and undoes it, in the order that `manager::verdict::procedure` chooses |
+//! | `sites` | checks the logins of sites after a change of one service |
+//! | `saving` | decides whether a deploy needs a backup, and describes one that is not complete |
+//! | `follow` | stores a plan, and shows what the leader does with it |
 //! | `rollback` | returns a stack to an earlier revision |
 //! | `rollout` | **one deploy**, from the lease to the outcome |
 //! | `prepare` | the steps of `skep up` before the lease |
@@ -79,22 +72,19 @@
 #[macro_use]
 extern crate skep_base;
 
-pub mod apply;
 mod backups;
 pub mod command;
 pub mod data_rollback;
-mod dumps;
+mod follow;
 pub mod git;
 pub mod images;
 pub mod lease;
-mod migrations;
 pub mod mounts;
 pub mod observer;
 pub mod options;
 mod planning;
 pub mod prepare;
 pub mod preview_variables;
-mod procedure;
 pub mod project;
 pub mod queries;
 pub mod removal;
@@ -108,8 +98,6 @@ pub mod stack;
 pub mod start_stop;
 pub mod syntax;
 pub mod tools;
-mod undo;
 pub mod unloaded;
-mod untouched;
 pub mod variables;
 pub mod wait;

@@ -1,24 +1,25 @@
 //! The trait through which a command shows a deploy, a rollback or a removal.
 
-use super::wait::{Target, Waiter};
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use crate::command::context::CommandContext;
-use crate::command::error::CommandError;
 use crate::command::exit::Failure;
 use crate::command::output::warn;
+use crate::command::progress::Board;
 use crate::stack::{DeployPlan, Step, Warnings};
-use skep_base::types::object::Service;
-use skep_base::types::workload::ServiceSummary;
+use skep_base::types::ObjectId;
 
 /// Callbacks for the stages of a deploy, through which a command shows the deploy to the user.
 ///
-/// If the deploy fails and is rolled back, `rolling_back` is called, and the other methods are then called again for
-/// the rollback.
+/// If the deploy fails and is rolled back, `rolling_back` is called, and the methods about steps are then called
+/// again for the rollback.
 pub trait Observer {
     /// Is called with the warnings of a plan before they are printed. The observer can remove the harmless warnings
     /// (remarks) from the list, and print them later or not at all.
     fn take_remarks(&mut self, _warnings: &mut Warnings) {}
 
-    /// Is called once the plan is made, before the first write. A dry run calls it too.
+    /// Is called before the first step. A dry run calls it too.
     fn planned(&mut self, _context: &mut CommandContext, _plan: &DeployPlan) {}
 
     /// Is called after each step of the plan, also if the step leaves its object unchanged or belongs to a dry run.
@@ -27,7 +28,13 @@ pub trait Observer {
     }
 
     /// Is called for each service that `stack stop` or `start` has handled. `action` is `stop`, `start` or `keep`.
-    fn switched(&mut self, _context: &mut CommandContext, _action: &str, _service: &Service) -> Result<(), Failure> {
+    fn switched(
+        &mut self,
+        _context: &mut CommandContext,
+        _action: &str,
+        _name: &str,
+        _id: ObjectId,
+    ) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -36,13 +43,16 @@ pub trait Observer {
         Ok(())
     }
 
-    /// Waits for services. Every wait of a deploy goes through this method, so that the observer can show its progress.
-    fn wait(&mut self, context: &mut CommandContext, waiter: &Waiter, targets: &[Target]) -> Result<(), CommandError> {
-        waiter.wait(context, targets).map(drop)
+    /// Returns the board that shows all services at once. Without one, the first unfinished service is shown.
+    fn board(&self) -> Option<Rc<RefCell<Board>>> {
+        None
     }
 
+    /// Is called when a service has got worse.
+    fn failed(&mut self, _service: &str) {}
+
     /// Is called at the end of a deploy, for each unchanged service that the deploy has not waited for.
-    fn left_alone(&mut self, _summary: &ServiceSummary) {}
+    fn left_alone(&mut self, _service: &str) {}
 
     /// Is called when a failed deploy begins to roll back to revision `to`.
     fn rolling_back(&mut self, _to: u64) {}

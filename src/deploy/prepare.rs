@@ -9,7 +9,7 @@ use super::observer::with_warnings;
 use super::options::RolloutOptions;
 use super::project::files::FileOptions;
 use super::project::{LoadedProject, LocatedProject, checks};
-use super::queries::{deployed_inputs, is_preview, services_of};
+use super::queries::{self, deployed_inputs, is_preview, services_of};
 use super::rollout;
 use crate::command::args::Common;
 use crate::command::context::CommandContext;
@@ -67,6 +67,7 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     let mut context = located.connect(common, out)?;
 
     let name = located.name.clone();
+    queries::ask_for_checks(&mut context, &name);
     checks::directory(&mut context, &located, None).map_err(cannot("deploy stack", &name))?;
     let is_project_name = located.destination.name.as_ref() == Some(&name);
     let is_key_in_files = located.destination.service_keys.contains(&name);
@@ -98,6 +99,11 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     let commit = git::commit_of(&loaded.project.directory);
 
     let (images, board) = build_and_push(&mut context, &mut stack, &options.build, is_quiet)?;
+    if !images.rows.is_empty() {
+        // A build may have taken minutes.
+        context.client.forget_reads();
+        queries::ask_for_checks(&mut context, &stack.name);
+    }
     if let Some(inputs) = &mut stack.inputs {
         inputs.recorded.has_built = !options.build.no_build && !images.rows.is_empty();
     }
@@ -149,6 +155,9 @@ fn build_and_push(
 /// Makes the checks that can refuse a deploy before the build.
 fn check_deploy(context: &mut CommandContext, stack: &str, options: &UpOptions) -> Result<(), Failure> {
     check_role(context, stack)?;
+    if !options.rollout.is_dry_run {
+        queries::check_level(context)?;
+    }
     check_take_over(context, stack, options)
 }
 
@@ -204,11 +213,21 @@ fn check_take_over(context: &mut CommandContext, stack: &str, options: &UpOption
 /// Gives each pushed image the digest of its newest version, whatever the pull policy. A user who pushes an image again
 /// wants it deployed.
 fn pin_pushed(context: &mut CommandContext, stack: &mut Stack) -> Result<(), Failure> {
+    let mut containers = Vec::new();
     for spec in stack.specs_mut() {
-        let Runtime::Container(container) = &mut spec.task.runtime else { continue };
-        if container.is_host() || image::is_pinned(&container.image) {
-            continue;
+        if let Runtime::Container(container) = &mut spec.task.runtime
+            && !container.is_host()
+            && !image::is_pinned(&container.image)
+        {
+            containers.push(container);
         }
+    }
+    context.ahead(|context| {
+        for container in &containers {
+            let _ = context.client.find_images(vec![container.image.clone()], context.timeout);
+        }
+    });
+    for container in containers {
         let found = context.client.find_images(vec![container.image.clone()], context.timeout)?;
         // The answer has one entry for the one name. The entry is `None` if no such image was pushed.
         for pushed in found.into_iter().flatten() {

@@ -1,14 +1,15 @@
 //! Removes stacks, each under its lease.
 
-use super::apply;
 use super::lease::Lease;
 use super::observer::Observer;
 use super::queries::{swarm, tasks_of};
 use super::wait::{Poll, WaitOptions, Waiter, is_transient};
 use crate::command::context::CommandContext;
-use crate::command::error::cannot;
+use crate::command::error::{cannot, repeatable};
+use crate::command::escape::clean;
 use crate::command::exit::Failure;
 use crate::command::output::warn;
+use crate::stack::{Action, DeployPlan, Swarm};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::revision::{DeployOutcome, Purpose};
 use skep_transport::client::ClientError;
@@ -77,13 +78,27 @@ fn remove_objects(
         warn(context.out.json, &format!("nothing belongs to the stack {stack}"));
     }
     for index in 0..plan.steps.len() {
-        match apply::write_step(context, lease, &mut plan, index) {
-            Ok(_) => observer.step(context, &plan.steps[index])?,
-            Err(failure) if apply::is_refusal(&failure) => refusals.push(failure),
+        match write_step(context, lease, &mut plan, index) {
+            Ok(()) => observer.step(context, &plan.steps[index])?,
+            Err(failure) if failure.is_refusal() => refusals.push(failure),
             Err(failure) => return Err(failure),
         }
     }
     Ok(())
+}
+
+/// Writes step `index` of a plan that the command carries out itself.
+pub fn write_step(
+    context: &mut CommandContext,
+    lease: &Lease,
+    plan: &mut DeployPlan,
+    index: usize,
+) -> Result<(), Failure> {
+    if plan.steps[index].action() == Action::Keep {
+        return Ok(());
+    }
+    let written = lease.write(context, |client, timeout| Swarm { client, timeout }.apply(plan, index));
+    written.map_err(|error| repeatable(error).while_attempting(|| clean(&plan.steps[index].failure())))
 }
 
 /// Waits until every task that `tasks` selects has ended. `stack` is the name in the messages.

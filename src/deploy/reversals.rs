@@ -14,7 +14,7 @@ pub fn warnings(plan: &DeployPlan, history: &StackHistory, commit: Option<&GitCo
     let mut warnings = Vec::new();
     for step in services {
         let name = &step.name;
-        if was_running && is_started(step) && step.job.is_none() {
+        if was_running && is_started(step) && step.job.as_ref().is_none_or(|job| job.next_run.is_some()) {
             warnings.push(format!("{name} was stopped, and this deploy starts it"));
         }
         let is_scaled = step.changes.iter().any(|change| matches!(change, Change::Replicas(_)));

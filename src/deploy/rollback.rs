@@ -3,24 +3,22 @@
 //! The command chooses its revision and asks its questions before it takes the lease. It therefore goes where it has said,
 //! and ends a running deploy only once the user has agreed.
 
-use super::apply::{self, Blame, PlanRun, RunError};
+use super::follow::{self, Submission};
 use super::lease::Lease;
-use super::migrations::migrating_tasks;
 use super::observer::{Observer, with_warnings};
-use super::procedure;
-use super::queries::{no_history, read_history, swarm};
-use super::untouched::Untouched;
+use super::queries::{check_level, no_history, read_history, swarm};
 use super::wait::{WaitOptions, Waiter};
 use crate::command::context::CommandContext;
-use crate::command::error::{CommandError, cannot, repeatable};
+use crate::command::error::{CommandError, cannot};
 use crate::command::escape::clean;
 use crate::command::exit::Failure;
 use crate::command::output::{tell, warn};
 use crate::command::protections::{self, Consent};
 use crate::command::question::ask;
-use crate::stack::{Action, Change, Loss, Rollback, Step, Warnings};
-use skep_base::types::Code;
+use crate::stack::{Action, Change, DeployPlan, Loss, Rollback, Step, Warnings};
 use skep_base::types::workload::revision::{Purpose, StackHistory, StackLease, StackRevision};
+use skep_base::types::{Code, Kind};
+use skep_manager::revisions::plan::Scrutiny;
 
 /// How `skep stack rollback` rolls a stack back.
 pub struct RollbackOptions {
@@ -43,34 +41,32 @@ pub fn run(
     observer: &mut dyn Observer,
 ) -> Result<(), CommandError> {
     let refused = |failure: Failure| cannot("roll back stack", stack)(failure);
+    ask_for_stack(context, stack);
+    if !options.is_dry_run {
+        check_level(context).map_err(refused)?;
+    }
     let (to, rollback) = plan_requested(context, stack, options).map_err(refused)?;
     let mut confirmed = Confirmed::default();
     confirmed.ask(context, stack, to, &rollback, options).map_err(refused)?;
     if options.is_dry_run {
-        return Ok(apply::show(context, &rollback.plan, observer)?);
+        return Ok(follow::show(context, &rollback.plan, observer)?);
     }
 
     let wait = WaitOptions { is_quiet: options.is_quiet, fails_fast: false };
     let lease_waiter = Waiter::new(context, wait);
     let lease = Lease::take_over(context, stack, to, &lease_waiter).map_err(refused)?;
 
-    // Errors are not returned at once from here on, because the lease must be given back first.
-    let mut run = PlanRun { lease: &lease, observer, waiter: None, stays_up: true, settled: None, handover: None };
-    let planned = plan_again(context, stack, to, options, &mut confirmed).map_err(refused);
-    if !options.is_detached {
-        // The time limit starts now, so it leaves out the wait for the lease and for the user's answer.
-        run.waiter = Some(Waiter::new(context, wait));
-    }
-    let rolled_back = planned.map_err(RunError::from).and_then(|rollback| carry_out(context, &mut run, to, rollback));
-    let outcome_for_history = run.outcome(&rolled_back);
-    if let Err(RunError { error, blame: Blame::Worse }) = &rolled_back
-        && matches!(**error, CommandError::ServiceFailed(_))
-    {
-        // Without this, the next rollback only chooses the same revision again.
-        let _ = lease.reject_revision(context);
-    }
-    apply::finish_run(context, lease, outcome_for_history, &rolled_back);
-    rolled_back.map_err(|failed| *failed.error)?;
+    let shown = match plan_again(context, stack, to, options, &mut confirmed) {
+        Ok(rollback) => rollback.plan,
+        Err(failure) => {
+            lease.give_up(context, &failure);
+            return Err(refused(failure).into());
+        }
+    };
+    let stored = shown.for_leader(if options.is_detached { Scrutiny::None } else { Scrutiny::Comparison });
+    // The time limit starts now, so it leaves out the wait for the lease and for the user's answer.
+    let waiter = Waiter::new(context, wait);
+    follow::run(context, lease, Submission { stack, stored, shown, waiter: &waiter }, observer)?;
 
     let is_silent = context.out.json || options.is_quiet || options.is_detached;
     if !is_silent {
@@ -127,10 +123,10 @@ fn plan_again(
     options: &RollbackOptions,
     confirmed: &mut Confirmed,
 ) -> Result<Rollback, Failure> {
+    ask_for_stack(context, stack);
     let history = read_history(context, stack)?;
     let mut rollback = swarm(context).plan_rollback(&history, to, &mut Warnings::default())?;
-    swarm(context).judge_rollback(&mut rollback)?;
-    rollback.risks.extend(migrating_tasks(context, &rollback.plan)?.into_iter().map(|task| task.text));
+    judge(context, &mut rollback)?;
     confirmed.ask(context, stack, to, &rollback, options)?;
     Ok(rollback)
 }
@@ -158,8 +154,7 @@ fn plan_requested(
     };
     let json = context.out.json;
     let mut rollback = with_warnings(json, |warnings| swarm(context).plan_rollback(&history, to, warnings))?;
-    swarm(context).judge_rollback(&mut rollback)?;
-    rollback.risks.extend(migrating_tasks(context, &rollback.plan)?.into_iter().map(|task| task.text));
+    judge(context, &mut rollback)?;
     if !context.out.json && !options.is_quiet {
         let verb = if options.is_dry_run { "would return" } else { "returning" };
         tell(&clean(&format!("{verb} {stack} to revision {to}")));
@@ -211,15 +206,38 @@ fn keeps_version(step: &Step) -> bool {
     step.action() == Action::Update && !step.changes.iter().any(is_version)
 }
 
-/// Tells the leader which revision is restored, and then writes the plan and waits for it.
-pub(super) fn carry_out(
-    context: &mut CommandContext,
-    run: &mut PlanRun<'_>,
-    to: u64,
-    rollback: Rollback,
-) -> Result<(), RunError> {
-    run.lease.roll_back(context, to).map_err(repeatable)?;
-    run.lease.accept_plan(context, &rollback.plan).map_err(repeatable)?;
-    run.settled = Some(rollback.settled);
-    procedure::follow(context, run, rollback.plan, Untouched::default(), None, &mut |_| Ok(()))
+/// Sends the reads from which a rollback of `stack` is planned. From now on each read is made only once.
+fn ask_for_stack(context: &mut CommandContext, stack: &str) {
+    context.client.remember_reads();
+    context.ahead(|context| {
+        let _ = check_level(context);
+        let _ = read_history(context, stack);
+        let _ = context.client.record::<StackLease>(stack, false, context.timeout);
+        let _ = protections::protected_stacks(context);
+        swarm(context).ask_for_rollback(stack);
+    });
+}
+
+/// Adds what the guard says to the risks of `rollback`, and the tasks that it would stop while they may be migrating data.
+fn judge(context: &mut CommandContext, rollback: &mut Rollback) -> Result<(), Failure> {
+    let disturbed = disturbed_services(&rollback.plan);
+    context.ahead(|context| {
+        for id in &disturbed {
+            let _ = context.client.readiness(id, context.timeout);
+        }
+    });
+    swarm(context).judge_rollback(rollback)?;
+    for id in &disturbed {
+        rollback
+            .risks
+            .extend(context.client.readiness(id, context.timeout)?.migrating.into_iter().map(|task| task.text));
+    }
+    Ok(())
+}
+
+/// Returns the ids of the services whose tasks `plan` stops.
+fn disturbed_services(plan: &DeployPlan) -> Vec<String> {
+    let stops_tasks =
+        |step: &&Step| step.kind == Kind::Service && (step.replaces_tasks || step.action() == Action::Remove);
+    plan.steps.iter().filter(stops_tasks).filter_map(|step| step.id).map(|id| id.to_string()).collect()
 }

@@ -1,7 +1,7 @@
-//! Deploys a stack: pins its images, takes the lease, plans, writes and waits, and rolls back after a failure.
+//! Deploys a stack: pins its images, takes the lease, plans, creates what the services need, and hands the plan over.
 
-use super::apply::{self, Blame, PlanRun, RunError};
 use super::backups::KnownGaps;
+use super::follow::{self, Submission};
 use super::images::{credentials, resolve};
 use super::lease::{Lease, Origin};
 use super::observer::Observer;
@@ -9,22 +9,17 @@ use super::options::RolloutOptions;
 use super::planning::make_plan;
 use super::project::LoadedProject;
 use super::project::files::Disk;
-use super::queries::{read_history, swarm};
-use super::undo::{self, Undo};
-use super::untouched::Untouched;
-use super::wait::{WaitOptions, Waiter};
-use super::{dumps, procedure, saving};
+use super::queries::{self, swarm};
+use super::saving;
+use super::wait::Waiter;
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, repeatable};
 use crate::command::exit::Failure;
 use crate::command::heartbeat;
-use crate::command::output::warn;
 use crate::stack::{DeployPlan, Stack, Swarm, Warnings};
-use skep_base::types::object::{Runtime, Service};
-use skep_base::types::workload::handover::Handover;
-use skep_base::types::workload::one_off::is_run_only;
+use skep_base::types::object::Runtime;
 use skep_base::types::workload::revision::{GitCommit, Purpose};
-use skep_transport::client::ClientError;
+use skep_manager::revisions::plan::{Plan, Scrutiny};
 
 /// Converts the project into a stack, and makes all checks that need no manager.
 pub fn read(options: &RolloutOptions, loaded: &LoadedProject, warnings: &mut Warnings) -> Result<Stack, Failure> {
@@ -62,21 +57,14 @@ pub fn deploy(
     heartbeat::set_activity("looking up the images");
     resolve::images(context, stack, options.pull_policy)?;
     if options.is_dry_run {
+        queries::ask_for_plan(context, stack);
         let plan =
             make_plan(context, stack, options, observer).map_err(|error| cannot_deploy(&stack.name, error.into()))?;
-        apply::show(context, &plan, observer)?;
+        follow::show(context, &plan, observer)?;
         return Ok(None);
     }
-
     let origin = Origin { commit, inputs: stack.with_accepted_misreadings(super::planning::inputs_of(stack)) };
-    let (lease, waiter) = take_lease(context, &stack.name, options.wait, origin)?;
-    let former_backup_gaps = deploy_under_lease(context, lease, &waiter, stack, options, observer)?;
-
-    if let Some(former_backup_gaps) = former_backup_gaps {
-        let has_remarks = options.stays_up && !options.wait.is_quiet && !context.out.json;
-        former_backup_gaps.warn_of_new(context, has_remarks);
-    }
-    Ok(newest_revision(context, &stack.name))
+    carry_out(context, stack, options, Purpose::Deploy, origin, observer)
 }
 
 /// Writes services that have no tasks. That says nothing about the rest of the stack, so its history stays as it is.
@@ -87,166 +75,81 @@ pub(super) fn define(
     observer: &mut dyn Observer,
 ) -> Result<(), CommandError> {
     resolve::images(context, stack, options.pull_policy)?;
-    let waiter = Waiter::new(context, options.wait);
-    let origin = Origin { commit: None, inputs: None };
-    let lease = Lease::take_for_deploy(context, &stack.name, Purpose::Switch, origin, &waiter)?;
-    deploy_under_lease(context, lease, &waiter, stack, options, observer).map(drop)
+    carry_out(context, stack, options, Purpose::Switch, Origin::default(), observer).map(drop)
 }
 
-/// Takes the stack's lease for a deploy. Returns the lease, and the waiter that holds the deadline of the deploy.
-fn take_lease(
+fn carry_out(
     context: &mut CommandContext,
-    stack: &str,
-    wait: WaitOptions,
+    stack: &mut Stack,
+    options: &RolloutOptions,
+    purpose: Purpose,
     origin: Origin,
-) -> Result<(Lease, Waiter), Failure> {
-    let waiter = Waiter::new(context, wait);
-    let lease = Lease::take_for_deploy(context, stack, Purpose::Deploy, origin, &waiter)
-        .map_err(|failure| cannot_deploy(stack, failure))?;
-
-    // An explicit `--timeout` includes the time spent waiting for the lease.
-    let has_explicit_timeout = context.is_limited;
-    if has_explicit_timeout {
-        return Ok((lease, waiter));
+    observer: &mut dyn Observer,
+) -> Result<Option<u64>, CommandError> {
+    queries::open_streams_for_surveys(context, stack);
+    let mut waiter = Waiter::new(context, options.wait);
+    let lease = Lease::take_for_deploy(context, &stack.name, purpose, origin, &waiter)
+        .map_err(|failure| cannot_deploy(&stack.name, failure))?;
+    let (shown, stored, former_backup_gaps) = match prepare_plan(context, &lease, stack, options, observer) {
+        Ok(prepared) => prepared,
+        Err(failure) => {
+            lease.give_up(context, &failure);
+            return Err(cannot_deploy(&stack.name, failure).into());
+        }
+    };
+    // An explicit `--timeout` includes the wait for the lease and for the user's answers, and the default limit does not.
+    if !context.is_limited {
+        waiter = Waiter::new(context, options.wait);
     }
-    // The default time limit starts again now that the lease is held.
-    Ok((lease, Waiter::new(context, wait)))
+    let revision =
+        follow::run(context, lease, Submission { stack: &stack.name, stored, shown, waiter: &waiter }, observer)?;
+
+    queries::ask_for_addresses(context, stack);
+    if let Some(former_backup_gaps) = former_backup_gaps {
+        let has_remarks = options.stays_up && !options.wait.is_quiet && !context.out.json;
+        former_backup_gaps.warn_of_new(context, has_remarks);
+    }
+    Ok(revision)
 }
 
-/// Deploys `stack`, rolls a failed deploy back if the options say so, and gives the lease back. On success it returns
-/// the volumes and paths that had no backup before the deploy.
-fn deploy_under_lease(
+/// Plans the deploy, and makes the writes that the plan relies on. Returns the plan as the user sees it and as the leader
+/// gets it, and the volumes and paths that have no backup so far.
+fn prepare_plan(
     context: &mut CommandContext,
-    lease: Lease,
-    waiter: &Waiter,
+    lease: &Lease,
     stack: &mut Stack,
     options: &RolloutOptions,
     observer: &mut dyn Observer,
-) -> Result<Option<KnownGaps>, CommandError> {
-    let mut run = PlanRun {
-        lease: &lease,
-        observer,
-        waiter: if options.is_detached { None } else { Some(waiter.clone()) },
-        stays_up: options.stays_up,
-        settled: None,
-        handover: None,
-    };
-    let mut deployed = plan_and_carry_out(context, &mut run, stack, options);
-
-    let outcome_for_history = run.outcome(&deployed);
-    if let Err(RunError { error, blame }) = &mut deployed {
-        match blame {
-            Blame::Worse if options.rolls_back => error.add_to_hint(undo::describe_lack(&stack.name)),
-            Blame::Unmended => error.add_to_hint("the deploy stays, because nothing has got worse".to_owned()),
-            _ => {}
-        }
-        if matches!(blame, Blame::Worse | Blame::Handled(_)) {
-            saving::offer_rollback(context, &stack.name);
-        }
-    }
-    apply::finish_run(context, lease, outcome_for_history, &deployed);
-    deployed.map_err(|failed| *failed.error)
-}
-
-/// Plans the deploy and carries the plan out. Returns the volumes and paths that had no backup before the first write,
-/// so that the caller can warn of new cases alone.
-fn plan_and_carry_out(
-    context: &mut CommandContext,
-    run: &mut PlanRun<'_>,
-    stack: &mut Stack,
-    options: &RolloutOptions,
-) -> Result<Option<KnownGaps>, RunError> {
-    let plan = make_plan(context, stack, options, run.observer)
-        .map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
-    let starts_nothing = stack.specs_mut().all(|spec| is_run_only(spec)) && options.backs_up != Some(true);
-    let has_waited = !starts_nothing
-        && saving::save_if_needed(context, run.lease, &stack.name, &plan, options)
-            .map_err(|failure| cannot_deploy(&stack.name, failure))?;
-    let has_awaited_dump =
-        dumps::keep_away(context, run.lease, &plan, options).map_err(|failure| cannot_deploy(&stack.name, failure))?;
-    // The default time limit leaves out the backup and a dump, which may take hours.
-    if (has_waited || has_awaited_dump) && !context.is_limited && !options.is_detached {
-        run.waiter = Some(Waiter::new(context, options.wait));
-    }
+) -> Result<(DeployPlan, Plan, Option<KnownGaps>), Failure> {
+    queries::ask_for_plan(context, stack);
+    let mut plan = make_plan(context, stack, options, observer).map_err(repeatable)?;
+    let backup = saving::need(context, stack, &plan, options)?;
     let former_backup_gaps = KnownGaps::read(context, &plan);
-    if options.stays_up && run.lease.is_held() {
-        let history = read_history(context, &stack.name).map_err(repeatable)?;
-        let mut work = Handover::default();
-        work.undo_to = if options.rolls_back { history.undo_target() } else { None };
-        work.new_volumes = plan.new_volumes();
-        work.has_own_check = plan.storage.before_unknown_image.is_some();
-        run.handover = Some(work);
+    let mut new_volumes = plan.new_volumes();
+    if options.rolls_back {
+        new_volumes.extend(swarm(context).volumes_only_of_new_images(&stack.name, &plan).map_err(repeatable)?);
     }
-    carry_out(context, run, stack, plan, options.wait)?;
-    Ok(former_backup_gaps)
-}
 
-/// Pins the stack's data to its nodes, writes the plan, and waits for its services.
-fn carry_out(
-    context: &mut CommandContext,
-    run: &mut PlanRun<'_>,
-    stack: &mut Stack,
-    plan: DeployPlan,
-    wait: WaitOptions,
-) -> Result<(), RunError> {
-    run.lease.accept_plan(context, &plan).map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
-    let mut plan =
-        settle_storage(context, run.lease, plan).map_err(|error| cannot_deploy(&stack.name, repeatable(error)))?;
-    // This is `Some` if an image could not be read for the plan. It holds the services as they are before the deploy.
-    let services_before_deploy = plan.storage.before_unknown_image.take();
-    let is_detached = run.waiter.is_none();
+    // This uses the command's full timeout, and not the shorter one that the lease offers, because it may copy data.
+    let timeout = context.timeout;
+    if plan.storage.has_adoptions() {
+        heartbeat::set_activity("pinning the data to its nodes");
+        lease.write(context, |client, _| Swarm { client, timeout }.adopt_volumes(&plan.storage)).map_err(repeatable)?;
+    }
+    let created = lease.write(context, |client, _| Ok(Swarm { client, timeout }.create_objects(&mut plan)));
+    created.map_err(repeatable)?.map_err(|(attempted, error)| repeatable(error).while_attempting(|| attempted))?;
 
-    let untouched = if run.lease.is_held() && !is_detached {
-        Untouched::find(context, run.lease, &stack.name, &plan)
-            .map_err(|failure| cannot_deploy(&stack.name, failure))?
+    let scrutiny = if options.is_detached {
+        Scrutiny::None
+    } else if options.stays_up {
+        Scrutiny::Comparison
     } else {
-        Untouched::default()
+        Scrutiny::Convergence { fails_fast: options.wait.fails_fast }
     };
-    let name = stack.name.clone();
-    let undo = run
-        .handover
-        .as_ref()
-        .and_then(|work| Some(Undo { stack: &name, to: work.undo_to?, new_volumes: work.new_volumes.clone(), wait }));
-    // Once the services run, the nodes have pulled any image that could not be read, so its volumes can be checked.
-    let mut check_images = |context: &mut CommandContext| match &services_before_deploy {
-        Some(before) if !is_detached => check_pulled_images(context, stack, before),
-        _ => Ok(()),
-    };
-    procedure::follow(context, run, plan, untouched, undo, &mut check_images)
-}
-
-/// Checks the volumes that the new images declare, for images that could not be read before the deploy. The nodes have
-/// pulled those images by now. The parameter `before` holds the services as they were before the deploy.
-fn check_pulled_images(context: &mut CommandContext, stack: &mut Stack, before: &[Service]) -> Result<(), RunError> {
-    let json = context.out.json;
-    match swarm(context).check_pulled_images(stack, before) {
-        Ok(None) => Ok(()),
-        Ok(Some(refusal)) => Err(RunError::new(cannot_deploy(&stack.name, refusal.into()), Blame::Spec)),
-        // A check that could not be made does not fail a deploy whose tasks already run.
-        Err(error) => {
-            warn(json, &format!("cannot read the volumes of the new images: {}", error.status().message));
-            Ok(())
-        }
-    }
-}
-
-fn newest_revision(context: &mut CommandContext, stack: &str) -> Option<u64> {
-    let history = read_history(context, stack).ok()?;
-    Some(history.revisions.last()?.number)
+    let stored = Plan { rolls_back: options.rolls_back, backup, new_volumes, ..plan.for_leader(scrutiny) };
+    Ok((plan, stored, former_backup_gaps))
 }
 
 fn cannot_deploy(stack: &str, failure: Failure) -> Failure {
     failure.while_attempting(|| format!("cannot deploy stack {stack}"))
-}
-
-/// Prepares the stack's data before any service changes, for example by writing the claims of volumes.
-fn settle_storage(context: &mut CommandContext, lease: &Lease, plan: DeployPlan) -> Result<DeployPlan, ClientError> {
-    // Use the command's full timeout, and not the shorter one that the lease offers. This write may take long, because
-    // it may copy the data of an anonymous volume.
-    let timeout = context.timeout;
-    if plan.storage.has_writes() {
-        heartbeat::set_activity("pinning the data to its nodes");
-        lease.write(context, |client, _| Swarm { client, timeout }.settle_storage(&plan.storage))?;
-    }
-    Ok(plan)
 }

@@ -1,26 +1,31 @@
 //! Stops and starts the services of a stack, for `skep stack stop`, `start` and `restart`, and `skep stop` and `start`.
 //!
 //! A service is stopped by setting its label `skep.stopped`, and started by removing it. The label `skep.depends-on`
-//! gives the order.
+//! gives the order. The command stops and starts services itself, which also works while the leader's disk is full. A
+//! restart is a plan for the leader, so that it always finishes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::follow::{self, Submission};
 use super::lease::Lease;
 use super::observer::{Observer, Silent};
-use super::queries::require;
+use super::queries::{check_level, require};
 use super::wait::{Goal, Target, WaitOptions, Waiter};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, cannot};
 use crate::command::exit::Failure;
 use crate::command::output::warn;
+use crate::stack::{DeployPlan, NAMESPACE_LABEL};
 use skep_base::sys::order::Order as _;
 use skep_base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
 use skep_base::types::object::{Service, ServiceSpec, UpdateState};
 use skep_base::types::workload::https::route;
-use skep_base::types::workload::revision::{DeployOutcome, Purpose};
+use skep_base::types::workload::revision::{DeployOutcome, Purpose, StackLease};
+use skep_base::types::workload::rollout::{Condition, PlanStep, StepWrite};
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
-use skep_base::types::{Code, Revision};
+use skep_base::types::{Code, Kind, Revision};
+use skep_manager::revisions::plan::{Plan, Scrutiny};
 use skep_manager::settings::dependencies;
 use skep_transport::client::{Client, ClientError};
 
@@ -43,14 +48,59 @@ pub fn run(
     observer: &mut dyn Observer,
 ) -> Result<(), CommandError> {
     let waiter = Waiter::new(context, wait);
-    let lease = Lease::take(context, stack, Purpose::Switch, &waiter)?;
-    if matches!(switch, Switch::Restart) {
-        lease.announce_restart(context);
+    if switch == Switch::Restart {
+        check_level(context).map_err(cannot("restart stack", stack))?;
     }
-    let result = require(context, stack).map_err(CommandError::from).and_then(|services| {
-        SwitchRun { context: &mut *context, lease: Some(&lease), waiter, observer }.carry_out(services, switch, waits)
-    });
+    let lease = Lease::take(context, stack, Purpose::Switch, &waiter)?;
+    let services = match require(context, stack) {
+        Ok(services) => services,
+        Err(failure) => return finish(context, lease, Err(failure.into())),
+    };
+    if switch == Switch::Restart {
+        let scrutiny = if waits { Scrutiny::Convergence { fails_fast: wait.fails_fast } } else { Scrutiny::None };
+        let stored = Plan { steps: restart_steps(services, waits), scrutiny, is_restart: true, ..Plan::default() };
+        let submission = Submission { stack, stored, shown: DeployPlan::default(), waiter: &waiter };
+        return follow::run(context, lease, submission, observer).map(drop);
+    }
+    let result = SwitchRun { context, lease: Some(&lease), waiter, observer }.carry_out(services, switch, waits);
     finish(context, lease, result)
+}
+
+/// Returns the steps that stop the services against their order, and start them again. With `waits`, each start first
+/// waits for its dependencies. The stops are always waited for, or the swarm might never act on them.
+fn restart_steps(services: Vec<ServiceSummary>, waits: bool) -> Vec<PlanStep> {
+    let groups = in_order(services.into_iter().map(|summary| summary.service).collect());
+    let step = |service: &Service, write| {
+        PlanStep::new(Kind::Service, &service.spec.annotations.name, Some(service.id), write)
+    };
+    let mut steps = Vec::new();
+    // The next step waits until these have stopped.
+    let mut stopping = BTreeMap::new();
+    for group in groups.iter().rev() {
+        for service in group {
+            steps.push(PlanStep {
+                after: std::mem::take(&mut stopping),
+                is_awaited: true,
+                ..step(service, StepWrite::Stop)
+            });
+        }
+        stopping.extend(group.iter().map(|service| (service.spec.annotations.name.clone(), Condition::Healthy)));
+    }
+
+    for service in groups.iter().flatten() {
+        let labels = &service.spec.annotations.labels;
+        let mut after = std::mem::take(&mut stopping);
+        if waits {
+            for (dependency, must_be_ready) in DEPENDS_ON.of(labels) {
+                let mut others = groups.iter().flatten();
+                let needs_tasks =
+                    must_be_ready || others.any(|it| it.spec.annotations.name == dependency && is_paused(it));
+                after.entry(dependency).or_insert(if needs_tasks { Condition::Healthy } else { Condition::Started });
+            }
+        }
+        steps.push(PlanStep { after, is_awaited: SCHEDULE.of(labels).is_none(), ..step(service, StepWrite::Start) });
+    }
+    steps
 }
 
 /// Stops some services of a stack. It takes no lease, because a deploy that holds the lease may be waiting for the very
@@ -118,7 +168,7 @@ fn finish(context: &mut CommandContext, lease: Lease, result: Result<(), Command
     result
 }
 
-/// One stop, start or restart of services of one stack.
+/// One stop or start of services of one stack.
 struct SwitchRun<'a> {
     context: &'a mut CommandContext,
     lease: Option<&'a Lease>,
@@ -140,12 +190,7 @@ struct StartProgress<'a> {
 impl SwitchRun<'_> {
     fn carry_out(mut self, services: Vec<ServiceSummary>, switch: Switch, waits: bool) -> Result<(), CommandError> {
         let groups = in_order(services.into_iter().map(|summary| summary.service).collect());
-        let result = match switch {
-            Switch::Stop => self.stop(&groups, waits),
-            Switch::Start => self.start(&groups, waits),
-            // A restart always waits for the stop. If the start followed at once, the swarm might never act on the stop.
-            Switch::Restart => self.stop(&groups, true).and_then(|()| self.start(&groups, waits)),
-        };
+        let result = if switch == Switch::Stop { self.stop(&groups, waits) } else { self.start(&groups, waits) };
         // The observer reports the services that were switched, even after an error.
         self.observer.applied(self.context)?;
         result
@@ -254,11 +299,11 @@ impl SwitchRun<'_> {
         let id = service.id.to_string();
         let written = match self.lease {
             Some(lease) => lease.write(self.context, |client, timeout| set_stopped(client, timeout, &id, is_stopped)),
-            None => set_stopped(&mut self.context.client, self.context.timeout, &id, is_stopped),
+            None => stop_for_good(&mut self.context.client, self.context.timeout, &id),
         };
         let written = written.map_err(cannot(attempted, name))?;
         let action = if written.is_some() { verb } else { "keep" };
-        self.observer.switched(self.context, action, service)?;
+        self.observer.switched(self.context, action, name, service.id)?;
         Ok(written)
     }
 }
@@ -301,6 +346,21 @@ fn take_independent(services: &mut Vec<Service>) -> Vec<Service> {
     services.extract_if(.., is_independent).collect()
 }
 
+/// Stops a service without its stack's lease. During a deploy or a restart it writes even a service that is stopped already.
+/// Only that tells the leader not to start it.
+fn stop_for_good(client: &mut Client, timeout: Duration, id: &str) -> Result<Option<Revision>, ClientError> {
+    if let Some(written) = set_stopped(client, timeout, id, true)? {
+        return Ok(Some(written));
+    }
+    let Service { spec, .. } = client.service(id, false, timeout)?.service;
+    let Some(stack) = spec.annotations.labels.get(NAMESPACE_LABEL) else { return Ok(None) };
+    if client.record::<StackLease>(stack, false, timeout)?.is_none() {
+        // A plan that has just ended may have started the service.
+        return set_stopped(client, timeout, id, true);
+    }
+    switch_service(client, timeout, id, true, true)
+}
+
 /// Sets or removes the label `skep.stopped` of a service. Returns the revision of the write, or `None` if the label was
 /// already right. After a concurrent update, it reads the service again and retries, so that update is not lost.
 pub fn set_stopped(
@@ -309,11 +369,21 @@ pub fn set_stopped(
     id: &str,
     is_stopped: bool,
 ) -> Result<Option<Revision>, ClientError> {
+    switch_service(client, timeout, id, is_stopped, false)
+}
+
+fn switch_service(
+    client: &mut Client,
+    timeout: Duration,
+    id: &str,
+    is_stopped: bool,
+    always_writes: bool,
+) -> Result<Option<Revision>, ClientError> {
     let mut attempt = 1;
     loop {
         let Service { mut spec, meta, .. } = client.service(id, false, timeout)?.service;
         let labels = &mut spec.annotations.labels;
-        if STOPPED.of(labels) == is_stopped {
+        if STOPPED.of(labels) == is_stopped && !always_writes {
             return Ok(None);
         }
         if is_stopped {

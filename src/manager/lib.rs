@@ -34,7 +34,7 @@
 //! | `verdict` | whether a change of services is good or has failed, for commands and for the leader |
 //! | `revisions` | the lease and the revisions of each stack, and the plan of a rollback |
 //! | `control` | the service behind the command line: validation, changes, queries, redaction |
-//! | `finisher` | judges and undoes the deploy of a command that has died |
+//! | `rollout` | runs the stored plans of deploys, rollbacks and restarts |
 //! | `alerts` | opens an alert for each failure that lasts, and ends it |
 //! | `notify` | sends alerts and heartbeats to their receivers, also without a leader |
 //! | `ca` | the service that hands out the root certificate and signs nodes' requests |
@@ -59,7 +59,6 @@ pub mod defaults;
 pub mod dispatcher;
 pub mod encryption;
 pub mod exposure;
-pub mod finisher;
 pub mod guard;
 pub mod https;
 pub mod images;
@@ -74,6 +73,7 @@ pub mod previews;
 pub mod records;
 pub mod revisions;
 pub mod roles;
+pub mod rollout;
 pub mod scheduler;
 pub mod settings;
 pub mod term;

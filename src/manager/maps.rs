@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use skep_base::types::map::{self, MapWrite, StoredEntry};
+use skep_base::types::map::{self, ListRequest, Listing, MapWrite, StoredEntry};
 use skep_base::types::object::{Meta, Profile, Sensitive};
 use skep_base::types::record::Versioned;
 use skep_base::types::{Code, Expect, Kind, ObjectId, Operation, Selector, Status};
@@ -29,6 +29,20 @@ pub fn visit(state: &State, map: &str, mut each: impl FnMut(StoredEntry<'_>)) {
             each(entry);
         }
     });
+}
+
+/// Returns the listing, or `None` if it would not fit into an answer.
+pub fn list(state: &State, request: &ListRequest) -> Option<Listing> {
+    let mut listing = Listing::default();
+    let mut bytes = 0;
+    visit_resources(state, &request.map().map_or(map::ALL_IDS, map::ids_of), |stored| {
+        if bytes <= MAX_LISTING_BYTES
+            && let Some(entry) = StoredEntry::of(&stored.object)
+        {
+            bytes += listing.add(request, entry);
+        }
+    });
+    (bytes <= MAX_LISTING_BYTES).then_some(listing)
 }
 
 /// Returns the operations of a write, or why it is refused in this state.
@@ -127,6 +141,7 @@ fn visit_resources(state: &State, ids: &RangeInclusive<ObjectId>, mut each: impl
     }
 }
 
+const MAX_LISTING_BYTES: usize = 3 << 20;
 /// Maps that are fuller than this are a finding.
 pub const NEARLY_FULL_PERCENT: u64 = 80;
 /// About what the store adds to an entry's name, key and value.

@@ -73,6 +73,7 @@ mod orchestration;
 mod outages;
 mod outside;
 mod page;
+mod plans;
 mod processes;
 mod project;
 mod reach;

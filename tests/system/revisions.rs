@@ -131,15 +131,16 @@ fn deploys_take_turns_and_one_that_is_ended_or_suspended_blocks_nobody() {
 
     begin(1003);
     m.sh("kill -STOP $(cat first.pid)").ok();
-    m.until_eq("succeeded interrupted interrupted", || outcomes(&m));
-    m.sh("touch go; kill -CONT $(cat first.pid)").ok();
-    m.until("grep 'cannot update service shop_web: the leader has not heard' first.log");
-    assert_eq!(m.processes("sleep 1001"), 1);
+    m.sh("touch go").ok();
+    m.until_eq("succeeded interrupted succeeded", || outcomes(&m));
+    assert_eq!(m.processes("sleep 1003"), 1);
+    m.sh("kill -CONT $(cat first.pid)").ok();
+    m.until("! pgrep -f '[s]kep stack deploy'");
 
     begin(1004);
     m.kill("first", "KILL");
-    // The lease is free within 13 s, and the rollback then leaves the job alone.
-    m.skep("stack rollback --to 1 --timeout 13s").refused_with_hint(4, &["the job shop_job is still running"]);
+    // The rollback ends that deploy, and then leaves the job alone.
+    m.skep("stack rollback --to 1 --timeout 3s").refused_with_hint(4, &["the job shop_job is still running"]);
     m.sh("pgrep -f '[d]one # 1004'").ok();
     m.skep("stop shop_job").ok();
     m.skep("stack rollback --to 1").ok();

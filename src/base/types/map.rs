@@ -130,6 +130,72 @@ impl<'a> StoredEntry<'a> {
     }
 }
 
+/// What `skep map ls` wants to know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ListRequest {
+    Maps,
+    /// The keys of `map` that begin with `prefix`. A value of more than `longest_value` bytes is left out.
+    Keys {
+        map: String,
+        prefix: String,
+        longest_value: u32,
+    },
+}
+
+/// The answer to a [`ListRequest`], at one revision. Only the part that was asked for is filled.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    pub maps: BTreeMap<String, MapSize>,
+    pub keys: BTreeMap<String, ListedValue>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MapSize {
+    pub keys: u64,
+    /// The bytes of the keys and the values.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedValue {
+    pub version: Revision,
+    pub bytes: u64,
+    /// It is empty if it was left out.
+    pub value: Sensitive,
+}
+
+impl ListRequest {
+    pub fn map(&self) -> Option<&str> {
+        match self {
+            Self::Maps => None,
+            Self::Keys { map, .. } => Some(map),
+        }
+    }
+}
+
+impl Listing {
+    /// Adds what `request` wants to know of `entry`, and returns about how many bytes that takes.
+    pub fn add(&mut self, request: &ListRequest, entry: StoredEntry<'_>) -> usize {
+        const ROW_BYTES: usize = 32;
+        match request {
+            ListRequest::Maps => {
+                let size = self.maps.entry(entry.map.to_owned()).or_default();
+                size.keys += 1;
+                size.bytes += (entry.key.len() + entry.value.len()) as u64;
+                if size.keys == 1 { ROW_BYTES + entry.map.len() } else { 0 }
+            }
+            ListRequest::Keys { map, prefix, longest_value } if entry.map == map && entry.key.starts_with(prefix) => {
+                let value = if entry.value.len() <= *longest_value as usize { entry.value } else { &[] };
+                let bytes = entry.value.len() as u64;
+                let listed = ListedValue { version: entry.version, bytes, value: Sensitive(value.to_vec()) };
+                self.keys.insert(entry.key.to_owned(), listed);
+                ROW_BYTES + entry.key.len() + value.len()
+            }
+            ListRequest::Keys { .. } => 0,
+        }
+    }
+}
+
 /// The resource of an entry whose name and key have been checked. `id` is its [`id`].
 pub fn resource(id: ObjectId, meta: Meta, map: &str, key: &str, value: &[u8]) -> Object {
     let [low, high] = (key.len() as u16).to_le_bytes();

@@ -28,6 +28,7 @@ pub mod log;
 mod manual_tests;
 pub mod map;
 pub mod member;
+pub mod names;
 pub mod object;
 pub mod preview;
 pub mod receiver;

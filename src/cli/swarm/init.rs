@@ -245,7 +245,7 @@ fn check_name(name: &str, earlier: Option<&Context>, swarm: Option<ClusterId>) -
 
 /// Connects as every later command will. Also returns the status, and the standby of a swarm that was restored.
 fn ask_through(selected: &Selected, common: &Common) -> Result<(Client, Box<StatusReport>, Option<Standby>), Failure> {
-    let mut client = selected.connect(common.timeout, common.json)?;
+    let mut client = selected.connect(common, common.json)?;
     let Answer::Status(status) = client.query(QueryKind::Status, false, common.timeout)? else {
         return Err(unexpected());
     };

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::template::RowTemplate;
 use skep_base::types::api::{Action, QueryKind, WatchItem};
-use skep_base::types::map::{self, MapWrite, StoredEntry};
+use skep_base::types::map::{self, ListRequest, ListedValue, Listing, MapWrite, StoredEntry};
 use skep_base::types::object::Sensitive;
 use skep_base::types::{Code, Object, Revision, base64};
 use skep_deploy::command::context::{CommandContext, read_data_with_hint};
@@ -137,6 +137,14 @@ impl<'a> Keys<'a> {
         Self { map, prefix: prefix.as_deref().unwrap_or_default() }
     }
 
+    fn request(self, longest_value: usize) -> ListRequest {
+        ListRequest::Keys {
+            map: self.map.to_owned(),
+            prefix: self.prefix.to_owned(),
+            longest_value: longest_value as u32,
+        }
+    }
+
     /// Returns the entry that `object` holds, if it is one of these keys.
     fn entry_of(self, object: &Object) -> Option<StoredEntry<'_>> {
         StoredEntry::of(object).filter(|entry| entry.map == self.map && entry.key.starts_with(self.prefix))
@@ -195,10 +203,9 @@ fn write(
 fn remove_all(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
     // A stale list could miss keys.
     context.stale = false;
-    let objects = snapshot(&mut begin_watch(context, Some(keys.map))?)?;
-    let entries = keys.in_order(&objects);
+    let entries: Vec<String> = listing(context, &keys.request(0))?.keys.into_keys().collect();
     for part in entries.chunks(map::MAX_TRANSACTION_KEYS) {
-        let edits = part.iter().map(|entry| (entry.key.to_owned(), None)).collect();
+        let edits = part.iter().map(|key| (key.clone(), None)).collect();
         commit(context, MapWrite { map: keys.map.to_owned(), edits, ..MapWrite::default() })?;
     }
     if context.out.json {
@@ -225,16 +232,21 @@ fn commit(context: &mut CommandContext, write: MapWrite) -> Result<Revision, Fai
     })
 }
 
-fn list_maps(context: &mut CommandContext, format: &FormatArg) -> Ended {
-    let mut sizes = BTreeMap::<&str, (usize, usize)>::new();
-    let objects = snapshot(&mut begin_watch(context, None)?)?;
-    for entry in objects.iter().filter_map(StoredEntry::of) {
-        let (keys, bytes) = sizes.entry(entry.map).or_default();
-        *keys += 1;
-        *bytes += entry.key.len() + entry.value.len();
+fn listing(context: &mut CommandContext, request: &ListRequest) -> Result<Listing, Failure> {
+    if let Some(listing) = context.client.map_listing(request.clone(), context.stale, context.timeout)? {
+        return Ok(listing);
     }
+    let mut listing = Listing::default();
+    for entry in snapshot(&mut begin_watch(context, request.map())?)?.iter().filter_map(StoredEntry::of) {
+        listing.add(request, entry);
+    }
+    Ok(listing)
+}
+
+fn list_maps(context: &mut CommandContext, format: &FormatArg) -> Ended {
+    let sizes = listing(context, &ListRequest::Maps)?.maps;
     let rows: Vec<Value> =
-        sizes.iter().map(|(map, (keys, bytes))| json!({ "map": map, "keys": keys, "bytes": bytes })).collect();
+        sizes.iter().map(|(map, size)| json!({ "map": map, "keys": size.keys, "bytes": size.bytes })).collect();
     let columns = [("MAP", "map"), ("KEYS", "keys"), ("BYTES", "bytes")];
     if let Some(format) = format.unless_plain_table() {
         return format.print_own(&mut context.out, &columns, &rows);
@@ -244,24 +256,29 @@ fn list_maps(context: &mut CommandContext, format: &FormatArg) -> Ended {
 }
 
 fn list_keys(context: &mut CommandContext, keys: Keys<'_>, format: &FormatArg) -> Ended {
-    let objects = snapshot(&mut begin_watch(context, Some(keys.map))?)?;
-    let entries = keys.in_order(&objects);
     let columns = [("KEY", "key"), ("VERSION", "version"), ("VALUE", "value")];
-    match format.unless_plain_table() {
+    let format = format.unless_plain_table();
+    if format.is_none() && !context.out.json {
+        let listed = listing(context, &keys.request(LONGEST_SHOWN_VALUE * char::MAX_LEN_UTF8))?.keys;
+        let row =
+            |(key, it): (&String, &ListedValue)| json!({ "key": key, "version": it.version, "value": shortened(it) });
+        context.out.rows(&columns, &listed.iter().map(row).collect::<Vec<_>>())?;
+        return DONE;
+    }
+
+    let listed = listing(context, &keys.request(map::MAX_VALUE_BYTES))?.keys;
+    let mut entries = Vec::new();
+    for (key, ListedValue { version, value, .. }) in &listed {
+        entries.push(StoredEntry { map: keys.map, key, value: &value.0, version: *version });
+    }
+    let rows = || entries.iter().copied().map(document).collect::<Vec<_>>();
+    match format {
         Some(Format::Lines(template)) if !context.out.json && !stdout().is_terminal() => {
             print_exactly(&mut context.out, template, &entries)
         }
-        Some(format) => {
-            let rows: Vec<Value> = entries.into_iter().map(document).collect();
-            format.print_own(&mut context.out, &columns, &rows)
-        }
+        Some(format) => format.print_own(&mut context.out, &columns, &rows()),
         None => {
-            let row = |entry: StoredEntry<'_>| match context.out.json {
-                true => document(entry),
-                false => json!({ "key": entry.key, "version": entry.version, "value": shortened(entry.value) }),
-            };
-            let rows: Vec<Value> = entries.into_iter().map(row).collect();
-            context.out.rows(&columns, &rows)?;
+            context.out.rows(&columns, &rows())?;
             DONE
         }
     }
@@ -393,10 +410,10 @@ fn document(entry: StoredEntry<'_>) -> Value {
     })
 }
 
-fn shortened(value: &[u8]) -> String {
-    match str::from_utf8(value) {
-        Ok(text) if text.chars().count() <= LONGEST_SHOWN_VALUE => text.to_owned(),
-        _ => format!("({} bytes)", value.len()),
+fn shortened(ListedValue { bytes, value, .. }: &ListedValue) -> String {
+    match str::from_utf8(&value.0) {
+        Ok(text) if text.len() as u64 == *bytes && text.chars().count() <= LONGEST_SHOWN_VALUE => text.to_owned(),
+        _ => format!("({bytes} bytes)"),
     }
 }
 

@@ -192,6 +192,7 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
         NodeCommand::Add(args) => super::add::add_nodes(context, args),
         NodeCommand::Retire(args) => super::retire::retire(context, args),
         NodeCommand::Ls { quiet, filter, format } => {
+            context.ahead(|context| drop(member_reports(context)));
             let objects = list_nodes(context, filter)?;
             if let Some(format) = format.get(*quiet) {
                 let own_id = json!(context.client.hello().node_id);

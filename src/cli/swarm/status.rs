@@ -20,6 +20,13 @@ use skep_manager::notify::{judgement, open_alerts};
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {
+    if context.is_remote() {
+        context.ahead(|context| {
+            let _ = context.query(QueryKind::Status);
+            let _ = context.client.findings(context.timeout);
+            let _ = context.client.restricted_user(context.timeout);
+        });
+    }
     let Answer::Status(report) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
     // A worker has no findings, nor has a manager that is locked or is joining.
     let found = (report.voters > 0).then(|| judgement(&mut context.client, &report, context.timeout));

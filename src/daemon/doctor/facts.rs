@@ -480,6 +480,7 @@ mod tests {
             timeout: Duration::from_secs(30),
             is_limited: false,
             works_alone: false,
+            needs_stream: false,
             socket: vec![node.socket().to_owned()],
             data_dir: None,
             is_dir_given: false,

@@ -60,6 +60,9 @@ pub struct Common {
     /// The command also works on a worker and on a manager without a majority, for that node's own tasks.
     #[arg(skip)]
     pub works_alone: bool,
+    /// The command will open a stream at once, whose handshake may then overlap that of its connection.
+    #[arg(skip)]
+    pub needs_stream: bool,
     /// This machine's firewall. `None` where no code for it is at hand.
     #[arg(skip)]
     pub firewall: Option<&'static dyn LocalFirewall>,

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::args::{Common, WriteArgs};
@@ -16,7 +15,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Admin, Answer, Call, QueryKind, RaftState, StatusReport, Write};
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::wire::WorkloadWrite;
-use skep_base::types::{Code, NodeId, Status};
+use skep_base::types::{Code, NodeId};
 use skep_manager::backup::standby;
 use skep_transport::client::{Client, ClientError, SshTarget, Written};
 
@@ -36,14 +35,14 @@ pub struct CommandContext {
     pub data_dir: Option<PathBuf>,
     /// The firewall of the machine that the command runs on, which need not be the manager's.
     pub firewall: Option<&'static dyn LocalFirewall>,
-    /// Why the command must end. The thread that renews a lease sets it when a rollback ends the deploy.
-    pub ending: Arc<OnceLock<Status>>,
 }
 
 impl CommandContext {
-    /// Fails if another command has ended this one. Each long wait calls this.
-    pub fn check_not_ended(&self) -> Result<(), ClientError> {
-        self.ending.get().map_or(Ok(()), |status| Err(ClientError::Refused(status.clone())))
+    /// Sends the reads that `ask` makes without waiting for them, as [`Client::ahead`] does.
+    pub fn ahead(&mut self, ask: impl FnOnce(&mut Self)) {
+        let was_ahead = self.client.set_ahead(true);
+        ask(self);
+        self.client.set_ahead(was_ahead);
     }
 
     /// Connects to the control socket that the flags name, or to a manager of the context. With `--stale`, it warns
@@ -55,7 +54,7 @@ impl CommandContext {
         // ssh may ask for a passphrase.
         let _pause = (uses_ssh && heartbeat::can_redraw()).then(Pause::begin);
         let client = match (&selected, SshTarget::parse(&socket)) {
-            (Some(selected), _) => selected.connect(common.timeout, out.json)?,
+            (Some(selected), _) => selected.connect(common, out.json)?,
             (None, Some(target)) => {
                 Client::ssh(target.map_err(|it| Failure::usage(it.message).with_hint(it.hint))?, common.timeout)?
             }
@@ -71,7 +70,6 @@ impl CommandContext {
             is_limited: common.is_limited,
             socket,
             firewall: common.firewall,
-            ending: Arc::default(),
             data_dir: if selected.is_none() { data_dir(common).ok() } else { None },
             selected,
         };

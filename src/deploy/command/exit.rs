@@ -81,6 +81,11 @@ pub struct Failure {
 pub const DATA_LOSS: &str = "DataLoss";
 
 impl Failure {
+    /// Returns whether a write was refused, for example because its spec is invalid. The loss of a lease does not count.
+    pub fn is_refusal(&self) -> bool {
+        self.exit == Exit::Refused && self.code != Code::Aborted.name()
+    }
+
     /// An input or output error, or something else that should not fail.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(Code::Internal.name(), message, Exit::Internal)

@@ -21,24 +21,29 @@ use skep_base::types::{Object, ObjectId};
 use skep_transport::client;
 
 pub fn list(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Result<Vec<Object>, Failure> {
-    list_as(context, kind, args, |object| object)
+    list_as(context, kind, args, |object, _| object)
 }
 
-/// Of each object what `take` leaves, oldest first.
+/// Returns what `take` leaves of each object, oldest first. A config comes without its data, and with the size of that.
 fn list_as<T>(
     context: &mut CommandContext,
     kind: Kind,
     args: &LsArgs,
-    take: impl Fn(Object) -> T,
+    take: impl Fn(Object, Option<u64>) -> T,
 ) -> Result<Vec<T>, Failure> {
     let filter = parse::filters(&args.filter)?;
     if kind != Kind::Resource && !filter.kinds.is_empty() {
         warn(context.out.json, "--filter kind= is only for resources");
     }
-    let mut listed = context
-        .client
-        .list_as(kind, &filter, context.stale, context.timeout, |object| (object.meta().created_at, take(object)))
-        .map_err(|error| Failure::from(error).while_attempting(|| format!("cannot list {kind}s")))?;
+    let dated = |object: Object, size| (object.meta().created_at, take(object, size));
+    let listed = if kind == Kind::Config {
+        let configs = context.client.config_sizes(&filter, context.stale, context.timeout);
+        configs.map(|configs| configs.into_iter().map(|(config, size)| dated(config, Some(size))).collect())
+    } else {
+        context.client.list_as(kind, &filter, context.stale, context.timeout, |object| dated(object, None))
+    };
+    let mut listed =
+        listed.map_err(|error| Failure::from(error).while_attempting(|| format!("cannot list {kind}s")))?;
     // They come in the order of their ids, which are random: people look for what is new.
     listed.order_by_key(|(created_at, _)| *created_at);
     Ok(listed.into_iter().map(|(_, taken)| taken).collect())
@@ -50,21 +55,30 @@ pub fn ls(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Ended {
             Kind::Secret => &rows::SECRET,
             Kind::Config => &rows::CONFIG,
             _ => {
-                let rows = list_as(context, kind, args, |object| objects::row(&object))?;
+                let rows = list_as(context, kind, args, listed_row)?;
                 return format.print_own(&mut context.out, objects::columns(kind), &rows);
             }
         };
-        let mut rows = list_as(context, kind, args, |object| rows::data(&object, wall_ms()))?;
+        let mut rows = list_as(context, kind, args, |object, _| rows::data(&object, wall_ms()))?;
         rows.order_by(|a, b| a.fields["Name"].as_str().cmp(&b.fields["Name"].as_str()));
         return format.print(&mut context.out, fields, rows);
     }
     if args.quiet && !context.out.json {
-        let listed = list_as(context, kind, args, |object| object.id())?;
+        let listed = list_as(context, kind, args, |object, _| object.id())?;
         return ids(context, listed);
     }
-    let rows: Vec<Value> = list_as(context, kind, args, |object| objects::row(&object))?;
+    let rows: Vec<Value> = list_as(context, kind, args, listed_row)?;
     context.out.rows(objects::columns(kind), &rows)?;
     DONE
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "`list_as` hands the object over")]
+fn listed_row(object: Object, size: Option<u64>) -> Value {
+    let mut row = objects::row(&object);
+    if let Some(size) = size {
+        row["size"] = size.into();
+    }
+    row
 }
 
 pub fn ids(context: &mut CommandContext, ids: impl IntoIterator<Item = ObjectId>) -> Ended {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::escape::is_unsafe;
 use skep_base::types::workload::{Reason, TaskFilter, TaskSummary};
 use skep_base::types::{NodeId, ObjectId, Timestamp};
-use skep_transport::client::{Client, LogEvent, LogOptions};
+use skep_transport::client::{Client, LogEvent, LogOptions, Logs};
 
 /// Returns a key that sorts tasks by service, then by slot, and then the newest task first.
 pub fn task_order(summary: &TaskSummary) -> (String, u64, Option<NodeId>, Reverse<(u64, Timestamp)>) {
@@ -32,12 +32,10 @@ pub fn of_task(task: ObjectId) -> TaskFilter {
 
 /// Returns the last lines that a task has printed, for the report of a failure. There are none if its node does not
 /// answer.
-pub fn last_lines(client: &Client, task: ObjectId) -> Vec<String> {
+pub fn last_lines(client: &mut Client, task: ObjectId) -> Vec<String> {
     let mut options = LogOptions::default();
     options.tail = Some(LAST_LINES);
     options.stale = true;
-    let events =
-        client.logs(of_task(task), options, Duration::from_secs(3)).into_iter().flatten().map_while(Result::ok);
     let text = |event| match event {
         LogEvent::Line { line, .. } if line.text.len() > LAST_LINE_BYTES => {
             let (shown, rest) = line.text.split_at(LAST_LINE_BYTES);
@@ -46,7 +44,8 @@ pub fn last_lines(client: &Client, task: ObjectId) -> Vec<String> {
         LogEvent::Line { line, .. } => Some(sanitize(&line.text)),
         _ => None,
     };
-    events.filter_map(text).take(LAST_LINES as usize).collect()
+    let read = |logs: &mut Logs| logs.map_while(Result::ok).filter_map(text).take(LAST_LINES as usize).collect();
+    client.read_logs(of_task(task), options, Duration::from_secs(3), read).unwrap_or_default()
 }
 
 /// Makes a line of a task's output safe to print. It drops colour codes and a final carriage return, and replaces every

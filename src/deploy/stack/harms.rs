@@ -55,10 +55,14 @@ impl DeployPlan {
         if writes.is_empty() {
             return writes;
         }
+        self.circumstances().chain(writes).collect()
+    }
+
+    /// Returns what the guard must know besides the writes: where the mounted paths lead, and which services the files lack.
+    pub(super) fn circumstances(&self) -> impl Iterator<Item = ServiceWrite> {
         let links = self.storage.real_paths.clone().into_iter();
         let links = links.map(|(claim, real_path)| ServiceWrite::Link { claim, real_path });
-        let orphans = self.orphans.iter().cloned().map(ServiceWrite::Orphan);
-        links.chain(orphans).chain(writes).collect()
+        links.chain(self.orphans.iter().cloned().map(ServiceWrite::Orphan))
     }
 
     /// Adds the guard's answer to the plan of a deploy: a refusal for a lasting harm, and otherwise what must be confirmed.

@@ -10,6 +10,7 @@ use super::inputs::{ProjectInputs, Setting, UnsetVariables};
 use super::step::{Action, Operation};
 use super::{DeployPlan, Stack};
 use skep_base::types::Kind;
+use skep_base::types::names::name_list;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::inputs::DeployInputs;
@@ -153,16 +154,6 @@ impl DeployPlan {
     }
 }
 
-/// Joins names with commas. Of a long list it shows the first names, and counts the others.
-pub fn name_list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let mut names = names.into_iter();
-    let shown: Vec<String> = names.by_ref().take(MAX_NAMES).map(|name| format!("{:.120}", name.as_ref())).collect();
-    match names.count() {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
-}
-
 /// The variables that have a value in a service, before and after its update.
 struct Environments<'a> {
     old: BTreeMap<&'a str, &'a str>,
@@ -292,5 +283,3 @@ pub(super) fn environment(spec: &ServiceSpec) -> BTreeMap<&str, &str> {
     let lines = spec.task.container().into_iter().flat_map(|container| &container.env);
     lines.filter_map(|line| line.split_once('=')).filter(|(_, value)| !value.is_empty()).collect()
 }
-
-const MAX_NAMES: usize = 12;

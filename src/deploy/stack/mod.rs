@@ -15,8 +15,8 @@
 //! The steps up to [`Stack`] need no manager, and each of their errors names a file and a line. Making a [`DeployPlan`]
 //! only reads from the swarm. Planning fails if the swarm, in its current state, would refuse the stack.
 //!
-//! Only [`Swarm::settle_storage`] and [`Swarm::apply`] write to the swarm. Their writes are not one transaction. After
-//! a failure, running the same command again makes the remaining writes.
+//! The leader writes the services of a plan. Here only [`Swarm::adopt_volumes`], [`Swarm::create_objects`] and
+//! [`Swarm::apply`] write to the swarm. After a failure, running the same command again makes the remaining writes.
 //!
 //! One [`Budget`] bounds the time and memory that all files take together.
 //!
@@ -33,7 +33,7 @@ mod existing;
 mod expand;
 mod exposure;
 mod fields;
-mod guards;
+mod for_leader;
 mod harms;
 pub mod images;
 mod inputs;
@@ -46,7 +46,6 @@ mod misread;
 mod new_volumes;
 mod node;
 mod plan;
-mod ports;
 mod project;
 mod pruning;
 mod ranges;
@@ -80,7 +79,7 @@ use std::path::{Path, PathBuf};
 pub use budget::Budget;
 pub use build::{Build, BuildOption, BuildSecret, BuiltImage, Dockerfile};
 pub use inputs::ProjectInputs;
-pub use losses::{Loss, LossKind, name_list};
+pub use losses::{Loss, LossKind};
 use node::Location;
 pub use node::Warnings;
 pub use plan::{DeployPlan, keep_digest};
@@ -92,8 +91,10 @@ pub use storage::{MountRow, MountState, NODE_CONSTRAINT, StoragePlan};
 pub use swarm::{DeployOptions, Swarm, stack_labels};
 pub use variables::{read_credentials, read_dotenv};
 
+pub use skep_base::types::names::name_list;
 use skep_base::types::object::{Annotations, Driver, Mount, NetworkSpec, Sensitive, ServiceSpec};
 pub use skep_base::types::workload::image::IMAGE_LABEL;
+pub use skep_base::types::workload::rollout::Condition;
 use skep_base::types::{Kind, Status};
 
 /// The label that names an object's stack.
@@ -135,14 +136,6 @@ pub struct Input {
 pub enum Dialect {
     Stack,
     Compose,
-}
-
-/// A condition in `depends_on`. If `web` depends on `db`, a deploy writes `web` only after `db` has met the condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
-    Started,
-    Healthy,
-    Completed,
 }
 
 /// Reads the files that a stack file names.
@@ -245,6 +238,11 @@ impl Stack {
 
     pub const fn is_up(&self) -> bool {
         self.is_up
+    }
+
+    /// Returns how often the planner will probably ask each node about the stack's data.
+    pub fn survey_rounds(&self) -> usize {
+        if self.relative_sources.is_empty() { 1 } else { 2 }
     }
 
     pub fn specs_mut(&mut self) -> impl Iterator<Item = &mut ServiceSpec> {

@@ -11,8 +11,8 @@ use super::storage::{DIRECTORY_LABEL, StoragePlan};
 pub(super) use super::versions::StoredData;
 use super::versions::{self, FOLLOWED_LABEL, VERSION_OF_LABEL, original};
 use super::{
-    DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack, ports,
-    pruning, up_drain,
+    DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack, pruning,
+    up_drain,
 };
 use skep_base::types::labels::STOPPED;
 use skep_base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceMode, ServiceSpec};
@@ -20,6 +20,8 @@ use skep_base::types::workload::image;
 use skep_base::types::{Code, Kind, ObjectId, Status};
 use skep_manager::allocator::networks::check_isolation;
 use skep_manager::control::workload::login;
+use skep_manager::revisions::route_moves::check_moves;
+use skep_manager::revisions::write_order::{PlannedService, write_order};
 use skep_manager::settings::TaskTemplate;
 use skep_manager::settings::changed_fields;
 use skep_manager::settings::gaps::Gaps;
@@ -45,6 +47,8 @@ pub struct DeployPlan {
     pub storage: StoragePlan,
     /// Whether the steps restore the specs of an earlier revision.
     pub(super) is_rollback: bool,
+    /// The services that a rollback does not wait for. These are the jobs and the unchanged services.
+    pub(super) settled: BTreeSet<String>,
     /// The secrets whose data running services lose by these steps.
     pub(super) lost_secrets: Vec<super::Loss>,
     /// The specs that the stack's services have before the steps, by name.
@@ -60,6 +64,10 @@ pub struct DeployPlan {
 }
 
 impl DeployPlan {
+    pub const fn is_rollback(&self) -> bool {
+        self.is_rollback
+    }
+
     /// Plans the deploy of `stack`. If `prune` is true, the stack's services that the files no longer have are removed.
     pub(super) fn new(
         stack: &Stack,
@@ -67,7 +75,7 @@ impl DeployPlan {
         prune: bool,
         warnings: &mut Warnings,
     ) -> Result<Self, Status> {
-        super::guards::check_moves(&stack.services, &existing.services)?;
+        check_moves(&planned_services(stack), &existing.services)?;
         let mut planner = Planner { stack, existing, plan: Self::default(), versions: BTreeMap::new() };
         for network in &stack.networks {
             planner.network(network, warnings)?;
@@ -302,7 +310,7 @@ impl<'a> Planner<'a> {
                 staying.retain(|service| step.id != Some(service.id));
             }
         }
-        for index in ports::write_order(&self.stack.services, &staying)? {
+        for index in write_order(&planned_services(self.stack), &staying)? {
             let definition = &self.stack.services[index];
             let step = self.service(definition, warnings)?;
             self.plan.steps.push(Step { after: definition.after.clone(), ..step });
@@ -481,6 +489,18 @@ impl ServiceDefinition {
             attachment.target = ids.get(name).copied().unwrap_or_default();
         }
     }
+}
+
+fn planned_services(stack: &Stack) -> Vec<PlannedService<'_>> {
+    let mut planned = Vec::new();
+    for ServiceDefinition { spec, after, location, .. } in &stack.services {
+        planned.push(PlannedService {
+            spec,
+            dependencies: after.keys().map(String::as_str).collect(),
+            origin: location.to_string(),
+        });
+    }
+    planned
 }
 
 /// Returns the reasons to update the deployed service `old` to `new`. `directory` is the project's directory.

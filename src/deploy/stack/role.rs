@@ -141,7 +141,7 @@ fn check_step(visible: &VisibleSwarm<'_>, user: &User, files: Option<&Stack>, st
                 fields::check_removal(visible, user, spec)?;
             }
         }
-        Operation::Keep | Operation::Relabel { .. } => {}
+        Operation::Keep | Operation::Relabel { .. } | Operation::OfLeader(_) => {}
     }
     Ok(())
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::images::volumes;
 use super::node::Warnings;
-use super::plan::Existing;
+use super::plan::{DeployPlan, Existing};
 use super::rollback_plan::Rollback;
+use super::step::Step;
 use super::versions::StoredData;
 use super::{Swarm, role, stack_labels};
 use skep_base::types::api::Filter;
@@ -39,16 +40,29 @@ impl Swarm<'_> {
         self.plan_from(history, to, present, warnings)
     }
 
-    /// Plans the undo of a failed deploy, which may take that deploy's `new_volumes` from the services.
-    pub fn plan_undo(
+    /// Makes the first read of each kind that the plan of a rollback needs. The caller sends these ahead.
+    pub fn ask_for_rollback(&mut self, stack: &str) {
+        let all = &Filter::default();
+        let _ = self.client.restricted_user(self.timeout);
+        let _ = self.client.services(all, false, self.timeout);
+        let _ = self.client.networks(all, false, self.timeout);
+        let _ = self.client.tasks(&TaskFilter::default().with_labels(stack_labels(Some(stack))), false, self.timeout);
+    }
+
+    /// Returns the volumes that `plan` adds for new images, and that the former images do not need. An undo may take them
+    /// from the services, also if an earlier attempt has filled them.
+    pub fn volumes_only_of_new_images(
         &mut self,
-        history: &StackHistory,
-        to: u64,
-        new_volumes: &BTreeSet<String>,
-        warnings: &mut Warnings,
-    ) -> Result<Rollback, ClientError> {
-        let present = SwarmSnapshot { unneeded_volumes: new_volumes.clone(), ..self.read_present(history, to)? };
-        self.plan_from(history, to, present, warnings)
+        stack: &str,
+        plan: &DeployPlan,
+    ) -> Result<BTreeSet<String>, ClientError> {
+        let mut unneeded = BTreeSet::new();
+        for new in plan.steps.iter().filter_map(Step::written_spec) {
+            if let Some(former) = plan.former_specs.get(&new.annotations.name) {
+                unneeded.extend(self.unneeded_volumes(stack, former, new)?);
+            }
+        }
+        Ok(unneeded)
     }
 
     fn plan_from(
@@ -61,7 +75,12 @@ impl Swarm<'_> {
         let timeout = self.timeout;
         let specs = self.read_revision_specs(history, to)?;
         if [history.last_good(), history.current()].contains(&Some(to)) {
-            self.find_unneeded_volumes(&history.stack, &specs, &mut present)?;
+            for RevisionSpec { spec: former, .. } in &specs {
+                let mut deployed = present.services.iter().map(|summary| &summary.service.spec);
+                if let Some(new) = deployed.find(|spec| spec.annotations.name == former.annotations.name) {
+                    present.unneeded_volumes.extend(self.unneeded_volumes(&history.stack, former, new)?);
+                }
+            }
         }
 
         let mut rollback = Rollback::new(history, to, specs, &present, warnings).map_err(ClientError::Refused)?;
@@ -77,8 +96,7 @@ impl Swarm<'_> {
     /// Reads the stored spec of each service in the revision `to`.
     fn read_revision_specs(&mut self, history: &StackHistory, to: u64) -> Result<Vec<RevisionSpec>, ClientError> {
         let mut specs = Vec::new();
-        for entry in history.specs_of(to) {
-            let key = RevisionSpec::key_of(&history.stack, &entry.service, entry.first);
+        for key in spec_keys(history, to) {
             let Some(record) = self.client.record::<RevisionSpec>(&key, false, self.timeout)? else {
                 let why = format!("the specs of revision {to} were too large to keep");
                 return Err(ClientError::Refused(unusable(why)));
@@ -91,13 +109,23 @@ impl Swarm<'_> {
     /// Reads the swarm's present state, as far as the revision `to` needs it. It reads no images.
     fn read_present(&mut self, history: &StackHistory, to: u64) -> Result<SwarmSnapshot, ClientError> {
         let all = &Filter::default();
+        let uses_secrets_or_configs = history.specs_of(to).any(|entry| !entry.data.is_empty());
+        let timeout = self.timeout;
+        self.client.ahead(|client| {
+            for key in spec_keys(history, to) {
+                let _ = client.record::<RevisionSpec>(&key, false, timeout);
+            }
+            if uses_secrets_or_configs {
+                let _ = client.list(Kind::Secret, all, false, timeout);
+                let _ = client.config_sizes(all, false, timeout);
+            }
+        });
         let mut present = SwarmSnapshot {
             services: self.client.services(all, false, self.timeout)?,
             networks: self.client.networks(all, false, self.timeout)?,
             ..SwarmSnapshot::default()
         };
 
-        let uses_secrets_or_configs = history.specs_of(to).any(|entry| !entry.data.is_empty());
         if uses_secrets_or_configs {
             self.read_secrets_and_configs(&mut present)?;
         }
@@ -115,45 +143,40 @@ impl Swarm<'_> {
         let secrets = self.client.list_as(Kind::Secret, all, false, self.timeout, as_secret)?;
         present.secrets.extend(secrets.into_iter().flatten());
 
-        let as_config = |object: Object| match object {
-            Object::Config(config) => Some((config.id, config.spec.annotations.clone())),
-            _ => None,
-        };
-        let configs = self.client.list_as(Kind::Config, all, false, self.timeout, as_config)?;
-        present.configs.extend(configs.into_iter().flatten());
-        Ok(())
-    }
-
-    /// Finds the volumes that only the images of a failed deploy need. `specs` are those of the revision before it.
-    fn find_unneeded_volumes(
-        &mut self,
-        stack: &str,
-        specs: &[RevisionSpec],
-        present: &mut SwarmSnapshot,
-    ) -> Result<(), ClientError> {
-        for RevisionSpec { spec, .. } in specs {
-            let Some(container) = spec.task.container() else { continue };
-            let added = added_volumes(present, spec);
-            if added.is_empty() {
-                continue;
+        for (object, _) in self.client.config_sizes(all, false, self.timeout)? {
+            if let Object::Config(config) = object {
+                present.configs.insert(config.id, config.spec.annotations);
             }
-            let images = self.read_former_images(stack, std::slice::from_ref(container))?;
-            let Some(used_paths) = volumes::declared(&images, spec) else { continue };
-            let unneeded = added.into_iter().filter(|mount| !volumes::has_path(used_paths, &mount.target));
-            present.unneeded_volumes.extend(unneeded.map(|mount| mount.source));
         }
         Ok(())
     }
+
+    /// Returns the volumes that skep has named and added to the spec `new`, and that the image of `former` does not need.
+    fn unneeded_volumes(
+        &mut self,
+        stack: &str,
+        former: &ServiceSpec,
+        new: &ServiceSpec,
+    ) -> Result<Vec<String>, ClientError> {
+        let is_added = |mount: &&Mount| {
+            volumes::has_given_name(former, mount)
+                && !volumes::mounts(former).iter().any(|old| old.target == mount.target)
+        };
+        let added: Vec<&Mount> = volumes::mounts(new).iter().filter(is_added).collect();
+        let Some(container) = former.task.container() else { return Ok(Vec::new()) };
+        if added.is_empty() {
+            return Ok(Vec::new());
+        }
+        let images = self.read_former_images(stack, std::slice::from_ref(container))?;
+        let Some(used_paths) = volumes::declared(&images, former) else { return Ok(Vec::new()) };
+        let unneeded = added.into_iter().filter(|mount| !volumes::has_path(used_paths, &mount.target));
+        Ok(unneeded.map(|mount| mount.source.clone()).collect())
+    }
 }
 
-/// Returns the volumes that skep has named and added to a service, at paths where its `former` spec has no mount.
-fn added_volumes(present: &SwarmSnapshot, former: &ServiceSpec) -> Vec<Mount> {
-    let mut specs = present.services.iter().map(|summary| &summary.service.spec);
-    let Some(deployed) = specs.find(|spec| spec.annotations.name == former.annotations.name) else { return Vec::new() };
-    let is_added = |mount: &&Mount| {
-        volumes::has_given_name(former, mount) && !volumes::mounts(former).iter().any(|old| old.target == mount.target)
-    };
-    volumes::mounts(deployed).iter().filter(is_added).cloned().collect()
+/// Returns the keys of the records that hold the specs of the revision `to`.
+fn spec_keys(history: &StackHistory, to: u64) -> impl Iterator<Item = String> {
+    history.specs_of(to).map(|entry| RevisionSpec::key_of(&history.stack, &entry.service, entry.first))
 }
 
 fn into_existing(present: SwarmSnapshot) -> Existing {

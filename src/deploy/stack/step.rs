@@ -8,6 +8,7 @@ use serde::{Serialize, Serializer};
 use super::jobs::JobPlan;
 use super::{Condition, DataSpec, ServiceDefinition};
 use skep_base::types::object::{NetworkSpec, Service, ServiceSpec, UpdateState};
+use skep_base::types::workload::rollout::{PlanStep, StepWrite};
 use skep_base::types::{Kind, ObjectId};
 use skep_manager::revisions::rollback::has_failed_update;
 use skep_manager::settings::gaps::GapCause;
@@ -85,10 +86,15 @@ pub(super) enum Operation {
     Keep,
     CreateNetwork(Box<NetworkSpec>),
     CreateData(Box<DataSpec>),
-    Relabel { set: BTreeMap<String, String>, remove: Vec<String> },
+    Relabel {
+        set: BTreeMap<String, String>,
+        remove: Vec<String>,
+    },
     CreateService(Box<ServiceDefinition>),
     UpdateService(Box<ServiceDefinition>),
     Remove,
+    /// A step of an undo, which the leader has planned. It is only shown.
+    OfLeader(Action),
 }
 
 /// The kind of a step, as the user sees it.
@@ -131,6 +137,29 @@ impl Step {
         Self::new(kind, name, Some(id), Operation::Remove)
     }
 
+    /// Returns a step of a rollback as the user sees it.
+    pub fn of_leader(step: &PlanStep) -> Self {
+        let action = match step.write {
+            StepWrite::None => Action::Keep,
+            StepWrite::Remove => Action::Remove,
+            _ if step.id.is_none() => Action::Create,
+            _ => Action::Update,
+        };
+        let fields = step.fields.iter().cloned().map(Change::Field);
+        Self {
+            changes: fields.chain(step.cleared_status.map(Change::UpdateStatus)).collect(),
+            replaces_tasks: step.replaces_tasks,
+            gap: step.gap,
+            after: step.after.clone(),
+            ..Self::new(step.kind, &step.name, step.id, Operation::OfLeader(action))
+        }
+    }
+
+    /// Returns the clause that begins the error of this step's write.
+    pub fn failure(&self) -> String {
+        format!("cannot {} {} {}", self.action().name(), self.kind, self.name)
+    }
+
     /// Returns the spec of the service that this step creates, if it creates one.
     pub fn created(&self) -> Option<&ServiceSpec> {
         if let Operation::CreateService(service) = &self.operation { Some(&service.spec) } else { None }
@@ -155,6 +184,7 @@ impl Step {
             Operation::CreateNetwork(_) | Operation::CreateData(_) | Operation::CreateService(_) => Action::Create,
             Operation::Relabel { .. } | Operation::UpdateService(_) => Action::Update,
             Operation::Remove => Action::Remove,
+            Operation::OfLeader(action) => action,
         }
     }
 }

@@ -8,17 +8,20 @@ use super::images::placement;
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, StoredData};
 use super::step::{Operation, Step};
-use super::storage::{self, Facts, ImageFindings, KeptData, NewClaim, Origin, StoragePlan};
+use super::storage::{self, Facts, ImageFindings, KeptData, Origin, StoragePlan};
 use super::travel_advice::{self, Unsent};
-use super::{DataSpec, NAMESPACE_LABEL, Stack, jobs, misplaced_labels, role, travel, up_defaults};
+use super::{NAMESPACE_LABEL, Stack, jobs, misplaced_labels, role, travel, up_defaults};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Filter, Write};
-use skep_base::types::object::{ConfigSpec, SecretSpec, Service};
+use skep_base::types::object::{Sensitive, Service};
 use skep_base::types::user::User;
+use skep_base::types::workload::TaskFilter;
+use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::stream::VolumeAction;
-use skep_base::types::workload::wire::WorkloadWrite;
+use skep_base::types::workload::volumes::Claim;
+use skep_base::types::workload::volumes::paths::StackData;
 use skep_base::types::{Code, Kind, Object, ObjectId, Status};
 use skep_manager::https::{claims, is_entry};
 use skep_transport::client::{Client, ClientError, Written};
@@ -81,9 +84,27 @@ impl Swarm<'_> {
         }
         jobs::describe(&mut plan, &inputs.existing.services, wall_ms());
 
-        // The volumes of an unknown image are checked after the deploy, against the services as they are now.
-        storage.before_unknown_image = inputs.image_findings.has_unknown_image.then_some(inputs.existing.services);
+        storage.unread_images = inputs.image_findings.unread(&inputs.facts);
         Ok(DeployPlan { storage, is_of_deployer: deployer.is_some(), ..plan })
+    }
+
+    /// Makes the first read of each kind that [`Self::plan_deploy`] needs. The caller sends these ahead.
+    pub fn ask_for_deploy(&mut self, stack: &Stack) {
+        let all = &Filter::default();
+        let Self { client, timeout } = self;
+        let _ = client.restricted_user(*timeout);
+        let _ = client.services(all, false, *timeout);
+        let _ = client.networks(all, false, *timeout);
+        let _ = client.list(Kind::Node, all, false, *timeout);
+        let _ = client.service_defaults(false, *timeout);
+        let _ = client.records::<Claim>("", false, *timeout);
+        let _ = client.records::<StackData>("", false, *timeout);
+        let _ = client.records::<BackupState>("", false, *timeout);
+        let _ = client.record::<HttpsSettings>(HttpsSettings::KEY, false, *timeout);
+        let _ = client.tasks(&TaskFilter::default().with_labels(stack_labels(Some(&stack.name))), false, *timeout);
+        for kind in data_kinds(stack) {
+            let _ = self.list_without_data(kind, all);
+        }
     }
 
     /// Reads the swarm's current state, and uses that state to complete the specs of `stack`.
@@ -117,6 +138,7 @@ impl Swarm<'_> {
 
         // Complete the specs with the images' volumes, and then with platforms and defaults.
         let (mut facts, image_findings) = self.read_and_name_image_volumes(stack, &existing.services, warnings)?;
+        self.compare_data(stack, &mut existing.data)?;
         facts.is_of_deployer = is_deployer;
         self.add_platforms_and_defaults(stack, &existing, warnings)?;
         self.check_entry_ports(stack, &existing.services)?;
@@ -211,19 +233,6 @@ impl Swarm<'_> {
         Ok(())
     }
 
-    /// Checks the volumes of the images that were unknown during the deploy, now that the nodes have pulled them.
-    /// Returns the refusal that the deploy would have got if it had known those volumes.
-    ///
-    /// `former_services` comes from [`StoragePlan::before_unknown_image`].
-    pub fn check_pulled_images(
-        &mut self,
-        stack: &mut Stack,
-        former_services: &[Service],
-    ) -> Result<Option<Status>, ClientError> {
-        let (facts, findings) = self.read_and_name_image_volumes(stack, former_services, &mut Warnings::default())?;
-        Ok(findings.check(&facts).err())
-    }
-
     /// Asks the nodes about the stack's data and images, and gives names to the volumes that the images declare. If the
     /// project has run under Compose until now, its services are pinned to the images that Compose has run.
     fn read_and_name_image_volumes(
@@ -274,19 +283,11 @@ impl Swarm<'_> {
         Ok(())
     }
 
-    /// Writes the stack's record, moves the data of anonymous volumes into named ones, and makes the claims. It is safe
-    /// to run again after a failure.
-    pub fn settle_storage(&mut self, storage: &StoragePlan) -> Result<(), ClientError> {
-        if let Some(record) = &storage.record {
-            self.client.put_record(record, None, self.timeout)?;
-        }
+    /// Moves the data of anonymous volumes into named ones. It is safe to run again after a failure.
+    pub fn adopt_volumes(&mut self, storage: &StoragePlan) -> Result<(), ClientError> {
         for (node, adoption) in &storage.adoptions {
             let action = VolumeAction::Adopt(serde_json::json!(adoption).to_string());
             self.client.dialer().ask_for_volumes::<()>(*node, action, self.timeout).map_err(ClientError::Refused)?;
-        }
-        for NewClaim { name, node, found } in &storage.claims {
-            let write = WorkloadWrite::ClaimVolume { name: name.clone(), node: node.to_string(), found: *found };
-            self.client.write_workload(write, None, self.timeout).map_err(|error| prefix_refusal(name, error))?;
         }
         Ok(())
     }
@@ -294,23 +295,32 @@ impl Swarm<'_> {
     /// Lists the swarm's secrets and configs, each compared with its declaration in `stack`.
     fn stored_data(&mut self, stack: &Stack) -> Result<Vec<StoredData>, ClientError> {
         let mut stored = Vec::new();
-        for kind in [Kind::Secret, Kind::Config] {
-            let is_declared = stack.data.iter().any(|data| data.kind == kind);
-            // A Compose project can have secrets without declaring any, because `travel` turns mounts into secrets.
-            let may_have_undeclared = kind == Kind::Secret && stack.is_compose();
-            if !is_declared && !may_have_undeclared {
-                continue;
+        for kind in data_kinds(stack) {
+            let listed = self.list_without_data(kind, &Filter::default())?;
+            stored.extend(listed.iter().filter_map(|object| compare(stack, object)));
+        }
+        // The data is compared while the nodes are asked about the stack's volumes.
+        let timeout = self.timeout;
+        self.client.ahead(|client| {
+            for (object, data) in uncompared(stack, &mut stored) {
+                let _ = has_data(client, object, data, timeout);
             }
-            let compare_with_stack = |object: Object| compare(stack, object);
-            let listed = self.client.list_as(kind, &Filter::default(), false, self.timeout, compare_with_stack)?;
-            stored.extend(listed.into_iter().flatten());
-        }
-        // A client cannot read a secret's data, so `compare` has skipped the data. Ask the manager to compare it.
-        for secret in stored.iter_mut().filter(|object| object.kind == Kind::Secret && object.is_current) {
-            let Some(declared) = stack.spec_of(Kind::Secret, &secret.annotations) else { continue };
-            secret.is_current = self.client.secret_equals(secret.id, declared.data.clone(), self.timeout)?;
-        }
+        });
         Ok(stored)
+    }
+
+    fn list_without_data(&mut self, kind: Kind, filter: &Filter) -> Result<Vec<Object>, ClientError> {
+        if kind == Kind::Secret {
+            return self.client.list(kind, filter, false, self.timeout);
+        }
+        Ok(self.client.config_sizes(filter, false, self.timeout)?.into_iter().map(|(config, _)| config).collect())
+    }
+
+    fn compare_data(&mut self, stack: &Stack, stored: &mut [StoredData]) -> Result<(), ClientError> {
+        for (object, data) in uncompared(stack, stored) {
+            object.is_current = has_data(self.client, object, data, self.timeout)?;
+        }
+        Ok(())
     }
 
     /// Returns the steps that remove every object with the label of the stack `stack_name`.
@@ -326,8 +336,9 @@ impl Swarm<'_> {
         steps.order_by(|a, b| a.name.cmp(&b.name));
 
         for kind in [Kind::Secret, Kind::Config] {
-            let to_removal = |object: Object| Step::removal(kind, object.name().unwrap_or_default(), object.id());
-            steps.extend(self.client.list_as(kind, &filter, false, self.timeout, to_removal)?);
+            for object in self.list_without_data(kind, &filter)? {
+                steps.push(Step::removal(kind, object.name().unwrap_or_default(), object.id()));
+            }
         }
         for network in self.client.networks(&filter, false, self.timeout)? {
             steps.push(Step::removal(Kind::Network, network.name(), network.id));
@@ -335,15 +346,10 @@ impl Swarm<'_> {
         Ok(DeployPlan { steps, ..DeployPlan::default() })
     }
 
-    /// Carries out the step at `index` of a plan. All earlier steps must be done. Returns `None` if the step had
-    /// nothing to write.
-    pub fn apply(&mut self, plan: &mut DeployPlan, index: usize) -> Result<Option<Written>, ClientError> {
+    /// Carries out the step at `index` of a plan. All earlier steps must be done.
+    pub fn apply(&mut self, plan: &mut DeployPlan, index: usize) -> Result<(), ClientError> {
         let step = &mut plan.steps[index];
-        // An earlier step may have created one of the service's networks, whose id is known only now.
-        if let Operation::CreateService(service) | Operation::UpdateService(service) = &mut step.operation {
-            service.resolve_networks(&plan.networks);
-        }
-        let Some(written) = self.write_step(step)? else { return Ok(None) };
+        let Some(written) = self.write_step(step)? else { return Ok(()) };
 
         if matches!(step.operation, Operation::CreateNetwork(_)) {
             plan.networks.insert(step.name.clone(), written.id);
@@ -352,7 +358,7 @@ impl Swarm<'_> {
         if step.id.is_none() && written.id != ObjectId(0) {
             step.id = Some(written.id);
         }
-        Ok(Some(written))
+        Ok(())
     }
 
     /// Sends the write of one step to the swarm. Returns `None` if the step had nothing to write.
@@ -362,9 +368,8 @@ impl Swarm<'_> {
         let client = &mut *self.client;
         let timeout = self.timeout;
         let written = match &step.operation {
-            Operation::Keep => return Ok(None),
+            Operation::Keep | Operation::CreateData(_) | Operation::OfLeader(_) => return Ok(None),
             Operation::CreateNetwork(spec) => client.create_network((**spec).clone(), timeout)?,
-            Operation::CreateData(spec) => client.write_workload(create_data(kind, (**spec).clone()), None, timeout)?,
             Operation::Relabel { set, remove } => {
                 let set = set.clone();
                 let remove = remove.clone();
@@ -418,44 +423,46 @@ pub fn stack_labels(name: Option<&str>) -> BTreeMap<String, Option<String>> {
     [(NAMESPACE_LABEL.to_owned(), name.map(str::to_owned))].into()
 }
 
-/// Puts `name` in front of the message of a refusal. Any other error is returned unchanged.
-fn prefix_refusal(name: &str, error: ClientError) -> ClientError {
-    let ClientError::Refused(status) = error else { return error };
-    let message = format!("{name}: {}", status.message);
-    ClientError::Refused(Status { message, ..status })
+/// Returns the kinds of data that the plan of `stack` compares.
+fn data_kinds(stack: &Stack) -> impl Iterator<Item = Kind> {
+    // A Compose project can have secrets without declaring any, because `travel` turns mounts into secrets.
+    let is_needed =
+        |kind: &Kind| stack.data.iter().any(|data| data.kind == *kind) || (*kind == Kind::Secret && stack.is_compose());
+    [Kind::Secret, Kind::Config].into_iter().filter(is_needed)
 }
 
-/// Compares a stored secret or config with its declaration in `stack`. Returns `None` if `object` is neither a secret
-/// nor a config.
-///
-/// A secret's data is not compared, because a client cannot read that data.
-fn compare(stack: &Stack, object: Object) -> Option<StoredData> {
+/// Returns the `stored` objects that match their declarations apart from their data, each with the declared data.
+fn uncompared<'s>(stack: &Stack, stored: &'s mut [StoredData]) -> Vec<(&'s mut StoredData, Sensitive)> {
+    let mut matching = Vec::new();
+    for object in stored.iter_mut().filter(|object| object.is_current) {
+        if let Some(declared) = stack.spec_of(object.kind, &object.annotations) {
+            matching.push((object, declared.data.clone()));
+        }
+    }
+    matching
+}
+
+/// Returns whether a stored object holds `data`. The manager compares a secret, which a client cannot read.
+fn has_data(client: &mut Client, stored: &StoredData, data: Sensitive, timeout: Duration) -> Result<bool, ClientError> {
+    if stored.kind == Kind::Secret {
+        return client.secret_equals(stored.id, data, timeout);
+    }
+    let filter = Filter { id_prefixes: vec![stored.id.to_string()], ..Filter::default() };
+    let found = client.list(Kind::Config, &filter, false, timeout)?;
+    Ok(matches!(found.as_slice(), [Object::Config(config)] if config.spec.data == data.0))
+}
+
+/// Compares a stored secret or config with its declaration in `stack`, apart from its data. Returns `None` if `object` is
+/// neither a secret nor a config.
+fn compare(stack: &Stack, object: &Object) -> Option<StoredData> {
     let kind = object.kind();
     let id = object.id();
-    let (annotations, templating, data) = match &object {
-        Object::Secret(secret) => (&secret.spec.annotations, secret.spec.templating.as_ref(), None),
-        Object::Config(config) => {
-            (&config.spec.annotations, config.spec.templating.as_deref(), Some(&config.spec.data))
-        }
+    let (annotations, templating) = match object {
+        Object::Secret(secret) => (&secret.spec.annotations, secret.spec.templating.as_ref()),
+        Object::Config(config) => (&config.spec.annotations, config.spec.templating.as_deref()),
         _ => return None,
     };
-    let is_current = if let Some(declared) = stack.spec_of(kind, annotations) {
-        let has_same_data = match data {
-            Some(config_data) => *config_data == declared.data.0,
-            // For a secret, the caller asks the manager to compare the data.
-            None => true,
-        };
-        has_same_data && declared.templating.as_ref() == templating
-    } else {
-        false
-    };
+    let is_current =
+        stack.spec_of(kind, annotations).is_some_and(|declared| declared.templating.as_ref() == templating);
     Some(StoredData { kind, id, annotations: annotations.clone(), is_current })
-}
-
-fn create_data(kind: Kind, DataSpec { annotations, templating, data }: DataSpec) -> WorkloadWrite {
-    if kind == Kind::Secret {
-        return WorkloadWrite::CreateSecret(SecretSpec { annotations, data, templating, driver: None }.into());
-    }
-    let templating = templating.map(Box::new);
-    WorkloadWrite::CreateConfig(ConfigSpec { annotations, data: data.0.clone(), templating }.into())
 }

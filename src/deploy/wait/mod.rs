@@ -1,28 +1,27 @@
 //! Waits until services have converged, by polling the manager.
 //!
-//! A [`Waiter`] reads the facts about all services of a command, and `manager::verdict` judges them. `report` tells the
-//! user what happens meanwhile, and `forecast` times the last reads.
+//! A [`Waiter`] reads the facts about all services of a command, and `manager::verdict` judges them. `report` shows
+//! what happens meanwhile, and `forecast` times the last reads. A deploy is judged by the leader instead (`follow`).
 
 mod forecast;
-mod report;
+pub(crate) mod report;
 
-use std::cell::RefCell;
-use std::rc::Rc;
 use std::time::Duration;
 
 pub use skep_manager::verdict::{Goal, Target};
 
 use self::forecast::Forecast;
-use self::report::{Report, describe_state};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, ServiceFailure, cannot};
 use crate::command::exit::{Exit, Failure};
-use crate::command::progress::{Board, Progress};
+use crate::command::progress::Progress;
 use crate::command::tasks::last_lines;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
 use skep_base::types::{Code, ObjectId};
-use skep_manager::verdict::{self, Comparison, Criterion, Fault, Rules, ServiceFacts, Services, Verdict};
+use skep_manager::revisions::plan::TimeLimit;
+use skep_manager::verdict::narration::Narrator;
+use skep_manager::verdict::{Comparison, Criterion, Fault, Rules, ServiceFacts, Services, Verdict};
 use skep_transport::client::{Client, ClientError};
 
 /// How a command waits.
@@ -42,14 +41,9 @@ pub struct Waiter {
     deadline: Instant,
     is_quiet: bool,
     rules: Rules,
-    /// The board that shows the progress. With `None`, each wait shows its own progress.
-    board: Option<Rc<RefCell<Board>>>,
-    /// What the services are compared with. With `None`, each failure of a service is an error.
-    comparison: Option<SharedComparison>,
+    /// Whether the user has given the limit.
+    is_limited: bool,
 }
-
-/// The comparison that all waits of one deploy or rollback add to.
-pub type SharedComparison = Rc<RefCell<Comparison>>;
 
 impl Waiter {
     /// Returns a waiter whose time begins now. Its limit is `--timeout` if that was given, and otherwise 15 minutes.
@@ -61,8 +55,7 @@ impl Waiter {
             deadline: monotonic() + limit,
             is_quiet: options.is_quiet || context.out.json,
             rules: Rules { criterion: Criterion::Tasks, fails_fast: options.fails_fast, monitors: true },
-            board: None,
-            comparison: None,
+            is_limited: context.is_limited,
         }
     }
 
@@ -71,31 +64,20 @@ impl Waiter {
         Self { rules: Rules { criterion: Criterion::Site, ..self.rules }, ..self.clone() }
     }
 
-    /// Returns a waiter with the same deadline, for `skep up` and for rollbacks. The new tasks must answer their
-    /// routes, and the first failed task is an error. Two things are tolerated: a slow first start, and a task that
-    /// exits while another service is still starting. `monitors` says whether the tasks must keep running for a while.
-    pub fn failing_fast(&self, monitors: bool) -> Self {
-        Self { rules: Rules { monitors, ..Rules::UP }, ..self.clone() }
-    }
-
-    /// Returns a waiter with the same deadline, which goes on if a service fails as it did before.
-    pub fn comparing(&self, comparison: &SharedComparison) -> Self {
-        Self { comparison: Some(comparison.clone()), ..self.clone() }
-    }
-
-    /// Returns a waiter whose deadline is at most `limit` from now.
-    pub fn for_at_most(&self, limit: Duration) -> Self {
-        Self { limit: self.limit.min(limit), deadline: self.deadline.min(monotonic() + limit), ..self.clone() }
-    }
-
-    /// Returns a waiter with the same deadline, which shows its services on `board`.
-    pub fn on(&self, board: &Rc<RefCell<Board>>) -> Self {
-        Self { board: Some(board.clone()), ..self.clone() }
-    }
-
     /// Returns a new display for the progress of one wait.
     pub fn progress(&self) -> Progress {
-        self.board.clone().map_or_else(|| Progress::new(self.is_quiet), Progress::on)
+        Progress::new(self.is_quiet)
+    }
+
+    /// Returns the whole time that the command may wait.
+    pub const fn limit(&self) -> Duration {
+        self.limit
+    }
+
+    /// Returns the limit for a plan that the leader runs from now on.
+    pub fn time_limit(&self) -> TimeLimit {
+        let in_ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        TimeLimit { whole_ms: in_ms(self.limit), left_ms: in_ms(self.time_left()), is_given: self.is_limited }
     }
 
     /// Returns the time until the deadline.
@@ -105,13 +87,14 @@ impl Waiter {
 
     /// Polls until each service has reached its goal, one has failed, or the time is up.
     pub fn wait(&self, context: &mut CommandContext, targets: &[Target]) -> Result<Vec<ServiceSummary>, CommandError> {
+        context.client.forget_reads();
         let mut wait = Wait {
             targets,
             rules: self.rules,
             services: Services::new(self.rules),
-            comparison: self.comparison.clone().unwrap_or_default(),
+            comparison: Comparison::default(),
             facts: Vec::new(),
-            reports: Vec::new(),
+            narrator: Narrator::new(self.rules, targets.len()),
             progress: self.progress(),
             next_reasons_at: monotonic(),
         };
@@ -119,8 +102,9 @@ impl Waiter {
         let mut forecast = Forecast::default();
         loop {
             let began = monotonic();
-            let verdict = wait.judge(context, poll.read_timeout())?;
-            context.check_not_ended().map_err(Failure::from)?;
+            let verdict = wait.judge(context, poll.read_timeout());
+            context.client.forget_reads();
+            let verdict = verdict?;
             let awaited = match verdict {
                 Verdict::Failed(fault) => return Err(CommandError::ServiceFailed(with_log(context, fault))),
                 Verdict::Good => break,
@@ -134,20 +118,16 @@ impl Waiter {
             // The reads of many services must leave the manager time for its work.
             poll.pause = poll.pause.max((2 * monotonic().since(began)).min(LONGEST_REST));
             if monotonic() >= wait.next_reasons_at {
-                wait.warn_of_reasons(context, REASON_DELAY);
+                wait.warn_of_reasons(context, false);
             }
             if poll.pause() {
                 continue;
             }
             let Some((service, obstacle)) = awaited else { break };
-            wait.warn_of_reasons(context, Duration::ZERO);
-            let is_worse = wait.services.time_out(&mut wait.comparison.borrow_mut());
-            if !is_worse && wait.comparison.borrow().is_lost(&service) {
-                break;
-            }
+            wait.warn_of_reasons(context, true);
             return Err(self.not_converged(&service, &obstacle).into());
         }
-        wait.warn_of_reasons(context, Duration::ZERO);
+        wait.warn_of_reasons(context, true);
         wait.progress.clear();
         Ok(wait.facts.into_iter().map(|facts| facts.summary).collect())
     }
@@ -175,10 +155,10 @@ struct Wait<'a> {
     targets: &'a [Target],
     rules: Rules,
     services: Services,
-    comparison: SharedComparison,
-    /// The facts of the last complete read. Like `reports`, this is empty before the first.
+    comparison: Comparison,
+    /// The facts of the last complete read. This is empty before the first.
     facts: Vec<ServiceFacts>,
-    reports: Vec<Report>,
+    narrator: Narrator,
     progress: Progress,
     next_reasons_at: Instant,
 }
@@ -186,6 +166,7 @@ struct Wait<'a> {
 impl Wait<'_> {
     /// Reads all services, judges them, and shows how far they are. An obstacle in the result begins with the counts of tasks.
     fn judge(&mut self, context: &mut CommandContext, timeout: Duration) -> Result<Verdict, Failure> {
+        ask_for_all(&mut context.client, self.targets, self.rules.criterion, timeout);
         let mut all_facts = Vec::new();
         for (index, target) in self.targets.iter().enumerate() {
             // The messages use the id or name from `target`, until the first answer gives the service's name.
@@ -201,47 +182,39 @@ impl Wait<'_> {
             }
         }
         self.facts = all_facts;
-        if self.reports.is_empty() {
-            self.reports = self.facts.iter().map(|facts| Report::new(facts.summary.service.clone())).collect();
-        }
 
-        let verdict = self.services.judge(steady_ms(), self.targets, &self.facts, &mut self.comparison.borrow_mut());
+        let verdict = self.services.judge(steady_ms(), self.targets, &self.facts, &mut self.comparison);
         if matches!(verdict, Verdict::Failed(_)) {
             return Ok(verdict);
         }
-        let mut awaited = None;
-        for (index, standing) in self.services.standings().enumerate() {
-            if standing.is_silent {
-                continue;
-            }
-            let facts = &self.facts[index];
-            let goal = &self.targets[index].goal;
-            self.reports[index].warn_of_failures(context, &mut self.progress, standing);
-            // Only a board has room for more than one unfinished service.
-            if awaited.is_none() || self.progress.is_board() {
-                self.reports[index].show(context, &mut self.progress, goal, facts, standing);
-            }
-            if awaited.is_none()
-                && let Some(obstacle) = &standing.obstacle
-            {
-                let service = facts.summary.service.spec.annotations.name.clone();
-                awaited = Some(Verdict::Waiting { service, obstacle: describe_state(&facts.summary, goal, obstacle) });
-            }
-        }
-        if verdict == Verdict::Watching && self.rules.fails_fast && self.rules.monitors {
-            self.progress.show("watching that the tasks keep running", Vec::new);
-        }
-        Ok(awaited.unwrap_or(verdict))
+        let waiting = self.narrator.tell(self.targets, &self.facts, &self.services, &verdict);
+        self.show_notices(context);
+        report::show_waiting(context, &mut self.progress, &waiting);
+        let awaited = waiting.services.into_iter().next();
+        Ok(awaited.map_or(verdict, |awaited| Verdict::Waiting { service: awaited.name, obstacle: awaited.state }))
     }
 
-    /// Reports the reasons why the services have not converged, once they have lasted for `delay`.
-    fn warn_of_reasons(&mut self, context: &mut CommandContext, delay: Duration) {
+    fn show_notices(&mut self, context: &mut CommandContext) {
+        for notice in std::mem::take(&mut self.narrator.notices) {
+            report::show_notice(context, &mut self.progress, notice);
+        }
+    }
+
+    /// Reports the reasons why the services have not converged. Unless the wait `has_ended`, they must have lasted a while.
+    fn warn_of_reasons(&mut self, context: &mut CommandContext, has_ended: bool) {
         let began = monotonic();
-        for ((report, facts), standing) in self.reports.iter_mut().zip(&self.facts).zip(self.services.standings()) {
-            if !standing.is_silent {
-                report.warn_of_reasons(context, &mut self.progress, facts, delay);
+        let ids: Vec<String> = self.facts.iter().map(|facts| facts.summary.service.id.to_string()).collect();
+        context.client.ahead(|client| {
+            for id in &ids {
+                let _ = client.reasons(id, REASONS_TIMEOUT);
+            }
+        });
+        for (index, (id, facts)) in ids.iter().zip(&self.facts).enumerate() {
+            if let Ok(reasons) = context.client.reasons(id, REASONS_TIMEOUT) {
+                self.narrator.note_reasons(steady_ms(), index, facts, reasons, has_ended);
             }
         }
+        self.show_notices(context);
         // Frequent explanations of large services would slow the manager down.
         let took = monotonic().since(began);
         let pause = (CHECK_PAUSE_FACTOR * took).clamp(SHORTEST_CHECK_PAUSE, LONGEST_CHECK_PAUSE);
@@ -249,19 +222,32 @@ impl Wait<'_> {
     }
 }
 
-/// Fails if a task of the `targets` has failed since they were waited for. A failed read fails nothing.
-pub fn look_again(
-    context: &mut CommandContext,
-    targets: &[Target],
-    comparison: &SharedComparison,
-) -> Result<(), CommandError> {
-    let reads = targets.iter().map(|target| read(&mut context.client, target, Criterion::Up, context.timeout));
-    let Ok(facts) = reads.collect::<Result<Vec<_>, _>>() else { return Ok(()) };
-    let verdict = verdict::last_look(targets, &facts, &mut comparison.borrow_mut());
-    match verdict {
-        Verdict::Failed(fault) => Err(CommandError::ServiceFailed(with_log(context, fault))),
-        _ => Ok(()),
+/// Sends the reads of all `targets` together, in two rounds. The counts of each service are still read before its tasks.
+fn ask_for_all(client: &mut Client, targets: &[Target], criterion: Criterion, timeout: Duration) {
+    client.forget_reads();
+    if targets.iter().any(|target| matches!(target.goal, Goal::Replaced(_))) {
+        return;
     }
+    client.remember_reads();
+    client.ahead(|client| {
+        for target in targets {
+            let _ = client.service(&target.service, false, timeout);
+        }
+    });
+    for target in targets {
+        let Ok(summary) = client.service(&target.service, false, timeout) else { break };
+        let id = summary.service.id.to_string();
+        client.ahead(|client| {
+            let _ = client.tasks(&tasks_of_interest(target, &summary), true, timeout);
+            if criterion.needs_readiness(&summary.service) {
+                let _ = client.readiness(&id, timeout);
+            }
+        });
+    }
+}
+
+fn tasks_of_interest(target: &Target, summary: &ServiceSummary) -> TaskFilter {
+    TaskFilter::of_service(summary.service.id.to_string()).with_states(target.goal.states_of_interest(summary))
 }
 
 /// Reads what the verdict needs to know about one service.
@@ -273,8 +259,7 @@ fn read(
 ) -> Result<ServiceFacts, ClientError> {
     let mut summary = client.service(&target.service, false, timeout)?;
     let id = summary.service.id.to_string();
-    let filter = TaskFilter::of_service(id.clone()).with_states(target.goal.states_of_interest(&summary));
-    let tasks = client.tasks(&filter, true, timeout)?;
+    let tasks = client.tasks(&tasks_of_interest(target, &summary), true, timeout)?;
     if matches!(target.goal, Goal::Replaced(_)) {
         // The earlier summary could count an old task as running although the list shows that it has been replaced.
         summary = client.service(&id, false, timeout)?;
@@ -290,8 +275,8 @@ pub fn steady_ms() -> u64 {
 }
 
 /// Adds the last output of the task that is to blame.
-pub fn with_log(context: &CommandContext, Fault { service, reason, task, hint }: Fault) -> ServiceFailure {
-    let log = task.map(|task| last_lines(&context.client, task)).unwrap_or_default();
+pub fn with_log(context: &mut CommandContext, Fault { service, reason, task, hint }: Fault) -> ServiceFailure {
+    let log = task.map(|task| last_lines(&mut context.client, task)).unwrap_or_default();
     ServiceFailure { service, reason, task, log, hint }
 }
 
@@ -359,5 +344,4 @@ const PAUSE_PER_SLOT: Duration = Duration::from_micros(100);
 const CHECK_PAUSE_FACTOR: u32 = 50;
 const SHORTEST_CHECK_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_CHECK_PAUSE: Duration = Duration::from_secs(2);
-/// How long a reason why a service has not converged must last before it is reported.
-const REASON_DELAY: Duration = Duration::from_secs(5);
+const REASONS_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,8 +6,8 @@
 //! A deploy asks for a [`DumpHold`] in its lease, and writes nothing until the controller has answered that no dump
 //! runs. Only the controller starts dumps, so none can begin between that answer and the job.
 //!
-//! Invariants: deploys end a dump at most once between two of its outcomes, and never one that was requested. A job
-//! whose command has gone keeps dumps away for at most [`LONGEST_JOB_MS`].
+//! Invariants: deploys end a dump at most once between two of its outcomes, and never one that a command waits for.
+//! A job that outlasts its deploy keeps dumps away for at most [`LONGEST_JOB_MS`].
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use skep_base::types::labels::SCHEDULE;
 use skep_base::types::object::Service;
 use skep_base::types::record::StoredRecord;
 use skep_base::types::workload::backup::coverage::Covered;
-use skep_base::types::workload::backup::deploy::{DumpHold, Postponement};
+use skep_base::types::workload::backup::deploy::{AwaitedBackup, DumpHold, Postponement};
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::volumes::STACK_LABEL;
@@ -88,15 +88,22 @@ impl<'a> Pass<'a> {
         age_ms < FIRST_TASK_MS || tasks.any(|task| task.is_wanted() && !task.status.state.is_terminal())
     }
 
-    /// Ends the job `id`, unless it was requested or repeats a dump that a deploy has ended. Returns whether it has.
+    /// Ends the job `id`, unless a command waits for it, or it repeats a dump that a deploy has ended. Returns whether it has.
     /// No outcome is stored, so the dump stays due and raises no alert.
     fn end_if_scheduled(&mut self, id: u64, part: &Part) -> bool {
         let since = self.now();
         let job = &self.memory.jobs[&id];
         let node = job.node;
+        // The command renews its record only once it has seen the job run.
+        let renewed = records::meta(self.state, &AwaitedBackup { part: part.clone(), ..AwaitedBackup::default() });
+        let heard_at = renewed.map_or(job.began, |meta| meta.updated_at.max(job.began));
+        if !job.requests.is_empty() && heard_at.0.abs_diff(since.0) < AwaitedBackup::VALID_MS {
+            self.wake_at(self.clock.now_ms() + POLL_MS);
+            return false;
+        }
         let Some(state) = self.states.get_mut(part) else { return false };
         let is_repetition = state.postponed.is_some_and(|postponed| postponed.was_ended);
-        if is_repetition || !job.requests.is_empty() {
+        if is_repetition {
             return false;
         }
         state.postponed = Some(Postponement { since, was_ended: true });
@@ -130,7 +137,7 @@ pub(super) fn is_unanswered(record: StoredRecord<'_>) -> bool {
         && record.decode::<StackLease>().is_some_and(|lease| hold_of(&lease).is_some_and(|hold| !hold.is_answered))
 }
 
-/// Returns the hold of a lease whose command is still there. The leader starts no job for a command that has gone.
+/// Returns the hold of a lease that is not halted. The leader starts no job for a halted plan.
 fn hold_of(lease: &StackLease) -> Option<&DumpHold> {
     if lease.is_abandoned { None } else { lease.dump_hold.as_ref() }
 }

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::{standby, validate};
+use crate::records::Series;
 use crate::records::{Limit, Rules};
 use skep_base::types::access::Permission;
 use skep_base::types::object::Sensitive;
+use skep_base::types::workload::backup::deploy::AwaitedBackup;
 use skep_base::types::workload::backup::repository::{Location, RecoveryKey};
 use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
+use skep_base::types::workload::rollout::ROLLOUT_LEVEL;
 use skep_base::types::{Code, NodeId, Status};
 use skep_consensus::store::State;
 
@@ -57,6 +60,28 @@ impl Rules for BackupState {
 
     fn check_write(_: &State, old: Option<&Self>, new: Option<&Self>) -> Result<(), Status> {
         validate::check_state(old, new)
+    }
+}
+
+impl Rules for AwaitedBackup {
+    const NOUN: &'static str = "awaited backup";
+    const LEVEL: u32 = ROLLOUT_LEVEL;
+    const LIMIT: Limit = Limit { count: 1, bytes: 1 << 10, hint: "wait for those that are under way" };
+    const READ: Permission = Permission::Read;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { part: _, renewed: _ } = &self;
+        self
+    }
+
+    fn check_write(_: &State, _: Option<&Self>, _: Option<&Self>) -> Result<(), Status> {
+        Ok(())
+    }
+
+    /// Nobody removes these records, so the new ones push out the old.
+    fn series(&self) -> Option<Series> {
+        Some(Series { name: String::new(), length: 64 })
     }
 }
 

@@ -77,6 +77,7 @@ pub use report::{
 };
 pub use skep_base::types::workload::wording::reports::OUTLIVED;
 pub use watch::Watch;
+pub(crate) use write::removal_for;
 pub use write::{Decision, decide_write, nodes_attempt_id, object_id};
 
 /// The commands that clear a machine. They keep its volumes in the directory that they move.

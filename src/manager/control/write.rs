@@ -18,8 +18,10 @@ use skep_transport::net::requests::Step;
 
 use super::Feed;
 use super::cluster::{self, NewSettings};
+use super::scope::Scope;
 use super::{encode, nodes, refusal, repeat, rotate, tokens, validate};
 use crate::encryption;
+use skep_base::types::access::Principal;
 
 /// What to do with a write.
 #[derive(Debug)]
@@ -353,6 +355,15 @@ pub(super) fn update(
     // count towards the size limit.
     change(&mut object).map_err(Reject::Precondition)?;
     Ok(vec![Operation::Update(object)])
+}
+
+/// Returns the operations that remove a secret or config for `by`, after all checks that a request would get.
+pub(crate) fn removal_for(state: &State, kind: Kind, id: ObjectId, by: Principal) -> Result<Vec<Operation>, Status> {
+    if let Some(scope) = Scope::of(state, by)? {
+        scope.check_write(state, &Write::Remove { kind, object: id.to_string(), if_version: None })?;
+    }
+    remove(state, kind, &id.to_string(), None)
+        .map_err(|(Reject::Invalid(status) | Reject::Precondition(status))| status)
 }
 
 fn remove(state: &State, kind: Kind, reference: &str, if_version: Option<Revision>) -> Result<Vec<Operation>, Reject> {

@@ -160,11 +160,12 @@ fn is_out_of_time(view: &View<'_>, task: &Task) -> bool {
     view.has_passed(began_ms, view.settings.job_timeout_ms)
 }
 
-/// Returns whether a deploy or a rollback keeps the job from starting a retry, which its next write would cut short.
+/// Returns whether a deploy or a rollback keeps the job from starting a run or a retry.
 fn is_held(view: &View<'_>) -> bool {
     let annotations = &view.service.spec.annotations;
     let lease = annotations.labels.get(STACK_LABEL).and_then(|stack| records::get::<StackLease>(view.state, stack));
-    let is_held = lease.is_some_and(|lease| lease.held_jobs.contains(&annotations.name));
+    let name = &annotations.name;
+    let is_held = lease.is_some_and(|lease| lease.held_jobs.contains(name) || lease.held_schedules.contains(name));
     if is_held {
         view.look_again_at(view.clock.now_ms() + HELD_LOOK_MS);
     }
@@ -189,7 +190,12 @@ fn run_again_if_due(plan: &mut Plan<'_, '_>) {
     let view = plan.view;
     let Some(job) = view.service.job_status else { return };
     match schedule::next_run_ms(view) {
+        Some(at_ms) if at_ms <= view.now_ms && is_held(view) => {}
         Some(at_ms) if at_ms <= view.now_ms => {
+            // A deploy that has found no run may hold the job before this change is committed.
+            if let Some(stack) = view.service.spec.annotations.labels.get(STACK_LABEL) {
+                plan.require(vec![records::require_unchanged::<StackLease>(view.state, stack)]);
+            }
             let next = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(view.now_ms)) };
             plan.service_mut().job_status = Some(next);
         }

@@ -9,6 +9,7 @@ use skep_base::types::lag::LagReport;
 use skep_base::types::preview::Preview;
 use skep_base::types::receiver::{Delivery, Receiver, Silence};
 use skep_base::types::user::{Successions, User};
+use skep_base::types::workload::backup::deploy::AwaitedBackup;
 use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupState, Standby};
 use skep_base::types::workload::checkup::Checkup;
 use skep_base::types::workload::defaults::{GivenUid, PROCESS_UIDS, ServiceDefaults};
@@ -28,6 +29,7 @@ use skep_base::types::workload::outdated::ImageReport;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
+use skep_base::types::workload::rollout::{PlanPart, Rollout};
 use skep_base::types::workload::spare::{MissingSpares, SpareImage};
 use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::Claim;
@@ -80,6 +82,9 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<StackData>(),
     Entry::of::<StackHistory>(),
     Entry::of::<StackLease>(),
+    Entry::of::<PlanPart>(),
+    Entry::of::<Rollout>(),
+    Entry::of::<AwaitedBackup>(),
     Entry::of::<ServiceDefaults>(),
     Entry::of::<StackVariables>(),
     Entry::of::<HttpsSettings>(),

@@ -26,7 +26,7 @@ mod write;
 
 pub use feed::Feed;
 pub use rules::{Limit, NodeFilter, Rules, Series};
-pub use write::{Writer, check_room, put, put_admitted, remove, require_absent};
+pub use write::{Writer, check_room, put, put_admitted, remove, require_absent, require_unchanged};
 
 use skep_base::types::object::Meta;
 use skep_base::types::record::{self, Record, StoredRecord};
@@ -35,6 +35,11 @@ use skep_consensus::store::State;
 
 pub fn get<R: Record>(state: &State, key: &str) -> Option<R> {
     by_key::<R>(state, key)?.decode()
+}
+
+/// Returns whether there is such a record, without decoding it.
+pub fn exists<R: Record>(state: &State, key: &str) -> bool {
+    by_key::<R>(state, key).is_some()
 }
 
 /// When the stored record with the key of this one was created and changed.

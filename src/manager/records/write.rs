@@ -33,6 +33,12 @@ pub fn remove<R: Rules>(state: &State, key: &str) -> Option<Operation> {
     })
 }
 
+/// Makes a change fail if the record is written, created or removed before it.
+pub fn require_unchanged<R: Rules>(state: &State, key: &str) -> Operation {
+    let expect = by_key::<R>(state, key).map_or(Expect::Absent, |stored| Expect::Version(stored.version()));
+    Operation::Require { kind: Kind::Resource, id: record::id(R::KIND, key), expect }
+}
+
 /// Makes a change fail if the record exists by then.
 pub fn require_absent<R: Rules>(key: &str) -> Operation {
     Operation::Require { kind: Kind::Resource, id: record::id(R::KIND, key), expect: Expect::Absent }

@@ -91,7 +91,7 @@ fn refusing_sites(state: &State, lease: &StackLease, before: &Baseline) -> BTree
 }
 
 /// Returns the operations that keep later rollbacks from choosing revision `number`, which has worked once and fails today.
-pub(super) fn note_failure(state: &State, stack: &str, number: u64) -> Vec<Operation> {
+pub(crate) fn note_failure(state: &State, stack: &str, number: u64) -> Vec<Operation> {
     let Some(mut history) = records::get::<StackHistory>(state, stack) else { return Vec::new() };
     for revision in history.revisions.iter_mut().filter(|revision| revision.number == number) {
         revision.is_still_failing = true;

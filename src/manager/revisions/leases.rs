@@ -8,7 +8,7 @@ use skep_base::types::workload::revision::{LEASE_MS, StackLease};
 use skep_base::types::{Kind, ObjectId, Revision};
 use skep_consensus::store::State;
 
-/// The controller that ends an expired stack lease, or passes it to the leader if its command has asked for that.
+/// The controller that ends an expired stack lease. A lease with a plan is the leader's, and never expires.
 #[derive(Debug, Default)]
 pub struct StackLeaseReaper {
     /// The leases by the id of their record. Every write of the record counts as a renewal.
@@ -36,12 +36,12 @@ impl Controller for StackLeaseReaper {
         let find_lease = |id: ObjectId| {
             let stored = state.get(Kind::Resource, id)?;
             let record = StoredRecord::of(&stored.object)?;
-            let lease = record.decode::<StackLease>().filter(|lease| !lease.is_abandoned)?;
+            let lease = record.decode::<StackLease>().filter(|lease| !lease.is_abandoned && !lease.has_plan)?;
             // Every write of the record counts as a renewal, so its version identifies the last renewal.
             Some(StoredLease { renewal: record.version(), is_revoked: false, objects: lease })
         };
         self.leases.expire(clock.now_ms(), LEASE_MS, batch, find_lease, |lease, batch| {
-            for operation in super::handover::abandon(state, lease) {
+            for operation in super::interruptions::abandon(state, lease) {
                 batch.push(operation);
             }
         });

@@ -28,8 +28,8 @@ pub fn is_running(task: &Task) -> bool {
     is_released && (TaskState::Assigned..=TaskState::Running).contains(&task.status.state)
 }
 
-/// Returns a one-shot job that a deploy has run, and that has completed a task. `written` has the services of that
-/// deploy, each with the store's revision at its write.
+/// Returns a one-shot job that a deploy has run, and that has completed a task. `written` has the jobs with which that
+/// deploy may have migrated the data, each with the store's revision at its write.
 pub fn completed_job(stack: &[Service], tasks: &[Task], written: &BTreeMap<String, Revision>) -> Option<String> {
     for job in stack.iter().filter(|service| is_one_shot(&service.spec)) {
         let name = &job.spec.annotations.name;

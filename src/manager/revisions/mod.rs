@@ -1,37 +1,42 @@
 //! Keeps the lease and the revisions of each stack. The client's side is `skep-deploy`.
 //!
-//! A command takes the stack's lease, changes services with ordinary writes, and gives the lease back. When the lease
-//! begins and when it ends, the leader compares the stack's services with its newest revision. If they differ, it adds
-//! a revision (`history`). A difference at the beginning was made by other means, such as `skep service update`. A
-//! lease that nobody renews expires, and its deploy is recorded as interrupted (`leases`). If the command has left a
-//! handover, the lease passes to the leader instead (`handover`, and `manager::finisher`).
+//! A command takes the stack's lease, and stores a plan under it (`plan`). The leader then runs the plan, and ends the
+//! lease (`manager::rollout`). A command that only stops, starts or removes services makes ordinary writes instead, and
+//! gives the lease back. A lease without a plan expires if nobody renews it (`leases`).
 //!
-//! A rollback can end the lease of a deploy. Its request marks the lease, which the deploy then gives back, or which expires.
-//! That request succeeds without taking the lease, so the rollback asks again.
+//! When the lease begins and when it ends, the leader compares the stack's services with its newest revision. If they
+//! differ, it adds a revision (`history`). A difference at the beginning was made by other means, such as
+//! `skep service update`.
 //!
-//! Commands and the leader share the plan of a rollback (`rollback`, `risks`), and the rule for `migrations`.
+//! A rollback can end the lease of a deploy. Its request marks the lease, which its holder then ends. That request
+//! succeeds without taking the lease, so the rollback asks again.
+//!
+//! Commands and the leader share the plan of a rollback (`rollback`, `rollback_steps`, `risks`), and the order of writes
+//! (`write_order`, `route_moves`).
 //!
 //! Invariants: the specs and the author of a revision come from the leader's store, and never from a client. So nobody
 //! can plant a spec that another user's rollback would deploy. No record here holds a registry login.
 //!
 //! The lease only orders the commands that take it, and the leader refuses no other write because of it.
 
-mod handover;
 mod history;
+mod interruptions;
 mod leases;
 pub(crate) mod left_stopped;
 pub mod migrations;
+pub mod plan;
 mod risks;
 pub mod rollback;
+pub mod rollback_steps;
 mod room;
+pub mod route_moves;
 mod rules;
+pub mod write_order;
 
-pub(crate) use handover::end_failed;
-pub use handover::{is_undo_by, mark_written, note_write};
+pub(crate) use history::note_failure;
+pub use interruptions::{is_undo_by, note_write};
 pub use leases::StackLeaseReaper;
 pub use room::RevisionReaper;
-
-use std::collections::BTreeSet;
 
 use self::history::Sequel;
 use crate::backup::deploys;
@@ -44,14 +49,19 @@ use skep_base::types::workload::revision::{
     DeniedDeploy, DeployOutcome, DeployStep, DisplacedWork, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory,
     StackLease,
 };
+use skep_base::types::workload::rollout::ROLLOUT_LEVEL;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, Operation, Status, Timestamp};
 use skep_consensus::store::State;
 
 /// Returns the operations that carry out one request about a stack's lease. `step` is a [`DeployStep`] as JSON.
 pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64) -> Result<Vec<Operation>, Status> {
-    let DeployStep { lease: id, action, commit, inputs, handover, held_jobs, ends_deploy, rejects_revision } =
+    let DeployStep { lease: id, action, level, commit, inputs, handover, held_jobs, ends_deploy, rejects_revision } =
         parse_step(step)?;
+    let begins_deploy = matches!(action, LeaseAction::Begin(Purpose::Deploy | Purpose::Rollback(_)));
+    if begins_deploy && level < u64::from(ROLLOUT_LEVEL) && state.feature_level() >= ROLLOUT_LEVEL {
+        return Err(older_command());
+    }
     let mut lease = match (records::get::<StackLease>(state, stack), action) {
         // This command holds the lease.
         (Some(stored), _) if stored.id == id && !stored.is_abandoned => stored,
@@ -65,29 +75,17 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         }
         // This command asks for the lease, which is free or abandoned.
         (abandoned, LeaseAction::Begin(purpose)) => {
+            let displaced = abandoned.clone().map(|former| DisplacedWork {
+                purpose: former.purpose,
+                author: former.author,
+                handover: former.handover,
+                planned_lease: former.has_plan.then_some(former.id),
+            });
             let lease = StackLease {
-                stack: stack.to_owned(),
-                id,
-                renewals: 0,
-                purpose,
-                is_restart: false,
-                author: author(state, by),
-                began: Timestamp(now_ms),
                 commit: commit.filter(GitCommit::is_valid),
                 inputs,
-                visit_round: 0,
-                held_jobs: BTreeSet::new(),
-                handover: None,
-                is_abandoned: false,
-                ended_by: None,
-                backup: None,
-                dump_hold: None,
-                confirmed_writes: BTreeSet::new(),
-                displaced: abandoned.clone().map(|StackLease { purpose, author, handover, .. }| DisplacedWork {
-                    purpose,
-                    author,
-                    handover,
-                }),
+                displaced,
+                ..StackLease::new(stack, id, purpose, author(state, by), Timestamp(now_ms))
             };
             return begin(state, &lease, abandoned);
         }
@@ -95,14 +93,17 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         _ => return Err(expired()),
     };
 
+    if lease.has_plan {
+        return interruptions::of_plan(state, lease, action);
+    }
     if let Some(user) = &lease.ended_by {
         return match action {
-            LeaseAction::Finish(_) | LeaseAction::FinishRefused => Ok(handover::abandon(state, lease)),
+            LeaseAction::Finish(_) | LeaseAction::FinishRefused => Ok(interruptions::abandon(state, lease)),
             _ => Err(ended(user)),
         };
     }
     if let Some(work) = handover {
-        lease.handover = Some(StoredHandover { work, author: by, is_superseded: false });
+        lease.handover = Some(StoredHandover { work, author: by, is_superseded: true });
     }
     match action {
         // A `Begin` for a lease that the command already holds is a retry, and renews the lease.
@@ -111,10 +112,13 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
         LeaseAction::Visit => lease.visit_round = state.revision().0,
         LeaseAction::BackUp => return back_up(state, lease, now_ms),
         LeaseAction::HoldDumps => deploys::hold_dumps(state, &mut lease),
-        LeaseAction::RollBack(to) => return begin_rollback(state, &lease, to, now_ms),
-        LeaseAction::FinishRefused if lease.displaced.is_some() => return Ok(handover::abandon(state, lease)),
-        LeaseAction::Finish(DeployOutcome::Interrupted) => return Ok(handover::abandon(state, lease)),
-        LeaseAction::Finish(DeployOutcome::Failed) => return Ok(end_failed(state, &lease)),
+        LeaseAction::RollBack(to) => {
+            let mut operations = begin_rollback(state, &mut lease, to, now_ms)?;
+            operations.extend(records::put_admitted(state, &lease));
+            return Ok(operations);
+        }
+        LeaseAction::FinishRefused if lease.displaced.is_some() => return Ok(interruptions::abandon(state, lease)),
+        LeaseAction::Finish(DeployOutcome::Interrupted) => return Ok(interruptions::abandon(state, lease)),
         LeaseAction::Finish(outcome) => return Ok(end(state, &lease, outcome)),
         LeaseAction::FinishRefused => return Ok(end(state, &lease, DeployOutcome::Interrupted)),
     }
@@ -132,7 +136,11 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
 /// Returns the lease of `stack`, if the command with the number `id` holds it.
 pub fn held_lease(state: &State, stack: &str, id: u64) -> Result<StackLease, Status> {
     let lease = records::get::<StackLease>(state, stack).filter(|lease| lease.id == id && !lease.is_abandoned);
-    lease.ok_or_else(expired)
+    let lease = lease.filter(|lease| !lease.has_plan).ok_or_else(expired)?;
+    match &lease.ended_by {
+        Some(user) => Err(ended(user)),
+        None => Ok(lease),
+    }
 }
 
 /// Returns the operations that begin or follow the backup of the stack's data, and that renew the lease.
@@ -166,41 +174,32 @@ fn parse_step(json: &str) -> Result<DeployStep, Status> {
     Ok(step)
 }
 
-/// Returns the operations that turn `old_lease` into the lease of a rollback to revision `to`.
+/// Turns `lease` into that of a rollback to revision `to`, and returns the operations that go with storing it.
 pub(crate) fn begin_rollback(
     state: &State,
-    old_lease: &StackLease,
+    lease: &mut StackLease,
     to: u64,
     now_ms: u64,
 ) -> Result<Vec<Operation>, Status> {
-    let stack_history = records::get::<StackHistory>(state, &old_lease.stack);
+    let stack_history = records::get::<StackHistory>(state, &lease.stack);
     let has_revision = stack_history.is_some_and(|stored| stored.revision(to).is_some());
     if !has_revision {
         return Err(Status::new(Code::NotFound, format!("the stack has no revision {to}")));
     }
-    let mut lease = StackLease {
-        renewals: old_lease.renewals + 1,
-        purpose: Purpose::Rollback(Some(to)),
-        began: Timestamp(now_ms),
-        commit: None,
-        inputs: None,
-        displaced: None,
-        ..old_lease.clone()
-    };
-    if let Some(handover) = &mut lease.handover {
-        handover.work.written.clear();
-        handover.work.unwritten.clear();
-        handover.work.time_limit_ms = UNDO_LIMIT_MS;
-    }
-    let mut operations = records::put_admitted(state, &lease);
+    let mut operations = plan::drop_displaced(state, lease);
     // A deploy that turns into a rollback has failed, and gets a revision of its own first.
-    if old_lease.purpose == Purpose::Deploy {
-        operations.extend(history::record(state, old_lease, DeployOutcome::Failed, Sequel::Rollback));
-    } else if old_lease.is_taking_back()
-        && let Some(undone_to) = old_lease.purpose.restores()
+    if lease.purpose == Purpose::Deploy {
+        operations.extend(history::record(state, lease, DeployOutcome::Failed, Sequel::Rollback));
+    } else if lease.is_taking_back()
+        && let Some(undone_to) = lease.purpose.restores()
     {
-        operations.extend(history::note_failure(state, &old_lease.stack, undone_to));
+        operations.extend(history::note_failure(state, &lease.stack, undone_to));
     }
+    lease.renewals += 1;
+    lease.purpose = Purpose::Rollback(Some(to));
+    lease.began = Timestamp(now_ms);
+    lease.commit = None;
+    lease.inputs = None;
     Ok(operations)
 }
 
@@ -277,7 +276,10 @@ fn end_with(state: &State, lease: &StackLease, outcome: DeployOutcome, sequel: S
     }
     if is_removed {
         operations.extend(crate::guard::forget_routes(state, &lease.stack));
+        operations.extend(plan::forget_rollouts(state, &lease.stack));
     }
+    operations.extend(plan::remove(state, &lease.stack, lease.id));
+    operations.extend(plan::drop_displaced(state, &mut lease.clone()));
     operations.extend(left_stopped::note(state, lease, outcome));
     operations.extend(records::remove::<StackLease>(state, &lease.stack));
     operations
@@ -301,11 +303,25 @@ fn author(state: &State, by: Principal) -> String {
 }
 
 /// Returns the refusal for a command that asks for a lease which another command holds.
-fn held_by(StackLease { stack, author, purpose, began, .. }: &StackLease) -> Status {
+fn held_by(StackLease { stack, author, purpose, began, has_plan, .. }: &StackLease) -> Status {
     // Round the time down to a whole second.
     let since = Timestamp(began.0 / 1000 * 1000);
+    let hint = match (has_plan, purpose) {
+        (true, Purpose::Deploy) => {
+            format!("`skep rollback {stack}` aborts that deploy, and `skep stop SERVICE` ends its wait for a service")
+        }
+        (true, _) => "the leader finishes that; `skep stop SERVICE` ends its wait for a service".to_owned(),
+        (false, _) => format!("end that command; if it was killed, the stack is free within {} s", LEASE_MS / 1000),
+    };
     Status::new(Code::Aborted, format!("{author} has been {} {stack} since {since}", purpose.activity()))
-        .with_hint(format!("end that command; if it was killed, the stack is free within {} s", LEASE_MS / 1000))
+        .with_hint(hint)
+}
+
+/// Returns the refusal for a command that would drive its deploy itself.
+fn older_command() -> Status {
+    let version = env!("CARGO_PKG_VERSION");
+    Status::new(Code::FailedPrecondition, "this command is too old to deploy to this swarm, whose leader runs deploys")
+        .with_hint(format!("install skep {version} on this machine, and run the command again; nothing was changed"))
 }
 
 /// Returns the refusal for a deploy that must give way to the rollback of `user`.
@@ -321,5 +337,3 @@ fn expired() -> Status {
 }
 
 const MAX_NAME_BYTES: usize = 255;
-/// How long the leader waits for the services of its own rollback. It is the default of a command.
-const UNDO_LIMIT_MS: u64 = 15 * 60_000;

@@ -1,6 +1,6 @@
 //! Plans the writes that return a stack to one of its revisions. A command and the leader use the same plan.
 //!
-//! Not here: reading the swarm, and the order of the restores, which depends on their ports and routes.
+//! Not here: reading the swarm, and the order of the restores (`rollback_steps`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +55,8 @@ pub struct SwarmSnapshot {
     pub unneeded_volumes: BTreeSet<String>,
     /// The volumes and paths whose data is rolled back too.
     pub restored_data: Vec<String>,
+    /// The services that must be stopped (`true`) or started (`false`) afterwards. Any other stays as it is now.
+    pub stops: BTreeMap<String, bool>,
 }
 
 impl SwarmSnapshot {
@@ -96,13 +98,6 @@ impl<'a> RollbackPlan<'a> {
         let (removed_first, removed_last) =
             leaving.into_iter().partition(|old| restores.iter().any(|new| is_in_the_way(&old.spec, &new.spec)));
         Ok(Self { removed_first, restores, removed_last, risks, warnings })
-    }
-
-    /// Returns the names of the services whose tasks the rollback stops.
-    pub fn disturbed(&self) -> BTreeSet<String> {
-        let removed = self.removed_first.iter().chain(&self.removed_last).map(|service| name(&service.spec));
-        let replaced = self.restores.iter().filter(|restore| restore.stops_tasks()).map(Restore::name);
-        removed.chain(replaced).map(str::to_owned).collect()
     }
 }
 
@@ -155,7 +150,11 @@ impl RollbackPlanner<'_> {
         }
         self.check_secrets_and_configs(&spec)?;
 
+        let must_stop = self.present.stops.get(&service_name).copied();
         let Some(summary) = deployed else {
+            if must_stop == Some(true) {
+                spec.annotations.labels.insert(STOPPED.key.to_owned(), true.to_string());
+            }
             // A revision stores no registry login. Only a service that still exists can keep its login.
             if had_login {
                 warnings.push(format!(
@@ -184,9 +183,14 @@ impl RollbackPlanner<'_> {
             fields.push("force_update".to_owned());
         }
 
+        let is_stopped = STOPPED.of(&old.spec.annotations.labels);
+        if must_stop.is_some_and(|must_stop| must_stop != is_stopped) {
+            fields.push("stopped".to_owned());
+        }
+
         let mut restore = Restore { spec, networks, deployed, fields };
-        if let Some(text) = old.spec.annotations.labels.get(STOPPED.key) {
-            restore.spec.annotations.labels.insert(STOPPED.key.to_owned(), text.clone());
+        if must_stop.unwrap_or(is_stopped) {
+            restore.spec.annotations.labels.insert(STOPPED.key.to_owned(), true.to_string());
         } else if is_one_shot && restore.is_write() {
             restore.spec.annotations.labels.insert(STOPPED.key.to_owned(), true.to_string());
             warnings.push(format!("{service_name} has run once already, and stays stopped until the next deploy"));

@@ -1,9 +1,11 @@
 //! The rules for the records of stacks: who may read them, and how large they may get. Clients never write these
 //! records directly.
 
-use crate::records::{Limit, Rules};
+use crate::records::{Limit, Rules, Series};
 use skep_base::types::access::Permission;
+use skep_base::types::object::Sensitive;
 use skep_base::types::workload::revision::{KeptSpec, RevisionSpec, StackHistory, StackLease, comparable};
+use skep_base::types::workload::rollout::{PlanPart, ROLLOUT_LEVEL, Rollout};
 
 impl Rules for StackLease {
     const NOUN: &'static str = "running deploy";
@@ -25,6 +27,10 @@ impl Rules for StackLease {
             inputs,
             visit_round,
             held_jobs,
+            held_schedules,
+            has_plan,
+            overridden,
+            has_read_output,
             handover: _,
             displaced: _,
             backup,
@@ -45,6 +51,10 @@ impl Rules for StackLease {
             inputs,
             visit_round,
             held_jobs,
+            held_schedules,
+            has_plan,
+            overridden,
+            has_read_output,
             handover: None,
             displaced: None,
             backup,
@@ -53,6 +63,39 @@ impl Rules for StackLease {
             is_abandoned,
             ended_by,
         }
+    }
+}
+
+impl Rules for PlanPart {
+    const NOUN: &'static str = "plan part";
+    const LEVEL: u32 = ROLLOUT_LEVEL;
+    /// JSON has only quotes and backslashes that need an escape, so a part at most doubles in its record.
+    const LIMIT: Limit = Limit { count: 1000, bytes: 520 << 10, hint: "deploy fewer stacks at a time" };
+    const READ: Permission = Permission::Administer;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { rollout, index, json: _ } = self;
+        Self { rollout, index, json: Sensitive::default() }
+    }
+}
+
+impl Rules for Rollout {
+    const NOUN: &'static str = "rollout";
+    const LEVEL: u32 = ROLLOUT_LEVEL;
+    const LIMIT: Limit = Limit { count: usize::MAX, bytes: HALF_OF_A_STEP, hint: HINT };
+    /// The journal quotes the errors of tasks, which a viewer may not read.
+    const READ: Permission = Permission::Deploy;
+    const WRITE: Permission = Permission::Administer;
+
+    fn redacted(self) -> Self {
+        let Self { stack, key, journal, waiting, end, progress: _ } = self;
+        Self { stack, key, journal, waiting, end, progress: serde_json::Value::Null }
+    }
+
+    /// A command that was cut off for a while can read its end, although others have deployed since.
+    fn series(&self) -> Option<Series> {
+        Some(Series { name: self.stack.clone(), length: 3 })
     }
 }
 

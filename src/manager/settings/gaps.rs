@@ -6,6 +6,7 @@ use super::{TaskTemplate, ports, update_config};
 use skep_base::types::labels::{CONCURRENT_VOLUMES, DRAIN, STOPPED};
 use skep_base::types::object::{Mount, MountKind, PublishMode, ServiceMode, ServiceSpec, UpdateOrder};
 use skep_base::types::workload::https::{LONGEST_GAP_MS, route};
+pub use skep_base::types::workload::rollout::GapCause;
 use skep_base::types::workload::volumes::system::is_on_every_node;
 use skep_base::types::workload::volumes::{self, STACK_LABEL};
 
@@ -14,24 +15,6 @@ use skep_base::types::workload::volumes::{self, STACK_LABEL};
 pub struct Gaps {
     /// The names of the claims that exist, or that the deploy makes.
     pub claims: BTreeSet<String>,
-}
-
-/// Why the old tasks of a service stop before a new one starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GapCause {
-    Data,
-    HostPort,
-    Order,
-}
-
-impl GapCause {
-    pub const fn text(self) -> &'static str {
-        match self {
-            Self::Data => "its data has one writer",
-            Self::HostPort => "it has a port in host mode",
-            Self::Order => "its update order is stop-first",
-        }
-    }
 }
 
 impl Gaps {

@@ -8,6 +8,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::procedure::Phase;
 use super::{Fault, Goal, ServiceFacts, Target, Verdict};
 use crate::settings::dependencies;
@@ -20,7 +22,8 @@ use skep_base::types::workload::https::status::SiteVisit;
 use skep_base::types::workload::readiness::Outage;
 
 /// What a change is compared with, and which failures it has gone on from. The default knows of no earlier failure.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Comparison {
     pub before: Baseline,
     /// The services that the change creates, updates or removes, and those whose specs have never worked.

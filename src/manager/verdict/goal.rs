@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use crate::orchestrator::update;
 use crate::{scheduler, settings};
 use skep_base::types::labels::KEEPS_UNHEALTHY;
@@ -12,7 +14,7 @@ use skep_base::types::workload::{Convergence, ServiceSummary, TaskSummary};
 use skep_base::types::{ObjectId, Revision};
 
 /// What a command waits for.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Goal {
     /// The tasks run, or the job has ended. An earlier update that has failed does not matter.
     Tasks,

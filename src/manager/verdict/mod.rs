@@ -1,8 +1,8 @@
 //! The verdict on a change of services: whether it is good, has failed, or needs more time.
 //!
 //! The code is pure. Its caller reads the facts, passes them with the time, and repeats that until the [`Verdict`] is
-//! final. A command reads the facts through its connection. Once the command has died, the leader reads them from its
-//! store (`finisher`). Both therefore judge alike, and the simulator can run the verdict.
+//! final. The leader reads the facts of a deploy from its store (`rollout`). A command that changes one service reads them
+//! through its connection. Both therefore judge alike, and both tell their user what `narration` says.
 //!
 //! A deploy is judged in two stages. [`Services`] waits until the new tasks run and keep running, and [`Sites`] then looks
 //! at what visitors get. Both pass each failure to one [`Comparison`], which knows what has failed before. Only what has
@@ -13,6 +13,7 @@
 
 mod comparison;
 mod goal;
+pub mod narration;
 pub mod procedure;
 mod services;
 mod sites;
@@ -20,9 +21,9 @@ mod sites;
 pub use comparison::{Comparison, is_new_refusal};
 pub use goal::{Criterion, Goal, ServiceFacts, left_unplaced};
 pub use services::{Rules, Services, Standing, Target, last_look, task_fault};
-pub use sites::{Site, SiteFacts, Sites, baseline};
+pub use sites::{Site, SiteFacts, Sites, baseline, infer_visits};
 
-use skep_base::types::ObjectId;
+pub use skep_base::types::workload::rollout::Fault;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -36,14 +37,4 @@ pub enum Verdict {
         obstacle: String,
     },
     Failed(Fault),
-}
-
-/// Why a change has failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
-    pub service: String,
-    pub reason: String,
-    /// The task whose output may explain the failure.
-    pub task: Option<ObjectId>,
-    pub hint: Option<String>,
 }

@@ -1,7 +1,7 @@
 //! The procedure of a deploy: judging it, going on after a failure, undoing it, and taking the undo back.
 //!
-//! [`Procedure`] says which [`Step`] is next. Its driver carries that step out, and reports an [`Event`]. The command
-//! (`skep_deploy::procedure`), the leader (`finisher`) and the simulator are such drivers. None of them chooses a step.
+//! [`Procedure`] says which [`Step`] is next. Its driver (`rollout`) carries that step out, and reports an [`Event`].
+//! The driver stores the procedure after each step, so a new leader makes the same choices.
 //!
 //! ```text
 //! Write -> JudgeServices -> JudgeSites -> LookAgain -> End
@@ -18,14 +18,17 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::Comparison;
 use crate::settings::{self, dependencies};
 use skep_base::sys::flaws::{self, Flaw};
+use skep_base::types::labels::{ASKS_FOR_ROLLBACK, DEPENDS_ON};
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::https::route;
 
 /// The progress of one deploy. It reads no clock and does no I/O.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Procedure {
     phase: Phase,
     step: Step,
@@ -39,8 +42,14 @@ pub struct Procedure {
     known_failures: usize,
 }
 
+impl Default for Procedure {
+    fn default() -> Self {
+        Self::new(Phase::Deploy, false)
+    }
+}
+
 /// Which specs are being written and judged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// They are those that the user has asked for, in a deploy or in a rollback.
     #[default]
@@ -52,7 +61,7 @@ pub enum Phase {
 }
 
 /// What the driver must do next.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// Write those services of the phase that are not written yet, each after its dependencies.
     Write,
@@ -80,7 +89,7 @@ pub enum Event {
     /// A spec cannot be deployed, for example because the swarm has refused it.
     Refused,
     JobsEnded(Situation),
-    /// The step was given up, for example because a person would have to confirm it, or no manager answers.
+    /// The step was given up, for example because a person would have to confirm it.
     Stopped,
 }
 
@@ -89,13 +98,13 @@ pub enum Event {
 pub struct Situation {
     /// The present specs of the stack's services.
     pub stack: Vec<ServiceSpec>,
-    /// The specs that the deploy has yet to write. The leader knows of none.
+    /// The specs that the deploy has yet to write.
     pub unwritten: Vec<ServiceSpec>,
-    /// A job without a schedule that this deploy has run, and that has completed.
+    /// A job that may have migrated the data in this deploy, and that has completed.
     pub completed_job: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
     /// All that was judged works.
     Succeeded,
@@ -116,7 +125,7 @@ pub enum Ending {
 }
 
 /// Why a failed deploy is not undone. Each reason holds only while no site has got worse.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// The site at this address has failed before the deploy, and works now.
     MendedSite(String),
@@ -125,7 +134,7 @@ pub enum Reason {
 }
 
 /// How much of the deploy has been judged since its last write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Knowledge {
     Nothing,
     Sites,
@@ -133,7 +142,7 @@ enum Knowledge {
 }
 
 impl Procedure {
-    /// Returns a procedure at the first step of `phase`. The leader begins at the phase in which a command has died.
+    /// Returns a procedure at the first step of `phase`.
     pub const fn new(phase: Phase, may_undo: bool) -> Self {
         Self {
             phase,
@@ -263,6 +272,9 @@ fn reason_to_stay(situation: &Situation, comparison: &Comparison) -> Option<Reas
     let mut planned = situation.unwritten.clone();
     let is_replaced = |old: &ServiceSpec| situation.unwritten.iter().any(|new| name(new) == name(old));
     planned.extend(situation.stack.iter().filter(|spec| !is_replaced(spec)).cloned());
+    if planned.iter().any(|spec| is_failed_check(spec, &planned, comparison)) {
+        return None;
+    }
     let waits_for_failure =
         |spec: &&ServiceSpec| dependencies::of(name(spec), &planned).iter().any(|name| comparison.has_got_worse(name));
     let blocked: Vec<&ServiceSpec> = situation.unwritten.iter().filter(waits_for_failure).collect();
@@ -280,6 +292,18 @@ fn reason_to_stay(situation: &Situation, comparison: &Comparison) -> Option<Reas
     let job = situation.completed_job.clone()?;
     let has_harmed_site = services_of_sites(&planned).iter().any(|name| comparison.has_got_worse(name));
     if has_harmed_site { None } else { Some(Reason::CompletedJob(job)) }
+}
+
+/// Returns whether `job` is the user's own check of a site, and has failed. That site has then got worse, unless it had
+/// failed before.
+fn is_failed_check(job: &ServiceSpec, stack: &[ServiceSpec], comparison: &Comparison) -> bool {
+    let labels = &job.annotations.labels;
+    if !job.mode.is_job() || !comparison.has_got_worse(name(job)) || ASKS_FOR_ROLLBACK.of(labels) == Some(true) {
+        return false;
+    }
+    let dependencies = DEPENDS_ON.of(labels);
+    let mut checked = stack.iter().filter(|spec| dependencies.contains_key(name(spec)) && has_route(spec));
+    checked.any(|site| !addresses(site).is_subset(&comparison.before.failing_sites))
 }
 
 /// Returns the services that have a site, and those that they depend on. In a stack without routes, a published port

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::goal::{self, Criterion, Goal, ServiceFacts};
 use super::{Comparison, Fault, Verdict};
 use crate::orchestrator::record::Record;
@@ -15,7 +17,7 @@ use skep_base::types::workload::{Convergence, TaskSummary};
 use skep_base::types::{ObjectId, Revision};
 
 /// A service that a command waits for.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     /// The id or the name of the service.
     pub service: String,
@@ -124,6 +126,15 @@ impl Services {
             is_worse |= comparison.give_up_on(Fault { service, reason, task: None, hint: None }) != Verdict::Good;
         }
         is_worse
+    }
+
+    /// Returns the first time after `now_ms` at which a service has been watched for long enough.
+    pub fn next_deadline(&self, now_ms: u64) -> Option<u64> {
+        let ends = self.watches.iter().filter_map(|watch| match watch.phase {
+            Phase::Arrived { until_ms } | Phase::LastTry { until_ms } => Some(until_ms),
+            Phase::Converging => None,
+        });
+        ends.filter(|until_ms| *until_ms > now_ms).min()
     }
 
     /// Returns the standing of each target at the last verdict.

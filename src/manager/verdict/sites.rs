@@ -11,8 +11,8 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::labels::PROBE;
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::handover::{Baseline, FormerLogin};
-use skep_base::types::workload::https::route::{self, Login};
-use skep_base::types::workload::https::status::{Problem, RouteStatus, SiteVisit};
+use skep_base::types::workload::https::route::{self, Login, ProbePath};
+use skep_base::types::workload::https::status::{Problem, RouteStatus, Scope, Severity, SiteVisit};
 use skep_base::types::workload::https::visit::{LASTING_MS, suggests_start};
 use skep_base::types::workload::readiness::Outage;
 
@@ -82,6 +82,23 @@ pub fn baseline(facts: &SiteFacts, never_worked: &BTreeSet<String>) -> Baseline 
         }
     }
     baseline
+}
+
+/// Stands in for the visits that no entry node reports, with the failures that the regular tests have shown. A shim may
+/// be too old for visits, and a report may have no room for a route. `is_fresh` says that those tests have run since the
+/// change.
+pub fn infer_visits(facts: &mut SiteFacts, is_fresh: bool) {
+    for Site { route, .. } in &mut facts.sites {
+        let spec = facts.stack.iter().find(|spec| spec.annotations.name == route.service);
+        let is_probed = spec.is_some_and(|spec| PROBE.of(&spec.annotations.labels) != ProbePath::Off);
+        let errors = || route.problems.iter().filter(|problem| problem.severity == Severity::Error);
+        let is_served = route.ready_tasks > Some(0) && !errors().any(|problem| problem.scope == Scope::Entry);
+        if route.visit.is_none() && is_probed && is_served {
+            let problem = errors().find(|problem| problem.scope == Scope::Backend && !problem.closes_login());
+            let failure = problem.map(|problem| problem.text.clone());
+            route.visit = Some(SiteVisit { is_fresh, status: None, failure });
+        }
+    }
 }
 
 /// What the verdict remembers of the sites from one read to the next.
@@ -267,7 +284,7 @@ mod tests {
     use crate::verdict::procedure::Phase;
     use skep_base::types::ObjectId;
     use skep_base::types::object::{ContainerSpec, HealthConfig, Runtime};
-    use skep_base::types::workload::https::status::{Cause, Scope, Severity};
+    use skep_base::types::workload::https::status::Cause;
 
     /// Returns a stack of `proxy` and `app` without health checks, whose site answers `status`.
     fn answering(status: u16) -> SiteFacts {

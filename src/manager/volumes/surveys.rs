@@ -31,6 +31,8 @@ pub struct Request {
     pub process_volumes: BTreeSet<String>,
     /// The slots whose anonymous volumes the node must name.
     pub slots_to_name: BTreeSet<SlotToName>,
+    /// The images whose `VOLUME`s are asked for.
+    pub images: BTreeSet<String>,
     /// The tasks that wait for the reply, each with the number of its inquiry.
     tasks: BTreeMap<ObjectId, u64>,
 }
@@ -48,6 +50,8 @@ pub struct Question {
     pub expected: BTreeSet<(String, u64)>,
     /// The slots whose anonymous volumes the node must name. Only `learner` asks that.
     pub slots_to_name: BTreeSet<SlotToName>,
+    /// The images whose `VOLUME`s are asked for.
+    pub images: BTreeSet<String>,
 }
 
 /// The survey of each node that was asked, or `None` for a node that has not answered.
@@ -74,6 +78,12 @@ struct Reply {
 }
 
 impl Surveys {
+    /// Returns surveys that are served in the same way, and have their own replies. Each controller needs its own.
+    #[must_use]
+    pub fn separate(&self) -> Self {
+        Self { queues: Arc::default(), start_thread: self.start_thread.clone() }
+    }
+
     /// Sets the function that starts a thread when requests wait. Only the first call has an effect.
     pub fn serve_with(&self, start_thread: impl Fn(Self) -> bool + Send + Sync + 'static) {
         self.start_thread.get_or_init(|| Box::new(start_thread));
@@ -110,6 +120,7 @@ impl Surveys {
             let request = queues.requests.entry(*node).or_default();
             request.sources.extend(question.sources.iter().cloned());
             request.slots_to_name.extend(question.slots_to_name.iter().cloned());
+            request.images.extend(question.images.iter().cloned());
             if question.is_for_process {
                 request.process_volumes.extend(question.sources.iter().cloned());
             }
@@ -161,6 +172,7 @@ impl Inquiry {
         question.sources.is_subset(&self.question.sources)
             && question.expected.is_subset(&self.question.expected)
             && question.slots_to_name.is_subset(&self.question.slots_to_name)
+            && question.images.is_subset(&self.question.images)
             && question.nodes.is_subset(&self.question.nodes)
             && self.ended_ms.is_none_or(|ended_ms| now_ms < ended_ms + FRESH_MS)
     }

@@ -59,7 +59,9 @@ impl OwnTasks {
                 Some(OwnRead::Tasks(filter))
             }
             WorkloadQuery::Read { stale: true, what: WorkloadRead::Task(task) } => Some(OwnRead::Task(task)),
-            WorkloadQuery::Logs { node, tasks, .. } if node == self.node && tasks.len() <= MAX_LOG_TASKS => {
+            WorkloadQuery::Logs { node, tasks, .. } | WorkloadQuery::LogWindow { node, tasks, .. }
+                if node == self.node && tasks.len() <= MAX_LOG_TASKS =>
+            {
                 Some(OwnRead::Logs(tasks))
             }
             _ => None,

@@ -16,6 +16,7 @@ use super::elections::Elections;
 use super::leader::{self, CONTROLLER_TOKENS, LeaderHandle, Mailbox};
 use super::monitor::SchedulingObserver;
 use super::own_view::OwnView;
+use crate::common::operations;
 use skep_base::history::Recorder;
 use skep_base::image::settings::SettingsDirs;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
@@ -34,17 +35,19 @@ use skep_manager::backup::{BackupRunner, Backups, Link};
 use skep_manager::controller::absences::AbsenceInbox;
 use skep_manager::controller::{Machine, Now, Proposal};
 use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
-use skep_manager::finisher::Finisher;
 use skep_manager::https::certificates::{CertificateRunner, Issuer};
 use skep_manager::lag::LagWriter;
 use skep_manager::notify::outage::{ManagerView, Trouble};
 use skep_manager::notify::{DeliveryRunner, Notifier, OutageWatch, Peers};
 use skep_manager::orchestrator::{self, EventLog, FlapCounter};
 use skep_manager::outdated::{CheckRunner, ImageChecker};
+use skep_manager::rollout::{Auditor, Rollouts};
 use skep_manager::scheduler::spares::SparePlanner;
 use skep_manager::term::Ended;
 use skep_manager::volumes::Surveys;
 use skep_manager::{records, revisions};
+use skep_transport::access::audit;
+use skep_transport::access::witness::WitnessSlot;
 
 /// If the controllers find no work twice within this time, store changes do not wake the thread for this long.
 /// Otherwise every write that is unrelated to tasks would run the controllers.
@@ -62,6 +65,7 @@ pub struct Links {
     pub backups: Link,
     pub outages: Peers,
     pub recorder: Recorder,
+    pub witness: WitnessSlot,
     pub hostname: String,
 }
 
@@ -74,7 +78,7 @@ pub fn spawn(
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
-    let Links { absences, own_view, statuses, surveys, backups, outages, recorder, hostname } = links;
+    let Links { absences, own_view, statuses, surveys, backups, outages, recorder, witness, hostname } = links;
     absences.wake_with(mailbox.waiter.weak_notifier());
     let outage = OutageWatch::open(node_id, data_dir, delivery_runner(&mailbox, outages, metrics), recorder.clone());
     let runner = Runner {
@@ -87,6 +91,7 @@ pub fn spawn(
         surveys,
         backups,
         recorder,
+        witness,
         outage,
         own_view,
         leader: None,
@@ -111,6 +116,7 @@ struct Runner {
     surveys: Surveys,
     backups: Link,
     recorder: Recorder,
+    witness: WitnessSlot,
     outage: OutageWatch,
     own_view: OwnView,
     leader: Option<NodeId>,
@@ -198,7 +204,7 @@ impl Runner {
             controllers.push(Box::new(revisions::StackLeaseReaper::default()));
             controllers.push(Box::new(revisions::RevisionReaper::default()));
             controllers.push(Box::new(SparePlanner::default()));
-            controllers.push(Box::new(Finisher::default()));
+            controllers.push(Box::new(Rollouts::new(&self.surveys, auditor(self.witness.clone()))));
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
             controllers.push(Box::new(EventLog::to_log(self.recorder.clone())));
@@ -269,6 +275,13 @@ fn trouble_of_leader(disk: DiskLevel, is_serving: bool, is_refused: bool, has_fu
     }
     // No majority has this leader's log, as when the only other voter catches up over a slow link.
     (!is_serving).then_some(Trouble::NoLeader)
+}
+
+/// The writes of a plan get the same lines and events as if its author had sent them.
+fn auditor(witness: WitnessSlot) -> Auditor {
+    Box::new(move |author, act| {
+        audit::Entry::begin(module_path!(), author, operations::action_of(act)).seen_by(witness.get())
+    })
 }
 
 fn delivery_runner(mailbox: &Mailbox, peers: Peers, metrics: &Metrics) -> DeliveryRunner {

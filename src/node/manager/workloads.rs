@@ -104,7 +104,10 @@ impl Workloads {
                     let entry = store.view(|state| skep_manager::maps::read(state, &map, &key));
                     Step::Answer(envelope::encode_v2(&WorkloadAnswer::MapEntry(entry)).into())
                 }
-                WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } | WorkloadQuery::Raft { .. } => Step::Elsewhere,
+                WorkloadQuery::Read { .. }
+                | WorkloadQuery::Logs { .. }
+                | WorkloadQuery::LogWindow { .. }
+                | WorkloadQuery::Raft { .. } => Step::Elsewhere,
             },
             Call::Report => match (node()?, decode(request)?) {
                 // An empty status report asks for a lease to start tasks. Confirm leadership first: a deposed leader

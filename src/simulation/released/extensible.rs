@@ -22,7 +22,7 @@ use skep_base::types::workload::status::DetailedStatus;
 use skep_base::types::workload::wire::StatusBatch;
 use skep_base::types::workload::{
     backup, checkup, defaults, disk, failover, harm, https, left_stopped, network, node_list, outdated, path_test,
-    protected, pushed, readiness, restart, revision, stream, survey, trend, variables, volumes,
+    protected, pushed, readiness, restart, revision, rollout, stream, survey, trend, variables, volumes,
 };
 use skep_base::types::{ObjectId, Timestamp, alert, event, finding, flaps, founding, lag, preview, receiver, user};
 use skep_deploy::command::remote::Context;
@@ -64,6 +64,7 @@ fn formats() -> Vec<Format> {
     vec![
         record::<alert::Alert>(),
         record::<alert::AlertSettings>(),
+        record::<backup::deploy::AwaitedBackup>(),
         record::<backup::BackupRequest>(),
         record::<backup::BackupSettings>(),
         record::<backup::BackupState>(),
@@ -102,6 +103,7 @@ fn formats() -> Vec<Format> {
         record::<revision::RevisionSpec>(),
         record::<revision::StackHistory>(),
         record::<revision::StackLease>(),
+        record::<rollout::PlanPart>(),
         record::<spare::MissingSpares>(),
         record::<spare::SpareImage>(),
         record::<user::Successions>(),

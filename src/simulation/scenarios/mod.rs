@@ -7,7 +7,6 @@ use skep_base::types::object::*;
 use skep_base::types::workload::Convergence;
 use skep_base::types::workload::wire::WorkloadWrite;
 
-mod abandoned_deploys;
 mod addresses;
 mod alerts;
 mod awaited_restarts;

@@ -27,12 +27,13 @@ use skep_manager::controller::absences::{AbsenceInbox, AbsenceWatch};
 use skep_manager::controller::{Controller, Machine, Now};
 use skep_manager::dispatcher::assignments::Assignments;
 use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
-use skep_manager::finisher::Finisher;
 use skep_manager::orchestrator::{EventLog, FlapCounter, audit, controllers, progress};
 use skep_manager::revisions;
+use skep_manager::rollout::Rollouts;
 use skep_manager::scheduler::spares::SparePlanner;
 use skep_manager::term::Ended;
 use skep_manager::volumes::Surveys;
+use skep_transport::access::audit::Entry as AuditEntry;
 use skep_transport::net::requests::Step;
 
 mod sessions;
@@ -214,7 +215,7 @@ impl World {
         all.push(Box::new(revisions::StackLeaseReaper::default()));
         all.push(Box::new(revisions::RevisionReaper::default()));
         all.push(Box::new(SparePlanner::default()));
-        all.push(Box::new(Finisher::default()));
+        all.push(Box::new(Rollouts::new(&self.surveys, Box::new(|by, _| AuditEntry::begin(module_path!(), by, None)))));
         if self.has_alerts {
             self.absence_watch = AbsenceWatch::default();
             all.push(Box::new(FlapCounter::new(self.absences.clone(), self.recorder.clone())));
@@ -237,10 +238,14 @@ impl World {
     }
 
     pub fn try_write(&mut self, write: WorkloadWrite) -> Result<(), Status> {
+        self.try_write_as(Principal::DAEMON, write)
+    }
+
+    pub fn try_write_as(&mut self, by: Principal, write: WorkloadWrite) -> Result<(), Status> {
         let state = self.state();
         let request =
             WorkloadWriteRequest { change: ChangeId(self.random.next_u128()), after: state.revision(), write };
-        match workload::decide::<()>(&state, &request, Principal::DAEMON, 0, self.wall_ms()) {
+        match workload::decide::<()>(&state, &request, by, 0, self.wall_ms()) {
             Step::Propose(change) => {
                 self.commit(change.operations);
                 self.checker.specs.accepted(&request.write, &self.state());

@@ -152,6 +152,11 @@ impl Entry {
         self.end_with(result.map_or_else(|status| status.code.name(), |_| "ok"));
     }
 
+    /// Logs nothing, because the action has not taken place and will be tried again.
+    pub fn withdraw(mut self) {
+        self.action = None;
+    }
+
     /// Only the first outcome is logged.
     pub fn end_with(&mut self, outcome: impl fmt::Display) {
         let Some(action) = self.action.take() else { return };

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use super::ahead::{self, Reading};
 use super::{Client, ClientError, Connection, GRACE};
 use skep_base::codec::frame::{END, FrameKind};
-use skep_base::codec::{DecodeError, envelope, request};
+use skep_base::codec::{DecodeError, envelope};
 use skep_base::sys::backoff::{self, Backoff};
 use skep_base::sys::entropy::{Entropy, OsEntropy};
 use skep_base::sys::time::{Instant, monotonic};
@@ -30,16 +31,13 @@ impl Client {
     ) -> Result<T, ClientError> {
         self.connection(deadline)?;
         let mut connection = self.connection.take().expect("it was just made");
+        self.reading.remembers &= call == Call::Query;
         // Other calls are for this manager alone, and are not repeated.
         let may_fail_over = matches!(call, Call::Query | Call::Write);
         connection.set_patience(if may_fail_over { self.target.patience() } else { None });
         let turn_ends = self.target.turn_ends().filter(|end| may_fail_over && *end < deadline);
         let deadline = turn_ends.unwrap_or(deadline);
-        let remaining = deadline.since(monotonic());
-        // Zero would select the manager's default timeout.
-        let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX).max(1);
-        let answer_deadline = deadline + GRACE + connection.answer_allowance();
-        let result = exchange(&mut connection, &request::encode(call, deadline_ms, None, body), answer_deadline)
+        let result = answer_of(&mut connection, call, body, deadline, self.reading)
             .and_then(|answer| decode(&answer).map_err(ClientError::undecodable));
         self.connection = Some(connection);
         let result = result.map_err(|error| match turn_ends {
@@ -62,9 +60,57 @@ impl Client {
     }
 }
 
-/// Sends a request and waits for its only answer.
-fn exchange(connection: &mut Connection, request: &[u8], deadline: Instant) -> Result<Vec<u8>, ClientError> {
-    let stream = connection.open(request, deadline)?;
+/// Returns the answer to a request. It is sent unless that was done ahead.
+fn answer_of(
+    connection: &mut Connection,
+    call: Call,
+    body: &[u8],
+    deadline: Instant,
+    reading: Reading,
+) -> Result<Vec<u8>, ClientError> {
+    if call != Call::Query {
+        connection.ahead.discard_reads();
+    }
+    let sent = connection.ahead.stream_of(body);
+    if reading.is_ahead && !connection.ahead.has_answer(body) {
+        if sent.is_none() {
+            send_ahead(connection, call, body, deadline)?;
+        }
+        return Err(ahead::not_answered_yet());
+    }
+
+    let answer = match (connection.ahead.take_answer(body), sent) {
+        (Some(answer), _) => answer,
+        (None, Some(stream)) => await_answer(connection, stream, deadline),
+        (None, None) => {
+            let began = monotonic();
+            let stream = connection.request(call, body, deadline.since(began))?;
+            await_answer(connection, stream, deadline).inspect(|_| connection.note_exchange(monotonic().since(began)))
+        }
+    };
+    let is_kept = reading.is_ahead || (reading.remembers && call == Call::Query);
+    if is_kept && let Ok(answer) = &answer {
+        connection.ahead.keep(call, body.to_vec(), Ok(answer.clone()));
+    }
+    answer
+}
+
+fn send_ahead(connection: &mut Connection, call: Call, body: &[u8], deadline: Instant) -> Result<(), ClientError> {
+    if let Some((stream, oldest_call, oldest)) = connection.ahead.oldest_if_full() {
+        match await_answer(connection, stream, deadline) {
+            answer @ (Ok(_) | Err(ClientError::Refused(_))) => connection.ahead.keep(oldest_call, oldest, answer),
+            Err(error) => return Err(error),
+        }
+    }
+    let stream = connection.request(call, body, deadline.since(monotonic()))?;
+    connection.ahead.note_request(stream, call, body);
+    Ok(())
+}
+
+/// Waits for the only answer on a stream. `deadline` is that of the request.
+fn await_answer(connection: &mut Connection, stream: u32, deadline: Instant) -> Result<Vec<u8>, ClientError> {
+    connection.ahead.claim(stream);
+    let deadline = deadline + GRACE + connection.answer_allowance();
     loop {
         let (header, body) = connection.receive(Some(deadline)).map_err(ClientError::after_sending)?;
         if header.stream != stream {

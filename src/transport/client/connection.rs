@@ -10,16 +10,17 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, TcpKeepalive};
 
+use super::ahead::Ahead;
 use super::local::connect_unix;
 use super::{ClientError, SshTarget, TlsTarget};
 use crate::stream::Stream;
 use skep_base::codec::frame::{self, FrameKind, HEADER, Header};
-use skep_base::codec::request::Ping;
+use skep_base::codec::request::{self, Ping};
 use skep_base::pki;
 use skep_base::sys::lookup;
 use skep_base::sys::socket::WithoutSigpipe;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
-use skep_base::types::api::Hello;
+use skep_base::types::api::{Call, Hello};
 use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::session::LONGEST_KEEPALIVE_IDLE;
 use skep_base::types::{Code, Status};
@@ -40,6 +41,9 @@ pub struct Connection {
     liveness: Option<Liveness>,
     /// How long TCP took to connect. Waits for the other side are longer by some of these, so timeouts follow the link.
     round_trip: Duration,
+    /// The shortest time in which a request was answered. Unlike `round_trip`, it also covers a proxy or ssh on the way.
+    pub(super) fastest_exchange: Option<Duration>,
+    pub(super) ahead: Ahead,
 }
 
 /// Finds out that a manager's machine is off, which TCP does not report: a ping after a pause, and a time for its answer.
@@ -236,6 +240,8 @@ impl Connection {
             manager: 0,
             liveness: None,
             round_trip: Duration::ZERO,
+            fastest_exchange: None,
+            ahead: Ahead::default(),
         }
     }
 
@@ -262,6 +268,18 @@ impl Connection {
         Ok(stream)
     }
 
+    /// Sends a call that the manager may work on for `timeout`, and returns its stream.
+    pub(super) fn request(&mut self, call: Call, body: &[u8], timeout: Duration) -> Result<u32, ClientError> {
+        // Zero would select the manager's default timeout.
+        let deadline_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
+        let deadline = monotonic() + timeout + super::GRACE + self.answer_allowance();
+        self.open(&request::encode(call, deadline_ms, None, body), deadline)
+    }
+
+    pub(super) fn note_exchange(&mut self, took: Duration) {
+        self.fastest_exchange = Some(self.fastest_exchange.map_or(took, |fastest| fastest.min(took)));
+    }
+
     /// Sends a frame.
     pub fn send(&mut self, kind: FrameKind, stream: u32, body: &[u8], deadline: Instant) -> Result<(), ClientError> {
         if body.len() > MAX_FRAME_BYTES {
@@ -280,7 +298,8 @@ impl Connection {
         self.transport.write_all(&bytes).and_then(|()| self.transport.flush()).map_err(|error| self.lost(&error))
     }
 
-    /// Returns the next frame that is not a ping. Without a deadline it waits indefinitely. A timeout loses no data:
+    /// Returns the next frame that is neither a ping nor the answer to a request that was sent ahead.
+    /// Without a deadline it waits indefinitely. A timeout loses no data:
     /// the next call continues a partly read frame.
     pub fn receive(&mut self, deadline: Option<Instant>) -> Result<(Header, Vec<u8>), ClientError> {
         loop {
@@ -292,7 +311,11 @@ impl Connection {
                 FrameKind::Ping => self.answer_ping(&body)?,
                 // On stream 0 an error is the reason why the manager ends the connection.
                 FrameKind::Error if header.stream == 0 => return Err(ClientError::refusal(&body)),
-                _ => return Ok((header, body)),
+                _ => {
+                    if let Some(frame) = self.ahead.take_frame(header, body) {
+                        return Ok(frame);
+                    }
+                }
             }
         }
     }

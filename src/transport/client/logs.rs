@@ -1,7 +1,8 @@
 //! The output of tasks, merged in time order.
 //!
-//! Logs stay on the nodes. The reader asks each node for pages through its manager and holds one page for each task, so
-//! a slow reader costs the swarm nothing. In follow mode, a new round of reads starts every [`FOLLOW_PERIOD`].
+//! Logs stay on the nodes. The reader asks each node for pages through its manager, and only once it needs them, so
+//! a slow reader costs the swarm nothing. After the first pages it asks for as much as its link carries in a few seconds.
+//! In follow mode, a new round of reads starts every [`FOLLOW_PERIOD`].
 //!
 //! A task that the swarm has removed is read to its end. Its node keeps the log for that (`worker::tasks::followers`).
 //!
@@ -17,7 +18,9 @@ use skep_base::codec::{envelope, request};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::{Call, Filter};
 use skep_base::types::object::TaskState;
-use skep_base::types::workload::wire::{LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
+use skep_base::types::workload::wire::{
+    LEAN_READS_LEVEL, LOG_WINDOW_BYTES, LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery,
+};
 use skep_base::types::workload::{LogLine, LogPage, LogPosition, TaskFilter, log_details};
 use skep_base::types::{Code, NodeId, ObjectId, Status};
 
@@ -83,6 +86,8 @@ pub struct Logs {
     joined_bytes: usize,
     /// The services are gone, and the filter names the tasks that they have left.
     is_finishing: bool,
+    /// How many bytes the next read asks for, from all its nodes together. With 0 it asks each for one answer.
+    window_bytes: usize,
 }
 
 type NodeAnswer = (NodeId, Result<LogPages, Status>);
@@ -162,6 +167,10 @@ impl Source {
         }
     }
 
+    fn buffered_bytes(&self) -> usize {
+        self.lines.iter().map(|(line, _)| size_of::<LogLine>() + line.text.len()).sum()
+    }
+
     fn give_up_unfinished(&mut self) {
         for line in std::mem::take(&mut self.unfinished) {
             self.push_joined(line);
@@ -177,29 +186,30 @@ impl Source {
 impl Client {
     /// Reads the logs of the tasks that match, on a connection of its own. `timeout` bounds each request.
     pub fn logs(&self, filter: TaskFilter, options: LogOptions, timeout: Duration) -> Result<Logs, ClientError> {
-        let mut logs = Logs {
-            client: Self::connect(self.target.clone(), timeout)?,
-            filter,
-            options,
-            timeout,
-            sources: BTreeMap::new(),
-            heads: BinaryHeap::new(),
-            unread: BTreeSet::new(),
-            notices: VecDeque::new(),
-            unavailable: BTreeMap::new(),
-            next_round: None,
-            joined_bytes: 0,
-            is_finishing: false,
-        };
-        logs.begin_round(logs.options.tail)?;
-        // Resolve names to ids, because another service may take over a name while logs are followed.
-        // A worker knows services only by their names.
-        if logs.client.hello.raft_id.is_some() {
-            for service in &mut logs.filter.services {
-                *service = logs.client.service(service, logs.options.stale, timeout)?.service.id.to_string();
-            }
-        }
+        let mut logs = Logs::new(Self::connect(self.target.clone(), timeout)?, filter, options, timeout);
+        logs.begin()?;
         Ok(logs)
+    }
+
+    /// Works like [`Self::logs`], and lends this client's connection to the reader while `read` runs.
+    #[doc(hidden)]
+    pub fn read_logs<T>(
+        &mut self,
+        filter: TaskFilter,
+        options: LogOptions,
+        timeout: Duration,
+        read: impl FnOnce(&mut Logs) -> T,
+    ) -> Result<T, ClientError> {
+        self.connection(monotonic() + timeout)?;
+        let connection = self.connection.take().expect("it was just made");
+        let client = Self::connected(self.target.clone(), connection, self.hello.clone());
+        let mut logs = Logs::new(client, filter, options, timeout);
+        let result = logs.begin().map(|()| read(&mut logs));
+        // A connection to another manager would not fit this client's hello.
+        if logs.client.hello == self.hello {
+            self.connection = logs.client.connection;
+        }
+        result
     }
 
     /// The nodes whose daemons do not answer an empty read now. The managers declare a node down only much later.
@@ -207,7 +217,7 @@ impl Client {
     pub fn silent_nodes(&mut self, nodes: &[NodeId], timeout: Duration) -> Result<Vec<NodeId>, ClientError> {
         let mut silent = Vec::new();
         for nodes in nodes.chunks(NODES_AT_ONCE) {
-            let answers = self.ask_nodes(nodes.iter().map(|node| (*node, Vec::new())).collect(), timeout);
+            let answers = self.ask_nodes(nodes.iter().map(|node| (*node, Vec::new())).collect(), 0, timeout);
             let answers = answers.inspect_err(|_| self.connection = None)?;
             silent.extend(answers.into_iter().filter(|(_, answer)| answer.is_err()).map(|(node, _)| node));
         }
@@ -217,17 +227,27 @@ impl Client {
     fn ask_nodes(
         &mut self,
         by_node: BTreeMap<NodeId, Vec<(ObjectId, LogPosition)>>,
+        window_bytes: usize,
         timeout: Duration,
     ) -> Result<Vec<NodeAnswer>, ClientError> {
         let timeout = timeout.min(NODE_TIMEOUT);
-        let deadline = monotonic() + timeout + GRACE;
+        let bytes = (window_bytes / by_node.len().max(1)) as u32;
+        let has_window = bytes > 0 && self.hello.feature_level >= LEAN_READS_LEVEL;
+        // The link may have become slower since its speed was measured.
+        let transfer_time = if has_window { 10 * WINDOW_TIME } else { Duration::ZERO };
+        let deadline = monotonic() + timeout + GRACE + transfer_time;
         let deadline_ms = (timeout.as_millis() as u32).max(1);
         let patience = self.target.patience();
         let connection = self.connection(deadline)?;
         connection.set_patience(patience);
         let mut open = BTreeMap::new();
         for (node, tasks) in by_node {
-            let body = envelope::encode_v2(&WorkloadQuery::Logs { node, tasks, relayed: false });
+            let query = if has_window {
+                WorkloadQuery::LogWindow { node, tasks, bytes }
+            } else {
+                WorkloadQuery::Logs { node, tasks, relayed: false }
+            };
+            let body = envelope::encode_v2(&query);
             open.insert(connection.open(&request::encode(Call::Query, deadline_ms, None, &body), deadline)?, node);
         }
         let mut answers = Vec::new();
@@ -256,6 +276,37 @@ impl Iterator for Logs {
 }
 
 impl Logs {
+    const fn new(client: Client, filter: TaskFilter, options: LogOptions, timeout: Duration) -> Self {
+        Self {
+            client,
+            filter,
+            options,
+            timeout,
+            sources: BTreeMap::new(),
+            heads: BinaryHeap::new(),
+            unread: BTreeSet::new(),
+            notices: VecDeque::new(),
+            unavailable: BTreeMap::new(),
+            next_round: None,
+            joined_bytes: 0,
+            is_finishing: false,
+            window_bytes: 0,
+        }
+    }
+
+    fn begin(&mut self) -> Result<(), ClientError> {
+        self.begin_round(self.options.tail)?;
+        // Resolve names to ids, because another service may take over a name while logs are followed.
+        // A worker knows services only by their names.
+        if self.options.follow && self.client.hello.raft_id.is_some() {
+            for service in &mut self.filter.services {
+                *service = self.client.service(service, self.options.stale, self.timeout)?.service.id.to_string();
+            }
+        }
+        self.client.forget_reads();
+        Ok(())
+    }
+
     fn next_event(&mut self) -> Result<Option<LogEvent>, ClientError> {
         if let Some(at) = self.next_round.take() {
             std::thread::sleep(at.since(monotonic()));
@@ -365,10 +416,13 @@ impl Logs {
         Some(LogEvent::Line { task, name: source.name.clone(), node_name: source.node_name.clone(), line })
     }
 
-    /// Asks several nodes at once for pages of the unread tasks.
+    /// Asks several nodes at once for pages of the unread tasks, and of those that will soon be unread.
     fn read_pages(&mut self) -> Result<(), ClientError> {
         let mut by_node: BTreeMap<NodeId, Vec<(ObjectId, LogPosition)>> = BTreeMap::new();
-        for id in &self.unread {
+        let share_bytes = LOG_WINDOW_BYTES / self.sources.len().max(1);
+        let is_low = |source: &Source| source.more && !source.lines.is_empty() && source.buffered_bytes() < share_bytes;
+        let low = self.sources.iter().filter(|(_, source)| is_low(source)).map(|(id, _)| id);
+        for id in self.unread.iter().chain(low) {
             let source = &self.sources[id];
             if by_node.len() < NODES_AT_ONCE || by_node.contains_key(&source.node) {
                 let tasks = by_node.entry(source.node).or_default();
@@ -379,20 +433,28 @@ impl Logs {
         }
         let timeout = self.timeout;
         let retry_span = if self.client.has_several_managers() { timeout } else { Duration::ZERO };
+        // A task that writes alone must not fill the reader's memory with lines that other tasks' lines precede.
+        let asked_count: usize = by_node.values().map(Vec::len).sum();
+        let window_bytes = self.window_bytes.min(ALL_BUFFERS_BYTES / self.sources.len().max(1) * asked_count);
+        let began = monotonic();
         let answers = self.client.read(retry_span, |client, _| {
-            client.ask_nodes(by_node.clone(), timeout).map_err(|error| {
+            client.ask_nodes(by_node.clone(), window_bytes, timeout).map_err(|error| {
                 let error = client.fail_over(error);
                 client.connection = None;
                 error
             })
         })?;
+        self.size_window(&answers, monotonic().since(began));
         if self.client.has_several_managers() && answers.iter().any(|(_, answer)| answer.is_err()) {
             // It may be the manager that is cut off. A read that needs the majority then goes on to another.
             let _ = self.client.query(super::managers::majority_probe(), false, timeout.min(NODE_TIMEOUT));
         }
         for (node, answer) in answers {
             match answer {
-                Ok(pages) if pages.iter().any(|(id, _)| self.unread.contains(id)) => self.take_pages(node, pages),
+                Ok(mut pages) if pages.iter().any(|(id, _)| by_node[&node].iter().any(|(asked, _)| asked == id)) => {
+                    pages.retain(|(id, _)| by_node[&node].iter().any(|(asked, _)| asked == id));
+                    self.take_pages(node, pages);
+                }
                 Ok(_) => self.give_up(node, "it answered for none of its tasks".to_owned()),
                 Err(status) if status.code == Code::PermissionDenied => return Err(ClientError::Refused(status)),
                 Err(status) => self.give_up(node, status.message),
@@ -401,14 +463,26 @@ impl Logs {
         Ok(())
     }
 
+    /// Chooses the next window from how long the `answers` took. It stays closed while no log has more to read.
+    fn size_window(&mut self, answers: &[NodeAnswer], took: Duration) {
+        let pages = || answers.iter().flat_map(|(_, answer)| answer).flatten().map(|(_, page)| page);
+        let bytes: usize = pages().map(envelope::encoded_len).sum();
+        let round_trip = self.client.connection.as_ref().and_then(|connection| connection.fastest_exchange);
+        let transfer_time = took.saturating_sub(round_trip.unwrap_or_default()).max(Duration::from_millis(1));
+        let carried_bytes = bytes as f64 * WINDOW_TIME.div_duration_f64(transfer_time);
+        self.window_bytes =
+            if pages().any(|page| page.more) { LOG_WINDOW_BYTES.min(carried_bytes as usize) } else { 0 };
+    }
+
     fn take_pages(&mut self, node: NodeId, pages: LogPages) {
         self.unavailable.remove(&node);
         for (id, page) in pages {
             let Some(source) = self.sources.get_mut(&id).filter(|source| source.node == node) else { continue };
+            source.take_page(page, self.options.follow, &mut self.joined_bytes);
+            // A task that was read ahead has its place among the heads.
             if !self.unread.remove(&id) {
                 continue;
             }
-            source.take_page(page, self.options.follow, &mut self.joined_bytes);
             match source.lines.front() {
                 Some((line, _)) => self.heads.push(Reverse((line.time_ns, id))),
                 None if source.more => drop(self.unread.insert(id)),
@@ -420,8 +494,10 @@ impl Logs {
     fn give_up(&mut self, node: NodeId, reason: String) {
         let mut node_name = String::new();
         for (id, source) in self.sources.iter_mut().filter(|(_, source)| source.node == node) {
-            if self.unread.remove(id) && !self.options.follow {
+            if !self.options.follow {
                 source.give_up_unfinished();
+            }
+            if self.unread.remove(id) {
                 self.heads.extend(source.lines.front().map(|(line, _)| Reverse((line.time_ns, *id))));
             }
             source.more = false;
@@ -443,6 +519,10 @@ const RETRY_NODE: Duration = Duration::from_secs(5);
 const NODES_AT_ONCE: usize = 32;
 /// As many ids fit into a query. Further tasks of a removed service are read once more.
 const MAX_FINISHING: usize = 1000;
+/// A window should cross the link in this time, so that a slow link delays no line for long.
+const WINDOW_TIME: Duration = Duration::from_secs(3);
+/// About the most that is buffered for all tasks together, unless one answer for each is more.
+const ALL_BUFFERS_BYTES: usize = 16 << 20;
 const MAX_JOINED_BYTES: usize = 32 << 20;
 
 #[cfg(test)]

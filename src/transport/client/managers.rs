@@ -17,7 +17,7 @@ use skep_base::sys::backoff::Backoff;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::order::Order as _;
-use skep_base::sys::queue::{Received, bounded};
+use skep_base::sys::queue::{Received, Receiver, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::{Hello, QueryKind};
@@ -37,6 +37,8 @@ pub(super) struct Managers {
     lineage: OnceLock<Lineage>,
     targets: Vec<Target>,
     ranking: Mutex<Ranking>,
+    /// The streams that are being opened in advance. Each comes with the time at which it was ready.
+    spare_streams: Mutex<Vec<Receiver<(Instant, Stream)>>>,
     /// Called before each request that changes something.
     pub before_change: fn(),
 }
@@ -55,12 +57,13 @@ struct Ranking {
 
 impl Client {
     /// Connects to one of the managers of `swarm`, and goes on to another whenever that one fails. `ssh` may ask a
-    /// person only if there is one manager.
+    /// person only if there is one manager. With `needs_stream`, a stream over TLS is opened meanwhile.
     #[doc(hidden)]
     pub fn any(
         swarm: ClusterId,
         addresses: Vec<ManagerAddress>,
         before_change: fn(),
+        needs_stream: bool,
         timeout: Duration,
     ) -> Result<Self, ClientError> {
         let target = |address| match address {
@@ -68,6 +71,9 @@ impl Client {
             ManagerAddress::Tls(target) => Target::Tls(target),
         };
         let managers = Arc::new(Managers::new(swarm, addresses.into_iter().map(target).collect(), before_change));
+        if needs_stream && !managers.uses_ssh() {
+            managers.open_spare_stream(monotonic() + timeout);
+        }
         let [Target::Ssh(only)] = managers.targets.as_slice() else {
             return Self::connect(Target::Any(managers), timeout);
         };
@@ -75,6 +81,22 @@ impl Client {
         managers.check(0, &client.hello)?;
         managers.lineage.get_or_init(|| client.hello.lineage);
         Ok(Self { target: Target::Any(managers), ..client })
+    }
+
+    /// Begins to open streams that are needed in a moment, so that their handshakes overlap other requests.
+    ///
+    /// It does nothing for a near manager, or over ssh, where each stream may count as a login.
+    #[doc(hidden)]
+    pub fn open_streams_ahead(&self, count: usize, timeout: Duration) {
+        let round_trip = self.connection.as_ref().and_then(|connection| connection.fastest_exchange);
+        if let Target::Any(managers) = &self.target
+            && !managers.uses_ssh()
+            && round_trip.is_some_and(|round_trip| round_trip >= DISTANT)
+        {
+            for _ in 0..count.min(MAX_SPARE_STREAMS) {
+                managers.open_spare_stream(monotonic() + timeout);
+            }
+        }
     }
 
     /// Whether the manager that answers is one of several, and so says nothing about where the caller is.
@@ -185,7 +207,7 @@ impl Managers {
         let order = (0..targets.len()).collect();
         let avoided_until = vec![Instant::default(); targets.len()];
         let ranking = Mutex::new(Ranking { order, avoided_until, latency: Duration::ZERO, turn: FIRST_TURN });
-        Self { swarm, lineage: OnceLock::new(), targets, ranking, before_change }
+        Self { swarm, lineage: OnceLock::new(), targets, ranking, spare_streams: Mutex::default(), before_change }
     }
 
     pub fn connect(self: &Arc<Self>, deadline: Instant) -> Result<(Connection, Hello), ClientError> {
@@ -196,7 +218,27 @@ impl Managers {
 
     /// A stream on which nothing has been requested yet. One that breaks later is not opened again.
     pub fn stream(self: &Arc<Self>, deadline: Instant) -> Result<Stream, ClientError> {
+        let spare = lock(&self.spare_streams).pop();
+        if let Some(Received::Item((opened, stream))) = spare.map(|spare| spare.recv_until(deadline))
+            && monotonic() < opened + SPARE_LIFE
+        {
+            return Ok(stream);
+        }
         self.first_to_answer(deadline, Self::stream_to)
+    }
+
+    /// Begins to open a stream that a later call of [`Self::stream`] takes.
+    fn open_spare_stream(self: &Arc<Self>, deadline: Instant) {
+        let (sender, receiver) = bounded(1, Gauge::default());
+        let managers = self.clone();
+        let open = move || {
+            if let Ok(stream) = managers.first_to_answer(deadline, Self::stream_to) {
+                let _ = sender.try_send((monotonic(), stream));
+            }
+        };
+        if thread::spawn("connect", open).is_ok() {
+            lock(&self.spare_streams).push(receiver);
+        }
     }
 
     pub fn uses_ssh(&self) -> bool {
@@ -380,3 +422,8 @@ const LONGEST_TURN: Duration = Duration::from_secs(3600);
 const SECOND_OPINION: Duration = Duration::from_secs(1);
 const SHORTEST_PATIENCE: Duration = Duration::from_millis(300);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(5);
+/// A round trip of this length makes it worth opening streams in advance.
+const DISTANT: Duration = Duration::from_millis(15);
+const MAX_SPARE_STREAMS: usize = 16;
+/// A manager closes a stream that has sent no request for five seconds.
+const SPARE_LIFE: Duration = Duration::from_secs(3);

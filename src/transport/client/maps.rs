@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::{Client, ClientError, Watch};
 use skep_base::types::api::WatchRequest;
-use skep_base::types::map::{self, MapWrite};
+use skep_base::types::map::{self, ListRequest, Listing, MapWrite};
 use skep_base::types::object::Sensitive;
 use skep_base::types::record::Versioned;
-use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWrite};
+use skep_base::types::workload::wire::{LEAN_READS_LEVEL, WorkloadAnswer, WorkloadRead, WorkloadWrite};
 use skep_base::types::{Kind, Revision};
 
 impl Client {
@@ -22,6 +22,24 @@ impl Client {
         map::check_name(map).and_then(|()| map::check_key(key)).map_err(ClientError::Refused)?;
         match self.read_workload(WorkloadRead::MapEntry { map: map.to_owned(), key: key.to_owned() }, stale, timeout)? {
             WorkloadAnswer::MapEntry(entry) => Ok(entry),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Returns `None` if the manager cannot give the listing in one answer. A watch's snapshot has any size.
+    #[doc(hidden)]
+    pub fn map_listing(
+        &mut self,
+        request: ListRequest,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Option<Listing>, ClientError> {
+        request.map().map_or(Ok(()), map::check_name).map_err(ClientError::Refused)?;
+        if self.hello.feature_level < LEAN_READS_LEVEL {
+            return Ok(None);
+        }
+        match self.read_workload(WorkloadRead::MapListing(request), stale, timeout)? {
+            WorkloadAnswer::MapListing(listing) => Ok(listing),
             _ => Err(self.unexpected()),
         }
     }

@@ -1,7 +1,7 @@
 //! A blocking client, for the command line, for a joining node, and for programs that embed a node.
 //!
-//! A [`Client`] holds one connection and has one request outstanding. It needs no thread: a call writes a frame, waits
-//! for the answer and returns. [`Client::local`] connects to the control socket of a manager on the same machine, and
+//! A [`Client`] holds one connection. It needs no thread: a call writes a frame, waits for the answer and returns.
+//! Independent reads can be sent together (`ahead`). [`Client::local`] connects to the control socket of a manager on the same machine, and
 //! [`Client::tls`] connects over the network.
 //!
 //! # Guarantees
@@ -10,7 +10,7 @@
 //!   fetches a lost answer and does not write again. The call ends with a definite answer, or with
 //!   [`ClientError::OutcomeUnknown`], which holds what is needed to retry later. The embedding library shares the
 //!   machine that decides this (`retry`).
-//! - The revision in a new [`WriteId`] is at most about a second old, however long the client has been idle, so
+//! - The revision in a new [`WriteId`] is at most about a second and a few round trips old, however long the client has been idle, so
 //!   managers can deduplicate the write.
 //! - Transient failures ([`Code::is_transient`](skep_base::types::Code::is_transient)) are retried until the timeout.
 //!   If the manager reports that it cannot reach a majority, the call fails at once.
@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use self::ahead::Reading;
 use self::attempt::Retries;
 use self::target::Target;
 use skep_base::codec::envelope;
@@ -42,6 +43,7 @@ use skep_base::types::access::Principal;
 use skep_base::types::api::{Answer, Call, Hello, WatchRequest};
 use skep_base::types::{Code, Revision, Status};
 
+mod ahead;
 mod assignments;
 mod attempt;
 mod backup;
@@ -104,6 +106,7 @@ pub struct Client {
     revision: Revision,
     /// Until this time, [`Self::revision`] is recent enough for a new write.
     recent_until: Instant,
+    reading: Reading,
     /// Is set once the node of this process, from which the client comes, has ended.
     node_end: Option<Arc<AtomicBool>>,
     /// Is set once that node has begun to stop.
@@ -185,7 +188,16 @@ impl Client {
     fn connected(target: Target, connection: Connection, hello: Hello) -> Self {
         let revision = hello.revision;
         let recent_until = monotonic() + RECENT;
-        Self { target, connection: Some(connection), hello, revision, recent_until, node_end: None, node_stop: None }
+        Self {
+            target,
+            connection: Some(connection),
+            hello,
+            revision,
+            recent_until,
+            reading: Reading::default(),
+            node_end: None,
+            node_stop: None,
+        }
     }
 
     /// Records a new hello and its revision.
@@ -201,7 +213,10 @@ impl Client {
 
     fn set_revision(&mut self, revision: Revision) {
         self.revision = revision;
-        self.recent_until = monotonic() + RECENT;
+        // A distant client would otherwise spend a round trip before most of its writes.
+        let round_trip = self.connection.as_ref().and_then(|connection| connection.fastest_exchange);
+        self.recent_until =
+            monotonic() + RECENT + (RECENT_ROUND_TRIPS * round_trip.unwrap_or_default()).min(4 * RECENT);
     }
 
     /// Returns the connection, reconnecting if necessary.
@@ -230,6 +245,8 @@ pub const GRACE: Duration = Duration::from_millis(500);
 /// How long a known revision may serve as [`WriteId::after`]. Managers deduplicate against the last 131,072 changes,
 /// which take twice this time at the highest write rate.
 const RECENT: Duration = Duration::from_secs(1);
+/// A write whose revision has become too old is sent again under a new id, so this risks only a further round trip.
+const RECENT_ROUND_TRIPS: u32 = 8;
 
 #[cfg(test)]
 mod tests;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use super::services::all_pages;
 use super::{Client, ClientError, Retries};
 use skep_base::codec::envelope;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::{Answer, Call, Filter, Query, QueryKind};
 use skep_base::types::workload::overview::{Overview, RaftSample};
-use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadQuery, WorkloadRead};
+use skep_base::types::workload::wire::{LEAN_READS_LEVEL, WorkloadAnswer, WorkloadQuery, WorkloadRead};
 use skep_base::types::{Kind, NodeId, Object};
 
 impl Client {
@@ -86,6 +87,25 @@ impl Client {
                 _ => return Err(self.unexpected()),
             }
         }
+    }
+
+    /// Lists the matching configs without their data, each with the size of its data.
+    #[doc(hidden)]
+    pub fn config_sizes(
+        &mut self,
+        filter: &Filter,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Vec<(Object, u64)>, ClientError> {
+        if self.hello.feature_level < LEAN_READS_LEVEL {
+            return self.list_as(Kind::Config, filter, stale, timeout, Object::without_config_data);
+        }
+        all_pages(|after| {
+            match self.read_workload(WorkloadRead::ConfigSizes { filter: filter.clone(), after }, stale, timeout)? {
+                WorkloadAnswer::ConfigSizes(page) => Ok(page),
+                _ => Err(self.unexpected()),
+            }
+        })
     }
 
     /// A summary of this manager's copy of the store, for the status page. It needs no leader, and is not retried.

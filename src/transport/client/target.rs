@@ -99,6 +99,7 @@ impl Target {
         {
             connection.send(FrameKind::Hello, 0, &envelope::encode(hello), deadline)?;
         }
+        let began = monotonic();
         let hello: Hello = match connection.receive(Some(deadline + GRACE)).map_err(ClientError::before_sending)? {
             (header, body) if header.kind == FrameKind::Hello => {
                 envelope::decode(&body, MAX_FRAME_BYTES).map_err(ClientError::undecodable)?
@@ -106,6 +107,10 @@ impl Target {
             (header, body) if header.kind == FrameKind::Error => return Err(ClientError::refusal(&body)),
             _ => return Err(ClientError::garbled("a first frame that is not a hello")),
         };
+        if matches!(self, Self::Tls(_)) {
+            // The hello answers the end of the handshake.
+            connection.note_exchange(monotonic().since(began));
+        }
         let expected = match self {
             Self::Local(_) | Self::ActingFor(..) | Self::Ssh(_) | Self::Any(_) => None,
             Self::Tls(target) => target.expected,

@@ -8,7 +8,7 @@ use crate::net::requests::may_overtake_refusal;
 use skep_base::codec::envelope;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
-use skep_base::types::api::{Answer, Call, Write, WriteRequest};
+use skep_base::types::api::{Answer, Call, Query, QueryKind, Write, WriteRequest};
 use skep_base::types::{ChangeId, ObjectId, Revision};
 
 /// The idempotency key of a write. A write is applied at most once, however often it is sent under the same id.
@@ -34,9 +34,12 @@ impl Client {
     /// Creates the id for a new write.
     ///
     /// [`WriteId::after`] must be recent: managers remember a limited number of changes, and cannot deduplicate a write
-    /// that is older. If the client's revision is stale, it first reconnects to get a new hello. If that fails, it uses
-    /// the stale revision.
+    /// that is older. If the client's revision is stale, it first asks its manager, or reconnects to get a new hello. If
+    /// that fails, it uses the stale revision.
     pub fn write_id(&mut self) -> WriteId {
+        if monotonic() >= self.recent_until && self.connection.is_some() {
+            self.ask_for_revision();
+        }
         if monotonic() >= self.recent_until
             && let Ok((connection, hello)) = self.target.connect(monotonic() + REFRESH_TIMEOUT)
         {
@@ -44,6 +47,21 @@ impl Client {
             self.greeted(hello);
         }
         WriteId { change: ChangeId::ordered(wall_ms(), OsEntropy.next_u128()), after: self.revision }
+    }
+
+    /// Refreshes the revision on the open connection.
+    fn ask_for_revision(&mut self) {
+        let query = envelope::encode(&Query { stale: true, what: QueryKind::Status });
+        if let Some(connection) = &mut self.connection {
+            connection.ahead.discard_reads();
+        }
+        let answer = self.attempt(Call::Query, &query, monotonic() + REFRESH_TIMEOUT);
+        // A manager that has been demoted since has no revision, and only its hello says so.
+        if let Ok(Answer::Status(status)) = answer
+            && status.voters > 0
+        {
+            self.set_revision(status.revision.max(self.revision));
+        }
     }
 
     /// Sends a write under a new id.
@@ -119,5 +137,5 @@ fn encoder(write: Write) -> impl FnMut(WriteId) -> Vec<u8> {
     }
 }
 
-/// The timeout for reconnecting to refresh the revision.
+/// The timeout for refreshing the revision.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,6 +1,8 @@
 //! Compares all that `skep up` and `skep rollback` print in their commonest situations with the files beside this one.
 //! `SKEP_BLESS=1` writes those files anew.
 
+mod scripts;
+
 use std::time::Duration;
 
 use regex_lite::Regex;
@@ -35,15 +37,15 @@ impl Shop {
         let said = self.host.sh_within(Duration::from_secs(180), &script).ok();
         self.transcript += &format!("# {situation}\n$ {command}\n{}\n\n", without_accidents(said.trim_end()));
     }
+}
 
-    fn compare(&self, name: &str) {
-        let path = format!("{}/tests/system/transcripts/{name}.txt", env!("CARGO_MANIFEST_DIR"));
-        let transcript = format!("{}\n", self.transcript.trim_end());
-        if std::env::var_os("SKEP_BLESS").is_some() {
-            std::fs::write(&path, &transcript).unwrap();
-        }
-        assert!(transcript == std::fs::read_to_string(&path).unwrap(), "{path} differs from:\n{transcript}");
+fn compare(name: &str, transcript: &str) {
+    let path = format!("{}/tests/system/transcripts/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let transcript = format!("{}\n", transcript.trim_end());
+    if std::env::var_os("SKEP_BLESS").is_some() {
+        std::fs::write(&path, &transcript).unwrap();
     }
+    assert!(transcript == std::fs::read_to_string(&path).unwrap(), "{path} differs from:\n{transcript}");
 }
 
 /// Removes what differs from run to run: ids, paths, the progress of tasks, and whether the command or the swarm has
@@ -76,7 +78,7 @@ fn deploys_that_work_and_their_rollbacks_print_what_is_recorded() {
     shop.host.skep("service scale -q shop_web=2").ok();
     shop.host.skep("stop worker").ok();
     shop.record("A deploy after a scaling and a stop", "skep up");
-    shop.compare("working");
+    compare("working", &shop.transcript);
 }
 
 #[test]
@@ -91,7 +93,7 @@ fn deploys_that_fail_print_what_is_recorded() {
     shop.record("The worker crashes after a migration", "MIGRATION=: WEB=2 WORKER=false skep up");
     shop.host.sh("skep up; WORKER=false skep up --no-rollback || true").ok();
     shop.record("A hotfix while the worker crashes", "WEB=3 WORKER='exit 2' skep up");
-    shop.compare("failing");
+    compare("failing", &shop.transcript);
 }
 
 const VISIT: &str = "curl -sk -m 5 -w ' %{http_code}' --resolve shop.lan:443:127.0.0.1 https://shop.lan/";

@@ -27,16 +27,16 @@ fn a_login_stays_closed_a_preview_keeps_its_owner_and_a_finding_is_reported_once
     swarm.start_visitor();
 
     // Old and new leaders each meet old and new entry nodes.
-    for (version, (host, leader, client)) in (2..).zip([(m1, m3, &new), (m2, m1, &old), (m3, m2, &new)]) {
+    for (version, (host, leader, client)) in (2..).zip([(m1, m3, &old), (m2, m1, &old), (m3, m2, &new)]) {
         println!("the upgrade of {}", host.name);
         let tasks = running_tasks(m1, SERVICES);
         upgrade(host);
         leader.until(&format!("skep raft transfer {}", leader.name));
         m1.until_eq(if host.name == "m3" { NEW_LEVEL } else { old_level }, || level(m1));
+        swarm.deploy(client, "ci", PREVIEW, version - 1).ok();
+        swarm.deploy(client, "other", PREVIEW, version).refused(3, &["is in use"]);
+        swarm.deploy(client, "ci", "shop.lan", version).refused(3, &["not among the user's hosts"]);
         for client in [&old, &new] {
-            swarm.deploy(client, "ci", PREVIEW, version - 1).ok();
-            swarm.deploy(client, "other", PREVIEW, version).refused(3, &["is in use"]);
-            swarm.deploy(client, "ci", "shop.lan", version).refused(3, &["not among the user's hosts"]);
             for manager in &swarm.hosts {
                 manager.until_eq(Some(finding.clone()), || finding_of_attic(client, manager));
             }

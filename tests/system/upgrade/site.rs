@@ -27,7 +27,8 @@ fn a_site_keeps_its_tasks_paths_host_names_backups_revisions_and_users() {
     let mut socket = clients[1].websocket("files.internal");
 
     // Old and new leaders each meet old and new entry nodes. The worker has the database, and stays old the longest.
-    let stages = [(m1, m3, &new), (m2, m1, &old), (m3, m1, &new), (w, m1, &new)];
+    // Only the command of the swarm's level can deploy.
+    let stages = [(m1, m3, &old), (m2, m1, &old), (m3, m1, &new), (w, m1, &new)];
     for (version, (host, leader, client)) in (2..).zip(stages) {
         let stage = format!("the upgrade of {}", host.name);
         println!("{stage}");
@@ -35,12 +36,17 @@ fn a_site_keeps_its_tasks_paths_host_names_backups_revisions_and_users() {
         upgrade(host);
         leader.until(&format!("skep raft transfer {}", leader.name));
         m1.until_eq(if matches!(&*host.name, "m3" | "w") { NEW_LEVEL } else { old_level }, || level(m1));
-        for (client, user) in [(&new, "ci"), (&old, "op"), (&new, "op")] {
+        let (other, step) = if *client == old { (&new, "skep cluster upgrade") } else { (&old, "install skep") };
+        let history = site.run(other, "guest", "stack history").ok();
+        site.run(other, "op", "up").refused_with_hint(3, &[step]);
+        assert_eq!(site.run(other, "guest", "stack history").ok(), history);
+        site.run(other, "op", "logs --tail 1").ok();
+        for user in ["ci", "op"] {
             site.run(client, user, "up").ok();
-            assert_eq!(site.tasks(), tasks, "after {stage} and an unchanged deploy by {user} with {client:?}");
+            assert_eq!(site.tasks(), tasks, "after {stage} and an unchanged deploy by {user}");
             site.run(client, "guest", "stack history").ok();
         }
-        m1.sh("cd /srv/wiki; skep up").ok();
+        m1.sh(&format!("cd /srv/wiki; {} up", client.display())).ok();
         assert_eq!(site.tasks(), tasks, "after {stage} and an unchanged deploy on a node");
 
         site.set_variables(version, "first");

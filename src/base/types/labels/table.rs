@@ -582,7 +582,7 @@ table! {
         syntax: "ask|allow",
         example: "ask",
         default: "ask, unless `skep up` has built the image",
-        help: "Whether a stack rollback asks for confirmation before it runs an older image on the service's current data, which that image may be unable to read.",
+        help: "Whether a stack rollback asks for confirmation before it runs an older image on the service's current data, which that image may be unable to read. On a job, `allow` says that older code fits its migrations, and `ask` that its failure does not make a site fail.",
         set_by: None,
         page: Some("reference/deploying.md#what-a-rollback-asks"),
     };

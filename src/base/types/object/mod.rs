@@ -291,6 +291,14 @@ macro_rules! each {
 }
 
 impl Object {
+    /// Takes the data out of a config, and returns the rest with the size of the data in bytes.
+    #[doc(hidden)]
+    pub fn without_config_data(mut self) -> (Self, u64) {
+        let Self::Config(config) = &mut self else { return (self, 0) };
+        let bytes = std::mem::take(&mut config.spec.data).len() as u64;
+        (self, bytes)
+    }
+
     /// The table it belongs to.
     pub const fn kind(&self) -> Kind {
         match self {

@@ -1,4 +1,4 @@
-//! What `skep up` leaves in its lease, so that the leader can finish the deploy if the command dies.
+//! What the lease of a `skep up` says about its deploy, and how the stack was before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use super::https::route::Login;
 use crate::types::access::Principal;
 use crate::types::{ObjectId, Revision, Timestamp};
 
-/// What a command is about to do to its stack. It sends this before its first write.
+/// What a deploy is about to do to its stack. The leader sets and reads only `undo_to`, `is_taking_back` and `baseline`.
+/// The other fields are in the leases that earlier releases have stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Handover {
@@ -43,7 +44,7 @@ pub struct StoredHandover {
     pub work: Handover,
     /// The caller with whose rights the leader undoes the deploy.
     pub author: Principal,
-    /// Whether somebody else has changed a service of the stack. The leader then finishes nothing.
+    /// Whether a leader of 0.8.0 must leave the deploy as it is if its command dies.
     pub is_superseded: bool,
 }
 
@@ -78,19 +79,6 @@ pub struct Baseline {
     pub logins: BTreeMap<String, FormerLogin>,
     /// The services around the stack that were down already. They explain no new failure of a site.
     pub outages: BTreeSet<ObjectId>,
-}
-
-impl Handover {
-    /// Returns what the undo of this deploy begins with. The undo adds its own baseline and services.
-    pub fn of_undo(&self) -> Self {
-        let sites_to_restore = self.baseline.working.keys().cloned().collect();
-        Self {
-            undo_to: self.undo_to,
-            new_volumes: self.new_volumes.clone(),
-            baseline: Baseline { sites_to_restore, ..Baseline::default() },
-            ..Self::default()
-        }
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -51,6 +51,7 @@ pub mod pushed;
 pub mod readiness;
 pub mod restart;
 pub mod revision;
+pub mod rollout;
 pub mod spare;
 pub mod status;
 pub mod stream;

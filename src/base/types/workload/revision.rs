@@ -9,6 +9,7 @@ use super::backup::deploy::{DeployBackup, DeployBackupProgress, DumpHold};
 use super::handover::{Handover, StoredHandover, Unfinished};
 use super::https::route;
 use super::inputs::DeployInputs;
+use crate::types::api::FEATURE_LEVEL;
 use crate::types::labels::STOPPED;
 use crate::types::object::{Runtime, Sensitive, ServiceSpec};
 use crate::types::record::Record;
@@ -25,13 +26,16 @@ pub struct DeployStep {
     /// The id of the lease, which the client chooses at random.
     pub lease: u64,
     pub action: LeaseAction,
+    /// The feature level of the command. It is 0 for a command of 0.8.0, which would drive its deploy itself.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub level: u64,
     /// The commit that is deployed. The leader reads it only when the lease begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<GitCommit>,
     /// What the deploy was read from. The leader reads it only when the lease begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<DeployInputs>,
-    /// With a renewal or a rollback, this asks the leader to finish the command's work if the command dies.
+    /// Only a command of 0.8.0 sends this field, `held_jobs` and `rejects_revision`, in a swarm at level 9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<Handover>,
     /// With a renewal, this replaces [`StackLease::held_jobs`].
@@ -68,11 +72,12 @@ pub struct GitCommit {
 pub enum LeaseAction {
     /// Takes the lease. It is refused with `Aborted` while another command holds the lease.
     Begin(Purpose),
+    /// Renews the lease. If the leader runs a plan, this says that the command has read the output of the failed tasks.
     Renew,
     /// Turns the command into a rollback to this revision. If the command was a deploy, that is first recorded as
     /// failed.
     RollBack(u64),
-    /// Ends the lease, and records the outcome.
+    /// Ends the lease, and records the outcome. If the leader runs a plan, this halts the plan instead.
     Finish(DeployOutcome),
     /// Sets [`StackLease::is_restart`].
     Restart,
@@ -105,7 +110,7 @@ pub enum Purpose {
 pub enum DeployOutcome {
     Succeeded,
     Failed,
-    /// The command was stopped, or has lost its connection.
+    /// The command was interrupted, or a rollback has ended its deploy.
     Interrupted,
     /// The command has not waited for the tasks.
     Detached,
@@ -114,7 +119,7 @@ pub enum DeployOutcome {
     Found,
 }
 
-/// The record that exists while a command changes a stack. Other commands wait until it is gone.
+/// The record that exists while a command, or the leader in its name, changes a stack. Other commands wait until it is gone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackLease {
     pub stack: String,
@@ -139,10 +144,22 @@ pub struct StackLease {
     /// The jobs that start no further attempt, because the command waits for the end of the running one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub held_jobs: BTreeSet<String>,
-    /// What the leader needs if the command dies. It is `None` in the answer to a read.
+    /// The scheduled jobs that start no run and no retry, because those could overlap a job of the deploy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held_schedules: BTreeSet<String>,
+    /// Whether the leader runs a stored plan. Such a lease needs no renewal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_plan: bool,
+    /// The services that somebody has written since the lease began. The plan skips them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub overridden: BTreeSet<String>,
+    /// Whether the command has read the output of the tasks that have failed, so that the undo may remove them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_read_output: bool,
+    /// What the history needs to know of a `skep up`. It is `None` in the answer to a read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<StoredHandover>,
-    /// Whether the command has gone, and the leader is finishing its work. Another command may take such a lease.
+    /// Whether the command has halted its plan. The leader only judges what is written, and another command may take the lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_abandoned: bool,
     /// The user whose rollback has ended this deploy. The lease can then only be given back, and otherwise expires.
@@ -169,6 +186,9 @@ pub struct DisplacedWork {
     pub purpose: Purpose,
     pub author: String,
     pub handover: Option<StoredHandover>,
+    /// The id of the lease, if it has a plan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub planned_lease: Option<u64>,
 }
 
 /// The revisions of one stack. Of the specs it holds only names, digests and images. [`RevisionSpec`] records hold the
@@ -278,6 +298,7 @@ impl DeployStep {
         Self {
             lease,
             action,
+            level: FEATURE_LEVEL as u64,
             commit: None,
             inputs: None,
             handover: None,
@@ -320,6 +341,34 @@ impl Purpose {
 }
 
 impl StackLease {
+    /// Returns a lease that a command has just taken.
+    pub fn new(stack: &str, id: u64, purpose: Purpose, author: String, began: Timestamp) -> Self {
+        Self {
+            stack: stack.to_owned(),
+            id,
+            renewals: 0,
+            purpose,
+            is_restart: false,
+            author,
+            began,
+            commit: None,
+            inputs: None,
+            visit_round: 0,
+            held_jobs: BTreeSet::new(),
+            held_schedules: BTreeSet::new(),
+            has_plan: false,
+            overridden: BTreeSet::new(),
+            has_read_output: false,
+            handover: None,
+            is_abandoned: false,
+            ended_by: None,
+            displaced: None,
+            backup: None,
+            dump_hold: None,
+            confirmed_writes: BTreeSet::new(),
+        }
+    }
+
     /// Returns whether the lease is that of an undo which has broken a site, and returns to the failed deploy.
     pub fn is_taking_back(&self) -> bool {
         self.handover.as_ref().is_some_and(|handover| handover.work.is_taking_back)
@@ -343,6 +392,15 @@ impl StackHistory {
         // A leader before 0.7.0 has noted only that the deploy before has failed.
         let series = self.backups.split_inclusive(|backup| !backup.is_unresolved);
         series.filter_map(<[_]>::first).filter(|backup| !backup.follows_migration)
+    }
+
+    /// Returns the newest backup whose deploy has succeeded.
+    pub fn backup_before_last_success(&self) -> Option<&DeployBackup> {
+        self.backups.iter().rfind(|backup| {
+            // A deploy that was refused after its backup has no revision, and the next one began later.
+            let deployed = self.revision(backup.revision + 1).filter(|next| next.began <= backup.began);
+            deployed.is_some_and(|it| it.restores.is_none() && it.outcome == DeployOutcome::Succeeded)
+        })
     }
 
     /// Returns the first backup of the deploys that have failed since the last success.

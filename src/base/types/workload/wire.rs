@@ -33,6 +33,7 @@ use crate::types::object::{
 };
 use crate::types::record::{AssignedRecord, RecordRead, RecordWrite, ReportedRecord, Versioned};
 use crate::types::{ChangeId, Lineage, NodeId, ObjectId, Revision, Status, Timestamp};
+use crate::types::{Object, map};
 
 /// A write, to be retried with the same `change` and `after` until it has a definite answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -152,6 +153,14 @@ pub enum WorkloadWrite {
         lease: u64,
         writes: Vec<ServiceWrite>,
     },
+    /// Stores a part of the plan of the command that holds this lease. With the last part, the leader takes the lease over.
+    StorePlan {
+        stack: String,
+        lease: u64,
+        index: u32,
+        is_last: bool,
+        json: Sensitive,
+    },
 }
 
 /// What is `None` stays as it is.
@@ -170,6 +179,8 @@ pub enum WorkloadQuery {
     Logs { node: NodeId, tasks: Vec<(ObjectId, LogPosition)>, relayed: bool },
     /// A manager's view of Raft: the asked manager's own, or through it that of `manager`.
     Raft { manager: Option<NodeId> },
+    /// As [`Self::Logs`], but the manager asks the node for further pages until it has about this many bytes.
+    LogWindow { node: NodeId, tasks: Vec<(ObjectId, LogPosition)>, bytes: u32 },
 }
 
 /// `after` is the id that the page before ended with.
@@ -242,6 +253,12 @@ pub enum WorkloadRead {
     },
     /// What these writes, taken together, would put at risk.
     Harms(Vec<ServiceWrite>),
+    MapListing(map::ListRequest),
+    /// The matching configs without their data.
+    ConfigSizes {
+        filter: Filter,
+        after: Option<ObjectId>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -276,6 +293,10 @@ pub enum WorkloadAnswer {
     MapEntry(Option<Versioned<Sensitive>>),
     /// The JSON of a list of [`Harm`](super::harm::Harm).
     Harms(String),
+    /// It is `None` if the listing does not fit into an answer.
+    MapListing(Option<map::Listing>),
+    /// Each config has no data, and comes with the size of its data in bytes.
+    ConfigSizes(Page<(Object, u64)>),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.
@@ -307,6 +328,10 @@ pub type LogPages = Vec<(ObjectId, LogPage)>;
 pub const MAX_LOG_TASKS: usize = 256;
 /// A node's answer to a read of logs ends when its lines have this many bytes.
 pub const LOG_ANSWER_BYTES: usize = 128 << 10;
+/// The largest window of a [`WorkloadQuery::LogWindow`]. The last page that exceeds it still fits into the frame.
+pub const LOG_WINDOW_BYTES: usize = 3 << 20;
+/// The feature level from which a manager answers [`WorkloadQuery::LogWindow`], and the reads of listings and sizes.
+pub const LEAN_READS_LEVEL: u32 = 10;
 
 /// What a node asks of the manager that it is connected to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -11,9 +11,12 @@ use serde_json::{Value, json};
 use super::{find, list, names, not_found, tried, with_hint};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::monotonic;
+use skep_base::sys::time::wall_ms;
 use skep_base::types::Code;
+use skep_base::types::Timestamp;
 use skep_base::types::duration::short_duration;
 use skep_base::types::size::binary_size;
+use skep_base::types::workload::backup::deploy::AwaitedBackup;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, ProblemKind};
 use skep_base::types::workload::backup::trial::{Trial, TrialResult};
@@ -184,6 +187,7 @@ fn wait(
     let is_terminal = stderr().is_terminal();
     let mut answered_at = began;
     let mut next_log_at = began;
+    let mut next_renewal_at = began + RENEWAL_PERIOD;
     loop {
         match poll(context, work) {
             Ok((unanswered_parts, status)) => {
@@ -201,6 +205,11 @@ fn wait(
                 }
                 if pending.is_empty() {
                     return Ok((status, outcomes));
+                }
+
+                if work == Work::Save && monotonic() >= next_renewal_at {
+                    keep_awaiting(context, &status, &pending);
+                    next_renewal_at = monotonic() + RENEWAL_PERIOD;
                 }
 
                 // Show the progress. A terminal is updated in place, and other output gets a line now and then.
@@ -231,6 +240,18 @@ fn wait(
             ));
         }
         std::thread::sleep(POLL);
+    }
+}
+
+/// Tells the leader that this command still waits for the running backups, so that no deploy ends them.
+fn keep_awaiting(context: &mut CommandContext, status: &BackupStatus, pending: &[PartStatus]) {
+    for part in &status.parts {
+        let is_running = part.state.as_ref().is_some_and(|state| state.running.is_some());
+        if is_running && pending.iter().any(|awaited| awaited.part == part.part) {
+            let record = AwaitedBackup { part: part.part.clone(), renewed: Timestamp(wall_ms()) };
+            // If this fails, a deploy may end the dump, which is then repeated.
+            let _ = context.client.put_record(&record, None, RENEWAL_PERIOD);
+        }
     }
 }
 
@@ -372,6 +393,7 @@ fn last_attempt(part: &PartStatus, work: Work) -> Option<Attempt> {
 }
 
 const MAKES_ONE: &str = "`skep backup now` makes one";
+const RENEWAL_PERIOD: Duration = Duration::from_millis(AwaitedBackup::VALID_MS / 3);
 const POLL: Duration = Duration::from_millis(200);
 /// The time between two lines of progress if standard error is not a terminal.
 const LOG_PERIOD: Duration = Duration::from_secs(5);

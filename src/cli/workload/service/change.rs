@@ -118,7 +118,7 @@ fn begin_login_check(
     context: &mut CommandContext,
     service: &str,
     args: &ChangeArgs,
-) -> Result<Option<SiteCheck<'static>>, Failure> {
+) -> Result<Option<SiteCheck>, Failure> {
     if !args.waits() {
         return Ok(None);
     }

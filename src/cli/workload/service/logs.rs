@@ -20,7 +20,7 @@ use skep_deploy::command::exit::Failure;
 use skep_deploy::command::objects::SHORT_ID;
 use skep_deploy::command::output::{Output, Written, is_read, warn};
 use skep_deploy::command::tasks::sanitize;
-use skep_transport::client::{LogEvent, LogOptions};
+use skep_transport::client::{LogEvent, LogOptions, Logs};
 
 /// Prints the lines of the tasks that `filter` selects.
 pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -> Result<(), Failure> {
@@ -30,11 +30,17 @@ pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -
     options.tail = tail;
     options.since_ns = args.since.unwrap_or(0);
     options.stale = context.stale;
+    context.client.remember_reads();
     let hidden = if tail.is_some() && args.since.is_none() { past::tasks(context, &filter)? } else { BTreeSet::new() };
     let out = &mut context.out;
+    context.client.read_logs(filter, options, context.timeout, |logs| print_all(out, logs, &hidden, args))?
+}
+
+/// Prints the lines of `logs`, except those of the `hidden` tasks.
+fn print_all(out: &mut Output, logs: &mut Logs, hidden: &BTreeSet<ObjectId>, args: &LogArgs) -> Result<(), Failure> {
     let mut printer =
         LogPrinter { args, are_terminals: [stdout().is_terminal(), stderr().is_terminal()], in_line: [None; 2] };
-    for event in context.client.logs(filter, options, context.timeout)? {
+    for event in logs {
         let written = match event? {
             LogEvent::Line { task, .. } if hidden.contains(&task) => Written::Yes,
             LogEvent::Line { task, name, node_name, line } => printer.print(out, task, &name, &node_name, &line)?,

@@ -10,6 +10,7 @@ use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Filter, RaftState};
 use skep_base::types::duration::short_duration;
+use skep_base::types::labels::SCHEDULE;
 use skep_base::types::object::{Node, NodeState, Task, TaskState};
 use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::https::route::{self, HttpRoute};
@@ -71,7 +72,10 @@ fn service_for_people(summary: &ServiceSummary) -> Value {
     }
     row["ports"] = addresses.join(",").into();
 
-    let replicas = if summary.service.spec.mode.is_job() {
+    let has_schedule = summary.service.spec.annotations.labels.contains_key(SCHEDULE.key);
+    let replicas = if summary.service.awaits_first_run() && !has_schedule {
+        format!("{running} ({})", summary.service.first_run_outlook())
+    } else if summary.service.spec.mode.is_job() {
         format!("{running} ({completed}/{desired} completed)")
     } else if summary.is_done() {
         "done".to_owned()

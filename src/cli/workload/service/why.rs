@@ -32,14 +32,22 @@ struct LastOutput {
 
 /// Runs `skep service why`.
 pub fn service(context: &mut CommandContext, service: &str) -> Result<(), Failure> {
+    let CommandContext { stale, timeout, .. } = *context;
+    context.client.remember_reads();
+    context.client.ahead(|client| {
+        let _ = client.explain_service(service, stale, timeout);
+        let _ = client.service(service, true, timeout);
+        let _ = client.query(QueryKind::Status, true, timeout);
+        let _ = client.findings(timeout);
+    });
     let read = context.client.explain_service(service, context.stale, context.timeout);
     let explanation = read.map_err(cannot("explain service", service))?;
+    let findings = findings_of(context, service).unwrap_or_default();
+    let last = events::last_of(context, service);
     let mut seen = BTreeSet::new();
     let slots = explanation.reasons.iter().filter_map(|reason| reason.tasks.first()).filter(|slot| seen.insert(*slot));
     let outputs =
         slots.take(MAX_SLOTS).filter_map(|slot| output_of_slot(context, service, slot)).take(MAX_OUTPUTS).collect();
-    let last = events::last_of(context, service);
-    let findings = findings_of(context, service).unwrap_or_default();
     show(context, &explanation, &findings, outputs, Some(&last))?;
     Ok(())
 }
@@ -89,8 +97,8 @@ fn output_of_slot(context: &mut CommandContext, service: &str, slot: &str) -> Op
     output_of(context, tasks.swap_remove(index))
 }
 
-fn output_of(context: &CommandContext, summary: TaskSummary) -> Option<LastOutput> {
-    let log = last_lines(&context.client, summary.task.id);
+fn output_of(context: &mut CommandContext, summary: TaskSummary) -> Option<LastOutput> {
+    let log = last_lines(&mut context.client, summary.task.id);
     (!log.is_empty()).then_some(LastOutput { task: summary.task.id, name: summary.name, log })
 }
 

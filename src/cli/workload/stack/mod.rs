@@ -34,7 +34,7 @@ use skep_deploy::command::{protections, remote};
 use skep_deploy::observer::with_warnings;
 use skep_deploy::project::files::{self, FileOptions};
 use skep_deploy::project::{LocatedProject, checks};
-use skep_deploy::queries::{require, services_of, tasks_of};
+use skep_deploy::queries::{self, require, services_of, tasks_of};
 use skep_deploy::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 use skep_deploy::start_stop::{self, Switch};
 use skep_deploy::{data_rollback, git, removal, rollback, rollout};
@@ -123,6 +123,10 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
 
     let _heartbeat = Heartbeat::start(args.wait.quiet || json, "connecting to the swarm");
     let context = &mut located.connect(common, out)?;
+    queries::ask_for_checks(context, &located.name);
+    if !options.is_dry_run {
+        queries::check_level(context).map_err(cannot("deploy stack", &located.name))?;
+    }
     checks::directory(context, &located, None).map_err(cannot("deploy stack", &located.name))?;
     let (loaded, mut stack) = with_warnings(json, |warnings| {
         let loaded = located.load(context, warnings)?;
@@ -199,6 +203,7 @@ fn open(
     })?;
     let mut context = intent.connect(common, out, &located)?;
     let names = located.deployed_names(&mut context, &mut Warnings::default())?;
+    intent.finish_lookup(&mut context);
     Ok((context, names.stack))
 }
 

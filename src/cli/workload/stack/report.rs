@@ -4,8 +4,7 @@ use std::borrow::Borrow as _;
 
 use serde_json::{Value, json};
 
-use skep_base::types::Kind;
-use skep_base::types::object::Service;
+use skep_base::types::{Kind, ObjectId};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
@@ -79,10 +78,15 @@ impl Observer for StepReport {
         context.out.flush().map(drop)
     }
 
-    fn switched(&mut self, context: &mut CommandContext, action: &str, service: &Service) -> Result<(), Failure> {
-        let name = &service.spec.annotations.name;
+    fn switched(
+        &mut self,
+        context: &mut CommandContext,
+        action: &str,
+        name: &str,
+        id: ObjectId,
+    ) -> Result<(), Failure> {
         if context.out.json {
-            self.rows.push(json!({ "action": action, "kind": "service", "name": name, "id": service.id }));
+            self.rows.push(json!({ "action": action, "kind": "service", "name": name, "id": id }));
             return Ok(());
         }
         context.out.line(&clean(&format!("{action:6} service {name}")))?;

@@ -72,6 +72,15 @@ impl Progress {
         }
     }
 
+    /// Shows for good that a service has reached its goal. A board's log gets that only if the service `was_awaited`.
+    pub fn reached(&mut self, name: &str, state: &str, was_awaited: bool) {
+        match &self.style {
+            Style::Board(board) if was_awaited => board.borrow_mut().report(&[name], state),
+            _ => self.service(name, state, true, Vec::new),
+        }
+        self.leave();
+    }
+
     /// Returns whether each state replaces the one before it, as it does on a terminal.
     const fn is_live(&self) -> bool {
         matches!(self.style, Style::Terminal { .. })

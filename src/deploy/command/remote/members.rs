@@ -10,15 +10,27 @@ use std::time::Duration;
 
 use super::{Context, MAX_MANAGERS, SavedContexts, Selected, VARIABLE};
 use crate::command::output::warn;
+use skep_base::types::NodeId;
 use skep_base::types::api::{Answer, QueryKind};
 use skep_transport::client::{Client, SshTarget};
 
-/// Never fails the command, which may well work with the addresses that it has.
+/// Asks for the members beside the command's first request. It never fails the command, which may well work with the
+/// addresses that it has.
 pub(super) fn follow(selected: &Selected, client: &mut Client, timeout: Duration, json: bool) {
-    let Some(view) = View::ask(client, timeout) else { return };
+    let Some(place) = client.manager_in_use() else { return };
+    let manager = client.hello().node_id;
+    let selected = selected.clone();
+    client.ask_aside(QueryKind::Members, timeout.min(TIMEOUT), move |answer| {
+        if let Some(view) = View::of(answer, manager, place) {
+            follow_view(&selected, &view, json);
+        }
+    });
+}
+
+fn follow_view(selected: &Selected, view: &View, json: bool) {
     let context = &selected.context;
     let warning = match &selected.name {
-        Some(name) => follow_saved(name, context, &view),
+        Some(name) => follow_saved(name, context, view),
         None => view.staleness(context).map(|stale| {
             let renewal = context.user.as_ref().map(|user| format!("`skep user renew {}`", user.name));
             let source = renewal.unwrap_or_else(|| "`skep context add`".to_owned());
@@ -67,18 +79,16 @@ struct View {
 }
 
 impl View {
-    fn ask(client: &mut Client, timeout: Duration) -> Option<Self> {
-        let Ok(Answer::Members(members)) = client.query(QueryKind::Members, true, timeout.min(TIMEOUT)) else {
-            return None;
-        };
-        let own = members.iter().find(|it| it.node_id == client.hello().node_id)?;
+    fn of(answer: Answer, manager: NodeId, place: usize) -> Option<Self> {
+        let Answer::Members(members) = answer else { return None };
+        let own = members.iter().find(|it| it.node_id == manager)?;
         // A manager that is cut off from the leader may list the members of long ago.
         if !own.leader && !members.iter().any(|it| it.leader && it.reachable) {
             return None;
         }
         let mut advertised: Vec<String> = members.iter().map(|it| it.addr.clone()).collect();
         advertised.sort();
-        Some(Self { advertised, own: own.addr.clone(), place: client.manager_in_use()? })
+        Some(Self { advertised, own: own.addr.clone(), place })
     }
 
     /// Whether the context has reached the manager at the address that it advertises, and so probably reaches the others too.

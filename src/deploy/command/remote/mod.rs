@@ -13,7 +13,6 @@
 
 use std::path::Path;
 use std::sync::{Mutex, Once};
-use std::time::Duration;
 
 use serde_json::json;
 
@@ -36,6 +35,7 @@ pub use line::{Context, MAX_LINE_BYTES, MAX_MANAGERS, UserKey, without_lines};
 pub use saved::{LOCAL, SavedContexts};
 
 /// The context that a command follows.
+#[derive(Clone)]
 pub struct Selected {
     /// `None` for a line that was given as it is.
     pub name: Option<String>,
@@ -119,7 +119,8 @@ fn follows_contexts(common: &Common) -> bool {
 }
 
 impl Selected {
-    pub fn connect(&self, timeout: Duration, json: bool) -> Result<Client, Failure> {
+    pub fn connect(&self, common: &Common, json: bool) -> Result<Client, Failure> {
+        let timeout = common.timeout;
         let Context { swarm, user, managers, .. } = &self.context;
         let claim = user.as_ref().and_then(|user| pki::user::Claim::of_pem(&user.certificate_pem).ok());
         if let Some(warning) = claim.and_then(|claim| claim.expiry_warning(wall_ms())) {
@@ -136,7 +137,7 @@ impl Selected {
                 Notice::Text(clean(&format!("skep: changing swarm {swarm} {place}{user}")))
             }
         });
-        let mut client = Client::any(*swarm, self.context.addresses()?, announce, timeout)?;
+        let mut client = Client::any(*swarm, self.context.addresses()?, announce, common.needs_stream, timeout)?;
         static FOLLOWED: Once = Once::new();
         FOLLOWED.call_once(|| members::follow(self, &mut client, timeout, json));
         Ok(client)

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use super::{Converter, deploy};
 use crate::stack::fields::{self, Fields};
+use crate::stack::images::volumes::name_volume;
 use crate::stack::node::{Node, Value};
-use crate::stack::storage::name_volume;
 use crate::syntax::{ports, values};
 use skep_base::codec::envelope;
 use skep_base::sys::order::Order as _;

@@ -9,7 +9,7 @@
 //! | `keys` | reads `platform` and `pull_policy` |
 //! | `lookup` | asks the managers and the registries |
 //! | `placement` | limits a service to the platforms of its image |
-//! | `volumes` | names the `VOLUME`s of an image, and notices one that has moved |
+//! | `volumes` | looks up the `VOLUME`s of an image |
 
 mod keys;
 pub mod lookup;

@@ -42,7 +42,9 @@ pub(super) use facts::Facts;
 pub(super) use keeping::{KeptData, Origin};
 pub(super) use owners::DIRECTORY_LABEL;
 pub use rows::{MountRow, MountState};
-pub(super) use unnamed::{ImageFindings, name_image_volumes, name_volume};
+pub(super) use skep_manager::revisions::plan::NewClaim;
+use skep_manager::volumes::image_change::ImageChange;
+pub(super) use unnamed::{ImageFindings, name_image_volumes};
 pub(super) use versions::keep_images;
 
 use std::collections::BTreeMap;
@@ -72,21 +74,11 @@ pub struct StoragePlan {
     pub(super) real_paths: BTreeMap<String, String>,
     /// The stack's record of its paths, if it must be written.
     pub(super) record: Option<StackData>,
-    /// The services as they were before this deploy. This is set only if the volumes of some new image are unknown.
-    /// After a node has pulled that image, the deploy uses these services to check the image's volumes.
-    pub before_unknown_image: Option<Vec<Service>>,
+    /// The services whose new images could not be read. The leader checks these once a node has pulled them.
+    pub(super) unread_images: Vec<ImageChange>,
     /// The anonymous volumes whose data moves into named volumes, each with its node.
     pub(super) adoptions: Vec<(NodeId, Adoption)>,
     pub(super) claims: Vec<NewClaim>,
-}
-
-/// A claim that the deploy makes, to bind a volume or a path to a node.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct NewClaim {
-    pub name: String,
-    pub node: NodeId,
-    /// The generation of the copy of the data on that node, or `None` if the node has no copy.
-    pub found: Option<u64>,
 }
 
 /// A top-level volume that a service mounts.
@@ -131,8 +123,8 @@ impl ChosenNodes {
 }
 
 impl StoragePlan {
-    pub fn has_writes(&self) -> bool {
-        !self.adoptions.is_empty() || !self.claims.is_empty() || self.record.is_some()
+    pub const fn has_adoptions(&self) -> bool {
+        !self.adoptions.is_empty()
     }
 
     /// Plans the storage of `stack`. If a service must stay on one node and no claim keeps it there, this adds a

@@ -5,72 +5,55 @@ use std::path::Path;
 
 use super::sources::{DataSource, Group, claimable};
 use super::{Facts, StoragePlanner, old_spec};
-use crate::stack::images::volumes::{self, Difference, Hidden};
+use crate::stack::images::volumes;
 use crate::stack::images::{KnownImages, image_of, keeps_image};
 use crate::stack::{IMAGE_LABEL, ServiceDefinition, Stack};
-use skep_base::types::object::{Mount, MountKind, Service, ServiceMode, ServiceSpec};
+use skep_base::types::object::{Mount, Service, ServiceMode, ServiceSpec};
 use skep_base::types::workload::survey::{Adoption, AnonymousVolume};
-use skep_base::types::workload::volumes::{STACK_LABEL, given};
-use skep_base::types::{Code, NodeId, Status};
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::{NodeId, Status};
 use skep_manager::volumes::given as noted;
+use skep_manager::volumes::image_change::ImageChange;
 
-/// The problems that the `VOLUME` instructions of a stack's images cause for its deploy.
+/// The changes of images that a deploy must check.
 #[derive(Default)]
 pub struct ImageFindings {
-    /// Whether the volumes of some new image are unknown, because no registry or node has reported them.
-    pub has_unknown_image: bool,
-    /// One entry for each mount whose data a new image would leave behind. An entry holds the refusal, and the names of
-    /// the mount's volumes or paths. The refusal is dropped if none of those volumes or paths holds data.
-    moves: Vec<(Status, Vec<String>)>,
+    /// Each change comes with the service's new spec, and with the `VOLUME` paths of its new image if they are known.
+    changes: Vec<(ImageChange, ServiceSpec, Option<Vec<String>>)>,
 }
 
 impl ImageFindings {
     /// Refuses an image that would leave data behind. Before this call, the caller must ask the nodes about the volumes
     /// that [`name_image_volumes`] has added.
     pub fn check(&self, facts: &Facts) -> Result<(), Status> {
-        for (refusal, names) in &self.moves {
-            let is_harmless = !names.is_empty() && names.iter().all(|name| is_known_to_be_empty(name, facts));
-            if !is_harmless {
-                return Err(refusal.clone());
-            }
+        for (change, new, paths) in &self.changes {
+            with_empty_sources(change, facts).check(new, paths.as_deref().unwrap_or_default())?;
         }
         Ok(())
     }
 
-    /// Adds a refusal for each mount of `old` whose data the new image would hide or no longer use.
-    fn add_moves(&mut self, stack: &str, service: &ServiceDefinition, old: &ServiceSpec, difference: &Difference) {
-        for hidden in difference.hidden(old, &service.spec) {
-            // A mount in `difference.left` is refused in the next loop, with a hint that fixes both problems.
-            if !difference.left.contains(hidden.mount) {
-                let refusal = refusal_of(service, hidden.reason(&service.spec), hint_for_hidden(stack, &hidden));
-                self.moves.push((refusal, claim_names(old, hidden.mount)));
-            }
-        }
-        for left in &difference.left {
-            let reason = difference.reason(&service.spec, left);
-            let refusal = refusal_of(service, reason, hint(stack, service, left, &difference.added));
-            self.moves.push((refusal, claim_names(old, left)));
-        }
+    /// Returns the changes whose new images neither a registry nor a node has reported.
+    pub fn unread(&self, facts: &Facts) -> Vec<ImageChange> {
+        let unread = self.changes.iter().filter(|(change, _, paths)| paths.is_none() && change.gets_names);
+        unread.map(|(change, ..)| with_empty_sources(change, facts)).collect()
     }
 }
 
-/// Returns a refusal that points to the service's location in its file.
-fn refusal_of(service: &ServiceDefinition, reason: String, hint: String) -> Status {
-    let refusal = Status { code: Code::FailedPrecondition, ..service.location.error(reason) };
-    refusal.with_hint(hint)
+fn with_empty_sources(change: &ImageChange, facts: &Facts) -> ImageChange {
+    let mut change = change.clone();
+    for mount in volumes::mounts(&change.old) {
+        let names = claim_names(&change.old, mount);
+        if !names.is_empty() && names.iter().all(|name| is_known_to_be_empty(name, facts)) {
+            change.empty_sources.insert(mount.source.clone());
+        }
+    }
+    change
 }
 
 /// Returns the names under which the source of `mount` is claimed in the slots of `spec`.
 fn claim_names(spec: &ServiceSpec, mount: &Mount) -> Vec<String> {
     let same_source = claimable(spec).into_iter().filter(|claimable| claimable.mount.source == mount.source);
     same_source.map(|claimable| claimable.name).collect()
-}
-
-/// Gives an anonymous volume a name that differs for each slot.
-pub fn name_volume(mount: &mut Mount, service: &str) {
-    if matches!(mount.kind, MountKind::Volume(_)) && mount.source.is_empty() {
-        mount.source = given::name(service, &mount.target);
-    }
 }
 
 /// Mounts a named, pinned volume at each `VOLUME` of an image, unless the file already mounts something there.
@@ -105,19 +88,16 @@ impl VolumeNamer<'_> {
         let facts = self.facts;
         let reported_paths =
             image_volumes(&service.spec, self.known_images, facts).or_else(|| volumes_of_tag(service, old, facts));
-        let is_image_unknown = reported_paths.is_none();
         let image_paths = reported_paths.unwrap_or_default();
 
         // A change of the image is checked even for a service whose volumes get no names.
         if let Some(old) = old {
-            self.check_image_change(service, old, image_paths);
+            self.note_image_change(service, old, reported_paths);
         }
         if !gets_names(service) {
             return;
         }
 
-        let is_new_image = old.is_none_or(|old| !keeps_image(old, &service.spec));
-        self.findings.has_unknown_image |= is_new_image && is_image_unknown;
         if let Some(old) = old {
             keep_names(service, old);
         }
@@ -127,17 +107,24 @@ impl VolumeNamer<'_> {
         volumes::add_named(&mut service.spec, &unmounted_paths);
     }
 
-    /// Records a refusal for each mount whose data a new image would leave behind. `old` is the deployed spec.
-    fn check_image_change(&mut self, service: &ServiceDefinition, old: &ServiceSpec, image_paths: &[String]) {
+    /// Notes that `service` gets another image, if it does. `old` is the deployed spec.
+    fn note_image_change(&mut self, service: &ServiceDefinition, old: &ServiceSpec, image_paths: Option<&[String]>) {
         let is_data_guarded = service.is_compose || volumes::is_guarded(old);
         let old = &volumes::with_given_names(old);
         if keeps_image(old, &service.spec) || !is_data_guarded {
             return;
         }
-        let unmounted_paths = unlisted(service, image_paths);
-        let old_image_paths = image_volumes(old, self.known_images, self.facts);
-        let difference = Difference::new(old, old_image_paths, image_paths, &unmounted_paths);
-        self.findings.add_moves(self.stack_name, service, old, &difference);
+        let change = ImageChange {
+            stack: self.stack_name.to_owned(),
+            key: service.key.clone(),
+            origin: service.location.to_string(),
+            gets_names: gets_names(service),
+            old: old.clone(),
+            former_paths: image_volumes(old, self.known_images, self.facts).map(<[String]>::to_vec),
+            travelled: service.travelled.iter().map(|mount| mount.target.clone()).collect(),
+            empty_sources: Default::default(),
+        };
+        self.findings.changes.push((change, service.spec.clone(), image_paths.map(<[String]>::to_vec)));
     }
 }
 
@@ -238,54 +225,6 @@ fn unlisted(service: &ServiceDefinition, paths: &[String]) -> Vec<String> {
         unmounted_paths.retain(|path| Path::new(path) != target);
     }
     unmounted_paths
-}
-
-/// Returns the hint for a new image that keeps its data in another directory. `left` is the mount at the old directory.
-/// `added` lists the image's new `VOLUME` paths.
-fn hint(stack: &str, service: &ServiceDefinition, left: &Mount, added: &[String]) -> String {
-    let Mount { source, target, .. } = left;
-    let key = &service.key;
-    let path = &added[0];
-    // A top-level volume with the key `db` is called `STACK_db` in the swarm, unless the file sets its `name`.
-    let volume_key = source.strip_prefix(&format!("{stack}_"));
-    let to_keep = if volumes::has_given_name(&service.spec, left) {
-        format!(
-            "write `- {key}-data:{path}` under the service's volumes, and `{key}-data: {{name: '{source}'}}` under the \
-             top-level volumes"
-        )
-    } else if let Some(volume_key) = volume_key
-        && !volume_key.contains("{{")
-    {
-        format!("write `- {volume_key}:{path}` in place of the mount at {target}")
-    } else {
-        format!("change the target of that mount from `{target}` to `{path}`")
-    };
-    let to_leave = if gets_names(service) {
-        format!("add `- {}` under the service's volumes", added.join("` and `- "))
-    } else {
-        format!("mount another volume at {}", added.join(" and "))
-    };
-    if let Some(variable) = volumes::variable_within(&service.spec, Path::new(target)) {
-        return format!(
-            "if {variable:.80} keeps the data in {target}, leave that mount, and {to_leave}; otherwise {to_keep}"
-        );
-    }
-    format!("if the new version can read that data, {to_keep}, and deploy with --yes; to start empty, {to_leave}")
-}
-
-/// Returns the hint for a new `VOLUME` that would hide a part of a mount's data.
-fn hint_for_hidden(stack: &str, hidden: &Hidden<'_>) -> String {
-    let Hidden { path, mount, rest } = hidden;
-    let source = &mount.source;
-    // `line` is an entry for the service's `volumes`, which mounts the hidden files at the new `VOLUME`.
-    let line = if let MountKind::Volume(volume) = &mount.kind {
-        let key = source.strip_prefix(&format!("{stack}_")).unwrap_or(source);
-        let subpath = Path::new(&volume.subpath).join(rest);
-        format!("{{type: volume, source: {key}, target: {path}, volume: {{subpath: {}}}}}", subpath.display())
-    } else {
-        format!("{}:{path}", Path::new(source).join(rest).display())
-    };
-    format!("to keep those files, add `- {line}` under the service's volumes; to start empty there, add `- {path}`")
 }
 
 /// Returns the `VOLUME` paths of a spec's image, or `None` if neither a registry nor a node has reported them.

@@ -46,7 +46,7 @@ impl FakeSwarm {
         let id = step.id.unwrap_or(ObjectId(self.ids));
         let existing = &mut self.existing;
         match step.operation {
-            Operation::Keep => {}
+            Operation::Keep | Operation::OfLeader(_) => {}
             Operation::Relabel { set, .. } => {
                 existing.data.iter_mut().find(|stored| stored.id == id).unwrap().annotations.labels.extend(set);
             }

@@ -73,7 +73,7 @@ fn a_service_that_the_revision_lacks_goes_last_unless_it_is_in_the_way() {
     let steps: Vec<_> = rollback.plan.steps.iter().map(|it| format!("{} {}", it.action().name(), it.name)).collect();
     assert_eq!(steps, ["remove new", "update web", "keep db", "create old", "remove api"]);
     assert_eq!(rollback.plan.steps[4].after.keys().collect::<Vec<_>>(), ["old", "web"]);
-    assert_eq!(rollback.settled.iter().collect::<Vec<_>>(), ["db"]);
+    assert_eq!(rollback.plan.settled.iter().collect::<Vec<_>>(), ["db"]);
     assert_eq!(check(&present, vec![plain("other", "a")]).err().unwrap().code, Code::AlreadyExists);
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::backup::deploys;
 use skep_base::types::object::{JobStatus, ServiceMode, Task};
-use skep_base::types::workload::backup::deploy::DumpHold;
+use skep_base::types::workload::backup::deploy::{AwaitedBackup, DumpHold};
 use skep_base::types::workload::revision::StackLease;
 
 /// Returns a swarm whose hourly dump of ten minutes is due in 58 minutes.
@@ -25,6 +25,12 @@ fn begin_deploy(swarm: &mut Swarm, stack: &str) {
     let mut lease = lease(stack);
     deploys::hold_dumps(&swarm.state(), &mut lease);
     swarm.put(&lease);
+}
+
+/// Does what a waiting `skep backup now` does every few seconds.
+fn renew_wait(swarm: &mut Swarm) {
+    let renewed = Timestamp(swarm.nodes().now_ms);
+    swarm.put(&AwaitedBackup { part: swarm.of("data").part, renewed });
 }
 
 fn end_deploy(swarm: &mut Swarm) {
@@ -83,13 +89,32 @@ fn a_requested_dump_is_awaited_and_one_that_is_requested_later_waits() {
     let swarm = &mut hourly();
     swarm.ask("data", Work::Save, false);
     assert_eq!(swarm.saves(MINUTE), [SAVE]);
+    renew_wait(swarm);
     begin_deploy(swarm, "s");
     assert_eq!(answer(swarm, "s"), (1, 0));
-    swarm.await_answers(10 * MINUTE);
+    while answer(swarm, "s") == (1, 0) {
+        renew_wait(swarm);
+        swarm.run(AwaitedBackup::VALID_MS / 2);
+    }
+    swarm.await_answers(MINUTE);
     assert_eq!((answer(swarm, "s"), swarm.cause("data")), ((0, 0), None));
 
     swarm.ask("data", Work::Save, false);
     assert_eq!(swarm.saves(30 * MINUTE), NOTHING);
+    end_deploy(swarm);
+    assert_eq!(swarm.saves(MINUTE), [SAVE]);
+}
+
+#[test]
+fn a_requested_dump_whose_command_has_gone_counts_as_a_scheduled_one() {
+    let swarm = &mut hourly();
+    swarm.ask("data", Work::Save, false);
+    assert_eq!(swarm.saves(MINUTE), [SAVE]);
+    renew_wait(swarm);
+    begin_deploy(swarm, "s");
+    assert_eq!(answer(swarm, "s"), (1, 0));
+    swarm.run(2 * AwaitedBackup::VALID_MS);
+    assert_eq!(answer(swarm, "s"), (0, 1));
     end_deploy(swarm);
     assert_eq!(swarm.saves(MINUTE), [SAVE]);
 }

@@ -27,10 +27,11 @@ use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_base::types::workload::pushed::PushedImage;
 use skep_base::types::workload::revision::{RevisionSpec, StackHistory, StackLease};
+use skep_base::types::workload::rollout::Rollout;
 use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::StackData;
-use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_base::types::workload::wire::{Page, WorkloadAnswer, WorkloadRead};
 use skep_base::types::workload::{Convergence, LogPosition, Reason, ReasonKind, ServiceSummary, TaskSummary};
 use skep_base::types::{Kind, Object, ObjectId, Status};
 use skep_consensus::store::State;
@@ -124,7 +125,15 @@ impl Scope {
             }
             WorkloadRead::PlanTransfer(_) => return Err(self.for_admins("changing a volume")),
             WorkloadRead::BackupStatus { .. } => return Err(self.for_admins("reading the state of backups")),
-            WorkloadRead::MapEntry { .. } => return Err(self.for_admins("reading a map")),
+            WorkloadRead::MapEntry { .. } | WorkloadRead::MapListing(_) => return Err(self.for_admins("reading a map")),
+            WorkloadRead::ConfigSizes { filter, after } => {
+                self.check_kind(Kind::Config)?;
+                let is_visible = self.objects(state);
+                let Page { items, after } = workload::config_sizes(state, filter, *after)?;
+                let visible = items.into_iter().filter(|(config, _)| is_visible(config));
+                let items = visible.map(|(config, bytes)| (self.shown(config), bytes)).collect();
+                return Ok(WorkloadAnswer::ConfigSizes(Page { items, after }));
+            }
             WorkloadRead::RecoveryKey => return Err(self.for_admins("reading keys")),
         }
 
@@ -244,6 +253,8 @@ impl Scope {
             | WorkloadAnswer::RecoveryKey(_)
             | WorkloadAnswer::MapEntry(_)
             | WorkloadAnswer::Harms(_)
+            | WorkloadAnswer::MapListing(_)
+            | WorkloadAnswer::ConfigSizes(_)
             | WorkloadAnswer::Logs(_)
             | WorkloadAnswer::Raft(_) => {}
         }
@@ -300,6 +311,7 @@ impl Scope {
                 self.check_stack_key(state, &read.keys)?;
                 Ok(retain(page, |lease: StackLease| self.has_stack(&lease.stack)))
             }
+            Rollout::KIND => Ok(retain(page, |rollout: Rollout| self.has_stack(&rollout.stack))),
             StackHistory::KIND => {
                 self.check_stack_key(state, &read.keys)?;
                 Ok(retain(page, |history: StackHistory| self.has_stack(&history.stack)))
@@ -393,6 +405,8 @@ fn remove_values(state: &State, now_ms: u64, what: &WorkloadRead, answer: &mut W
         | WorkloadAnswer::RecoveryKey(_)
         | WorkloadAnswer::MapEntry(_)
         | WorkloadAnswer::Harms(_)
+        | WorkloadAnswer::MapListing(_)
+        | WorkloadAnswer::ConfigSizes(_)
         | WorkloadAnswer::BackupStatus(_) => {}
     }
     Ok(())

@@ -87,7 +87,13 @@ impl Scope {
                 self.with_service(state, service, |service| self.check_exec(&service.spec, rights))
             }
             WorkloadWrite::Deploy { stack, step } => self.check_lease(state, stack, step),
-            WorkloadWrite::AcceptPlan { stack, .. } if !self.has_stack(stack) => Err(self.outside("stack", stack)),
+            WorkloadWrite::AcceptPlan { stack, .. } | WorkloadWrite::StorePlan { stack, .. }
+                if !self.has_stack(stack) =>
+            {
+                Err(self.outside("stack", stack))
+            }
+            // Each write of the plan is checked when the leader makes it.
+            WorkloadWrite::StorePlan { .. } => Ok(()),
             WorkloadWrite::AcceptPlan { writes, .. } => self.check_plan(state, writes),
             WorkloadWrite::CreateSecret(spec) => {
                 fields::check_data(state, user, Kind::Secret, None, &spec.annotations).map_err(Status::from)
@@ -127,7 +133,7 @@ impl Scope {
     }
 
     /// Checks that a plan names no service of another stack. Each of its specs is checked when it is written.
-    pub(super) fn check_plan(&self, state: &State, writes: &[ServiceWrite]) -> Result<(), Status> {
+    pub(crate) fn check_plan(&self, state: &State, writes: &[ServiceWrite]) -> Result<(), Status> {
         for write in writes {
             let stored = state.by_name(Kind::Service, write.service());
             if stored.is_some_and(|stored| !self.owns(stored.object.labels())) {

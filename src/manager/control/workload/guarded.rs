@@ -44,10 +44,7 @@ pub(crate) fn harms(state: &State, writes: &[ServiceWrite]) -> Result<Vec<Harm>,
     Ok(guard::harms(state, writes))
 }
 
-/// Judges all writes of a deploy or a rollback together, and notes in the stack's lease that they are confirmed.
-///
-/// It also records what the plan's services share from their creation. Judged one by one, the second of them would be a
-/// newcomer.
+/// Serves a command that writes the services of its plan itself, as `rollback --with-data` does.
 pub(super) fn accept_plan(
     state: &State,
     stack: &str,
@@ -59,15 +56,31 @@ pub(super) fn accept_plan(
         return Err(harm::lacks_guard());
     }
     let mut lease = revisions::held_lease(state, stack, lease_id)?;
-    check(state, writes, consent_of(&lease))?;
-
-    lease.confirmed_writes = writes.iter().filter_map(ServiceWrite::spec).map(guard::fingerprint).collect();
-    let mut operations = records::put(state, &lease)?;
-    operations.extend(match Scope::of(state, by)? {
-        Some(scope) => guard::remember_sharing(state, writes, &scope.own_data(state, stack)),
-        None => guard::remember_sharing(state, writes, &|_| true),
-    });
+    let mut operations = confirm_plan(state, &mut lease, writes, by)?;
+    operations.extend(records::put(state, &lease)?);
     Ok(operations)
+}
+
+/// Judges all writes of a deploy or a rollback together, and notes in `lease` that they are confirmed.
+///
+/// The operations record what the plan's services share from their creation. Judged one by one, the second of them would
+/// be a newcomer.
+pub(crate) fn confirm_plan(
+    state: &State,
+    lease: &mut StackLease,
+    writes: &[ServiceWrite],
+    by: Principal,
+) -> Result<Vec<Operation>, Status> {
+    let scope = Scope::of(state, by)?;
+    if let Some(scope) = &scope {
+        scope.check_plan(state, writes)?;
+    }
+    check(state, writes, consent_of(lease))?;
+    lease.confirmed_writes = writes.iter().filter_map(ServiceWrite::spec).map(guard::fingerprint).collect();
+    Ok(match scope {
+        Some(scope) => guard::remember_sharing(state, writes, &scope.own_data(state, &lease.stack)),
+        None => guard::remember_sharing(state, writes, &|_| true),
+    })
 }
 
 /// Returns what a deploy, a rollback or an undo has accepted for this spec. `spec` is as the client has sent it.

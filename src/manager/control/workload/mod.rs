@@ -24,13 +24,13 @@ mod validate;
 mod write;
 
 pub use gauges::{gauges, judgement_gauges};
-pub(crate) use guarded::harms;
+pub(crate) use guarded::{confirm_plan, harms};
 pub use networks::check_spec as check_network;
 pub(crate) use networks::find as find_network;
 pub(crate) use overview::overview;
 pub use read::task_summary;
+pub use read::{config_sizes, read, running};
 pub(crate) use read::{find_service, find_task};
-pub use read::{read, running};
 pub use validate::service as check_service;
 pub(crate) use write::operations_for;
 pub use write::{check_data, decide, ended};

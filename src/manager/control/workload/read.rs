@@ -2,7 +2,7 @@
 
 use ring::digest::{SHA256, digest};
 
-use super::super::redact::redact_task_spec;
+use super::super::redact::{self, redact_task_spec};
 use super::super::{filter, findings, refusal};
 use super::{explain, networks, transfers};
 use crate::backup;
@@ -12,6 +12,7 @@ use crate::orchestrator::record::Record;
 use crate::orchestrator::{progress, readiness};
 use crate::scheduler::rebalance;
 use crate::{records, volumes};
+use skep_base::codec::envelope;
 use skep_base::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
 use skep_base::types::object::{NodeState, Service, ServiceMode, Task, TaskState};
 use skep_base::types::workload::wire::{Page, RunningTask, WorkloadAnswer, WorkloadRead};
@@ -80,6 +81,10 @@ pub fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadA
         }
         WorkloadRead::Findings => WorkloadAnswer::Findings(findings::encode(findings::read(state, now_ms))),
         WorkloadRead::MapEntry { map, key } => WorkloadAnswer::MapEntry(crate::maps::read(state, map, key)),
+        WorkloadRead::MapListing(request) => WorkloadAnswer::MapListing(crate::maps::list(state, request)),
+        WorkloadRead::ConfigSizes { filter, after } => {
+            WorkloadAnswer::ConfigSizes(config_sizes(state, filter, *after)?)
+        }
         WorkloadRead::Harms(writes) => {
             WorkloadAnswer::Harms(serde_json::json!(super::harms(state, writes)?).to_string())
         }
@@ -118,6 +123,15 @@ fn services(
             Some(service_summary(state, now_ms, service))
         }
         _ => None,
+    }))
+}
+
+pub fn config_sizes(state: &State, wanted: &Filter, after: Option<ObjectId>) -> Result<Page<(Object, u64)>, Status> {
+    filter::check(Kind::Config, wanted)?;
+    let weight = |_: &Stored, (config, _): &(Object, u64)| envelope::encoded_len(config);
+    Ok(weighed_page(state, Kind::Config, &filter::selectors(wanted), after, weight, |stored| {
+        let is_listed = !redact::is_internal(&stored.object) && filter::matches(wanted, &stored.object);
+        is_listed.then(|| stored.object.clone().without_config_data())
     }))
 }
 
@@ -225,6 +239,18 @@ fn page<T>(
     kind: Kind,
     selectors: &[Selector],
     after: Option<ObjectId>,
+    take: impl FnMut(&Stored) -> Option<T>,
+) -> Page<T> {
+    weighed_page(state, kind, selectors, after, |stored, _| stored.bytes as usize, take)
+}
+
+/// Works like [`page`]. `weight` says how many bytes an item takes in the answer.
+fn weighed_page<T>(
+    state: &State,
+    kind: Kind,
+    selectors: &[Selector],
+    after: Option<ObjectId>,
+    weight: impl Fn(&Stored, &T) -> usize,
     mut take: impl FnMut(&Stored) -> Option<T>,
 ) -> Page<T> {
     let mut page = Page { items: Vec::new(), after: None };
@@ -233,8 +259,8 @@ fn page<T>(
     let mut bytes = 0;
     for stored in state.candidates(kind, &search, from) {
         let Some(item) = take(stored) else { continue };
+        bytes += weight(stored, &item);
         page.items.push(item);
-        bytes += stored.bytes as usize;
         if page.items.len() >= PAGE_OBJECTS || bytes >= PAGE_BYTES {
             page.after = Some(stored.object.id());
             break;

@@ -10,6 +10,7 @@ use crate::https::{claims, maintenance};
 use crate::images::names;
 use crate::orchestrator::record::{Rebalance, Record};
 use crate::orchestrator::update;
+use crate::revisions::plan::StoredPart;
 use crate::{defaults, encryption, exposure, maps, records, revisions, settings, volumes};
 use skep_base::codec::envelope;
 use skep_base::template;
@@ -45,7 +46,7 @@ pub fn decide<W>(state: &State, request: &WorkloadWriteRequest, by: Principal, a
     }
     match operations(state, request, by, now_ms) {
         Ok(own) => {
-            let mut operations = revisions::note_write(state, &request.write, by);
+            let mut operations = revisions::note_write(state, &request.write);
             operations.extend(own);
             let term = if let WorkloadWrite::Map(write) = &request.write { write.fence } else { None };
             Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term, operations })
@@ -90,7 +91,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         WorkloadWrite::Record(write) => record::id(&write.kind, &write.key),
         ClaimVolume { name, .. } => record::id(Claim::KIND, name),
-        Transfer { .. } | Deploy { .. } | AcceptPlan { .. } | Map(_) => ObjectId(0),
+        Transfer { .. } | Deploy { .. } | AcceptPlan { .. } | StorePlan { .. } | Map(_) => ObjectId(0),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
         UpdateService { service, .. }
@@ -174,6 +175,10 @@ fn permitted_operations(
         }
         WorkloadWrite::AcceptPlan { stack, lease, writes } => {
             guarded::accept_plan(state, stack, *lease, writes, by).map_err(Reject::Precondition)
+        }
+        WorkloadWrite::StorePlan { stack, lease, index, is_last, json } => {
+            let part = StoredPart { stack, lease: *lease, index: *index, is_last: *is_last, json };
+            revisions::plan::store(state, &part, by).map_err(Reject::Precondition)
         }
         WorkloadWrite::RebalanceService { service, tasks } => {
             Ok(mark_to_move(state, find(state, service, None)?, tasks))

@@ -64,9 +64,10 @@ impl Records {
             backups_changed(state, &typed(old).unwrap_or_default(), &backups, report);
         } else if let Some(alert) = typed::<Alert>(old) {
             self.alerts.remove(&alert.id);
-        } else if let Some(lease) = typed::<StackLease>(old).filter(|lease| lease.is_abandoned) {
+        } else if let Some(lease) = typed::<StackLease>(old).filter(|lease| lease.has_plan || lease.is_abandoned) {
             self.leases.remove(&lease.stack);
-            abandoned_lease_ended(state, lease, report);
+            self.renewed.remove(&lease.stack);
+            plan_ended(state, lease, report);
         } else {
             self.ended.extend(typed::<StackLease>(old));
         }
@@ -121,35 +122,25 @@ impl Records {
     }
 }
 
-/// Tells what the leader does with the lease of a command that has gone.
+/// Tells that a command has halted its plan.
 fn lease_changed(old: Option<StackLease>, new: &StackLease, report: &mut Report) {
-    let Some(old) = old else { return };
-    let StackLease { stack, author, purpose, .. } = new;
-    let (outcome, text) = match (old.is_abandoned, new.is_abandoned, purpose.restores()) {
-        (false, true, _) if old.displaced.is_none() => {
-            let activity = purpose.activity();
-            (
-                "interrupted",
-                format!("the command of {author} has vanished while {activity} stack {stack}; the leader takes over"),
-            )
-        }
-        (true, true, Some(to)) if old.purpose != *purpose => {
-            ("failed", format!("the leader rolls stack {stack} back to revision {to}, because the deploy has failed"))
-        }
-        _ => return,
-    };
-    let event = Event { stack: stack.clone(), outcome: outcome.to_owned(), ..Event::new(Kind::Stack, text) };
-    report.record(Level::Warning, event);
+    if new.is_abandoned && old.is_some_and(|old| old.has_plan && !old.is_abandoned) {
+        let StackLease { stack, author, purpose, .. } = new;
+        let text = format!("{author} has interrupted {} stack {stack}; what has begun goes on", purpose.activity());
+        let event = Event { stack: stack.clone(), outcome: "interrupted".to_owned(), ..Event::new(Kind::Stack, text) };
+        report.record(Level::Warning, event);
+    }
 }
 
-fn abandoned_lease_ended(state: &State, lease: StackLease, report: &mut Report) {
-    let work = format!("{} stack {}", lease.purpose.activity(), lease.stack);
+/// Tells why a plan has left its stack to a person. The end of the plan has an event of its own, in its author's name.
+fn plan_ended(state: &State, lease: StackLease, report: &mut Report) {
     let unfinished = records::get::<StackHistory>(state, &lease.stack).and_then(|history| history.unfinished);
-    let (level, outcome, text) = match unfinished {
-        Some(unfinished) => (Level::Error, "failed", format!("the leader cannot finish {work}: {}", unfinished.why)),
-        None => (Level::Info, "succeeded", format!("the leader finishes {work}")),
-    };
-    report.record(level, Event { stack: lease.stack, outcome: outcome.to_owned(), ..Event::new(Kind::Stack, text) });
+    if let Some(unfinished) = unfinished.filter(|unfinished| unfinished.began == lease.began) {
+        let text =
+            format!("the leader cannot finish {} stack {}: {}", lease.purpose.activity(), lease.stack, unfinished.why);
+        let event = Event { stack: lease.stack, outcome: "failed".to_owned(), ..Event::new(Kind::Stack, text) };
+        report.record(Level::Error, event);
+    }
 }
 
 /// A user's own certificate has the event of the action that adds it.

@@ -35,7 +35,8 @@ login() {
 
 is_standby() { [ "$(sql -c 'select pg_is_in_recovery()')" = t ]; }
 
-dump() { pg_dumpall -w --clean --if-exists; }
+# Without a limit, a dump would wait for ever behind a stuck client, and keep the deploy of its fix waiting too.
+dump() { pg_dumpall -w --clean --if-exists --lock-wait-timeout=600000; }
 
 # shellcheck disable=SC2016 # The dollars are for sed and PostgreSQL.
 load() {

@@ -40,6 +40,7 @@ use skep_base::types::workload::wire::{
 };
 use skep_base::types::{Code, Kind, Role, Status, event, map};
 use skep_manager::records::requests::{read_permission, write_permission};
+use skep_manager::rollout::Act;
 use skep_transport::access::Operation;
 use skep_transport::access::audit::{Action, Logged, quoted};
 use skep_transport::access::witness::Subject;
@@ -75,7 +76,7 @@ fn name_of_query(body: &[u8]) -> Option<&'static str> {
     }
     let what = match envelope::decode_v2(body).ok()? {
         WorkloadQuery::Read { what, .. } => what,
-        WorkloadQuery::Logs { .. } => return Some("reading logs"),
+        WorkloadQuery::Logs { .. } | WorkloadQuery::LogWindow { .. } => return Some("reading logs"),
         WorkloadQuery::Raft { .. } => return None,
     };
     match what {
@@ -84,7 +85,7 @@ fn name_of_query(body: &[u8]) -> Option<&'static str> {
         WorkloadRead::RecoveryKey => Some("reading the recovery key"),
         WorkloadRead::SecretEquals { .. } => Some("comparing a secret"),
         WorkloadRead::Harms(_) => Some("planning a change of services"),
-        WorkloadRead::MapEntry { .. } => Some("reading a map"),
+        WorkloadRead::MapEntry { .. } | WorkloadRead::MapListing(_) => Some("reading a map"),
         WorkloadRead::Records(_) => Some("reading this part of the swarm's state"),
         _ => None,
     }
@@ -181,7 +182,7 @@ fn query(query: &QueryKind) -> Rule {
 fn workload_query(query: &WorkloadQuery) -> Rule {
     let what = match query {
         WorkloadQuery::Read { what, .. } => what,
-        WorkloadQuery::Logs { .. } => return (Read, None),
+        WorkloadQuery::Logs { .. } | WorkloadQuery::LogWindow { .. } => return (Read, None),
         WorkloadQuery::Raft { .. } => return (Observe, None),
     };
     match what {
@@ -208,7 +209,8 @@ fn workload_query(query: &WorkloadQuery) -> Rule {
         // The error of a backup may quote the command that dumps a database.
         WorkloadRead::PlanTransfer(_) | WorkloadRead::BackupStatus { .. } => (Read, None),
         WorkloadRead::Harms(_) => (Deploy, None),
-        WorkloadRead::MapEntry { .. } => (Administer, None),
+        WorkloadRead::ConfigSizes { .. } => (to_read(Kind::Config), None),
+        WorkloadRead::MapEntry { .. } | WorkloadRead::MapListing(_) => (Administer, None),
         WorkloadRead::RecoveryKey => does(ReadKeys, "reads", "the recovery key"),
         WorkloadRead::Records(RecordRead { kind, .. }) => {
             let permission = read_permission(kind);
@@ -228,6 +230,15 @@ fn watch(WatchRequest { kinds, filter, .. }: &WatchRequest) -> Rule {
     }
     let is_shown = |kind: &Kind| to_read(*kind) == View || [Kind::Secret, Kind::Config].contains(kind);
     (if !kinds.is_empty() && kinds.iter().all(is_shown) { View } else { Observe }, None)
+}
+
+/// Returns what the audit log says about a write that the leader makes for the author of a plan.
+pub fn action_of(act: Act) -> Option<Action> {
+    let (_, action) = match act {
+        Act::Workload(request) => about(request, subjects::of_workload_write, workload_write),
+        Act::Plain(request) => about(request, subjects::of_write, write),
+    };
+    action
 }
 
 fn write(write: Write) -> Rule {
@@ -288,7 +299,7 @@ fn workload_write(write: WorkloadWrite) -> Rule {
         WorkloadWrite::Map(write) => named(Administer, "writes to", "map", write.map),
         WorkloadWrite::Transfer { step, .. } => transfer_step(step),
         WorkloadWrite::Deploy { stack, step } => deploy_step(stack, &step),
-        WorkloadWrite::AcceptPlan { .. } => (Deploy, None),
+        WorkloadWrite::AcceptPlan { .. } | WorkloadWrite::StorePlan { .. } => (Deploy, None),
         WorkloadWrite::Record(RecordWrite { kind, edit, .. }) if kind == HttpsSettings::KIND => match edit {
             Edit::Put(_) => does(write_permission(&kind), "enables", "HTTPS"),
             Edit::Update { .. } => does(write_permission(&kind), "updates", "the settings of HTTPS"),

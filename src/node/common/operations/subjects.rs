@@ -118,7 +118,9 @@ pub(super) fn of_workload_write(write: &WorkloadWrite) -> Subject {
             let first = rebound.keys().next().cloned().unwrap_or_default();
             Subject { node: Some(*to), ..volume(&first) }
         }
-        WorkloadWrite::AcceptPlan { stack, .. } => Subject { stack: stack.clone(), ..Subject::of(Kind::Stack) },
+        WorkloadWrite::AcceptPlan { stack, .. } | WorkloadWrite::StorePlan { stack, .. } => {
+            Subject { stack: stack.clone(), ..Subject::of(Kind::Stack) }
+        }
         WorkloadWrite::Map(_) => Subject::of(Kind::Swarm),
         WorkloadWrite::Transfer { .. } => Subject::of(Kind::Volume),
         WorkloadWrite::Deploy { stack, step } => {

@@ -45,6 +45,8 @@ fn a_read_is_decided_by_what_it_reads() {
         (read(WorkloadRead::Service("web".into())), VIEWERS, ""),
         (read(WorkloadRead::ExplainService("web".into())), ADMINS, ""),
         (v2(Call::Query, &WorkloadQuery::Logs { node: NodeId(1), tasks: Vec::new(), relayed: false }), ADMINS, ""),
+        (v2(Call::Query, &WorkloadQuery::LogWindow { node: NodeId(1), tasks: Vec::new(), bytes: 1 }), ADMINS, ""),
+        (read(WorkloadRead::ConfigSizes { filter: Filter::default(), after: None }), ADMINS, ""),
         (watch(vec![Kind::Service, Kind::Secret]), VIEWERS, ""),
         (watch(vec![Kind::Service, Kind::Resource]), ADMINS, ""),
         (watch(Vec::new()), ADMINS, ""),

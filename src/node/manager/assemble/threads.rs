@@ -174,6 +174,7 @@ impl Starter<'_> {
             backups: backups.clone(),
             outages: outages.clone(),
             recorder: self.recorder.clone(),
+            witness: self.context.witness.clone(),
             hostname: self.identity.hostname.clone(),
         };
         let (controllers, controllers_thread) =

@@ -62,7 +62,7 @@ impl NodeHandler {
     fn probe_holder(&mut self, claim: Claim, deadline: Instant, out: &mut Outbox) {
         let caller = StreamId { connection: IN_PROCESS, stream: self.own_token() as u32 };
         self.probes.insert(caller, claim);
-        let read = LogRead { caller, node: claim.node, tasks: Instance::probe(claim.instance), deadline };
+        let read = LogRead { caller, node: claim.node, tasks: Instance::probe(claim.instance), deadline, window: None };
         let effect = self.begin_log_read(read, false);
         self.carry_out_log_effect(effect, out);
     }

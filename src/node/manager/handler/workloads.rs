@@ -5,6 +5,7 @@ use super::*;
 use crate::manager::queries::Question;
 use crate::manager::workloads::decode;
 use crate::manager::{queries, streams};
+use skep_base::types::access::Principal;
 use skep_base::types::workload::wire::{NodeCall, WorkloadQuery};
 use skep_manager::control::scope;
 use skep_manager::logbroker::{self, LogRead};
@@ -27,21 +28,36 @@ impl NodeHandler {
                 Ok(WorkloadQuery::Read { what, .. }) => {
                     member.ask_queries(queries::Query { stream, by, what: Question::Read(what), deadline })
                 }
-                Ok(WorkloadQuery::Logs { node, mut tasks, relayed }) => {
-                    match member.store.view(|state| scope::narrow(state, by, |it| it.narrow_logs(state, &mut tasks))) {
-                        // Without a leader this node has no stream of assignments that could carry the read.
-                        Ok(()) if node == self.identity.node_id && self.leadership.leader.is_none() && !relayed => {
-                            member.ask_queries(queries::Query { stream, by, what: Question::OwnLogs(tasks), deadline })
-                        }
-                        Ok(()) => self.begin_log_read(LogRead { caller: stream, node, tasks, deadline }, relayed),
-                        Err(status) => Some(logbroker::Effect::Answer { caller: stream, result: Err(status) }),
-                    }
+                Ok(WorkloadQuery::Logs { node, tasks, relayed }) => {
+                    self.serve_logs(LogRead { caller: stream, node, tasks, deadline, window: None }, by, relayed)
+                }
+                Ok(WorkloadQuery::LogWindow { node, tasks, bytes }) => {
+                    let window = self.logs.window(bytes as usize);
+                    self.serve_logs(LogRead { caller: stream, node, tasks, deadline, window }, by, false)
                 }
                 Ok(WorkloadQuery::Raft { manager }) => return self.serve_sample(request, manager, out),
                 Err(status) => Some(logbroker::Effect::Answer { caller: stream, result: Err(status) }),
             },
         };
         self.carry_out_log_effect(effect, out);
+    }
+
+    fn serve_logs(
+        &mut self,
+        mut read: LogRead<StreamId>,
+        by: Principal,
+        is_relayed: bool,
+    ) -> Option<logbroker::Effect<StreamId>> {
+        let member = self.member.as_ref()?;
+        match member.store.view(|state| scope::narrow(state, by, |it| it.narrow_logs(state, &mut read.tasks))) {
+            // Without a leader this node has no stream of assignments that could carry the read.
+            Ok(()) if read.node == self.identity.node_id && self.leadership.leader.is_none() && !is_relayed => {
+                let what = Question::OwnLogs(read.tasks);
+                member.ask_queries(queries::Query { stream: read.caller, by, what, deadline: read.deadline })
+            }
+            Ok(()) => self.begin_log_read(read, is_relayed),
+            Err(status) => Some(logbroker::Effect::Answer { caller: read.caller, result: Err(status) }),
+        }
     }
 
     /// A read that another manager has relayed is passed to no further manager.
@@ -105,6 +121,10 @@ impl NodeHandler {
             }
             Some(logbroker::Effect::Answer { caller, result: Ok(body) }) => out.answer(caller, body),
             Some(logbroker::Effect::Answer { caller, result: Err(status) }) => out.refuse(caller, status),
+            Some(logbroker::Effect::ReadOn(read)) => {
+                let effect = self.begin_log_read(read, false);
+                self.carry_out_log_effect(effect, out);
+            }
             Some(logbroker::Effect::AskPeers { read, peers, query, deadline }) => {
                 let deadline_ms = u32::try_from(deadline.since(monotonic()).as_millis()).unwrap_or(u32::MAX).max(1);
                 for peer in peers {

@@ -21,8 +21,9 @@ pub(super) fn serve(server: &Arc<Server>, surveys: &Surveys, controllers: Weak<L
                 let sources = request.sources.clone();
                 let process_volumes = request.process_volumes.clone();
                 let slots_to_name = request.slots_to_name.clone();
-                let survey =
-                    server.survey(node, &Query { sources, process_volumes, slots_to_name, ..Query::default() });
+                let images = request.images.clone();
+                let query = Query { sources, process_volumes, slots_to_name, images, ..Query::default() };
+                let survey = server.survey(node, &query);
                 let survey = survey.inspect_err(|status| debug!("node {node} does not tell its volumes: {status}"));
                 surveys.reply(node, request, survey.ok());
                 controllers.upgrade().inspect(|controllers| controllers.wake());

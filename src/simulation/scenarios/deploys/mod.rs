@@ -2,17 +2,21 @@
 //! whether the worker stays up, and which specs and tasks the stack ends with.
 
 mod command;
+mod interruptions;
+mod schedules;
+mod small_shop;
+mod undoing;
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 
-use self::command::{Command, Exit};
+use self::command::{Command, TIME_LIMIT_MS, history, lease};
 use super::visits::{report_visits, swarm_with_entry_nodes};
 use super::*;
 use skep_base::sys::flaws::{self, Flaw};
-use skep_base::types::workload::revision::{StackLease, comparable};
+use skep_base::types::workload::revision::{DeployOutcome, LeaseAction, comparable};
+use skep_base::types::workload::rollout::Entry;
 use skep_base::types::workload::volumes::STACK_LABEL;
-use skep_manager::records;
 
 #[derive(Clone, Copy, Debug)]
 struct Case {
@@ -23,7 +27,31 @@ struct Case {
     has_data: bool,
     has_check: bool,
     has_second_site: bool,
-    is_killed: bool,
+    disturbance: Disturbance,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Disturbance {
+    None,
+    /// The command is killed as soon as its plan is stored, and another manager leads after each step of the plan.
+    KillAndElections,
+    /// The user presses Ctrl-C once the leader has written all that it can.
+    Interruption,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Exit {
+    /// The exit code is 0, or the leader has recorded a success for a command that has gone.
+    Succeeded,
+    Failed,
+}
+
+/// What a deploy has come to.
+#[derive(Debug, PartialEq)]
+struct Outcome {
+    revisions: Vec<DeployOutcome>,
+    specs: BTreeMap<String, TaskSpec>,
+    working: Working,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -86,10 +114,11 @@ impl Case {
             Extra::SecondJobFails,
             Extra::SecondJobOfSiteFails,
         ];
+        let disturbances = [Disturbance::None, Disturbance::KillAndElections, Disturbance::Interruption];
         let mut cases = Vec::new();
         for extra in extras {
             for migration in migrations {
-                for bits in 0..256 {
+                for bits in 0..128 * disturbances.len() {
                     let bit = |index: u32| bits >> index & 1 == 1;
                     cases.push(Self {
                         before: Health { site: bit(0), worker: bit(1) },
@@ -99,7 +128,7 @@ impl Case {
                         has_data: bit(4),
                         has_check: bit(5),
                         has_second_site: bit(6),
-                        is_killed: bit(7),
+                        disturbance: disturbances[bits >> 7],
                     });
                 }
             }
@@ -252,7 +281,7 @@ impl Shop {
             last_seen: Working::new(),
             has_served_errors: false,
         };
-        assert_eq!(Command::new(&mut shop, 1).up(&case.specs(1), false), Exit::Succeeded, "{case:?}");
+        assert_eq!(shop.deploy(1, Disturbance::None), Exit::Succeeded, "{case:?}");
         shop.has_bad_data = !case.before.site;
         if !case.before.worker {
             shop.world.update(&server("worker", false).env("V=1"));
@@ -261,9 +290,28 @@ impl Shop {
         shop
     }
 
+    /// Deploys version 1 or 2, and runs until the leader has finished.
+    fn deploy(&mut self, version: u8, disturbance: Disturbance) -> Exit {
+        let command = Command::new(version.into()).up(&mut self.world, &self.case.specs(version));
+        let revisions_before = history(&self.world).revisions.len();
+        let deadline_ms = self.world.now_ms + TIME_LIMIT_MS;
+        let mut last_step = None;
+        while lease(&self.world).is_some() {
+            assert!(self.world.now_ms < deadline_ms, "{:?}: {:?}", command.rollout(&self.world).waiting, self.case);
+            self.run_watching(STEP_MS, |world| disturb(world, command, disturbance, &mut last_step));
+        }
+        let outcome = history(&self.world).revisions[revisions_before].outcome;
+        assert_eq!(command.end(&self.world).trouble.is_none(), outcome != DeployOutcome::Failed, "{:?}", self.case);
+        if outcome == DeployOutcome::Succeeded { Exit::Succeeded } else { Exit::Failed }
+    }
+
     fn run(&mut self, span_ms: u64) {
+        self.run_watching(span_ms, |_| {});
+    }
+
+    fn run_watching(&mut self, span_ms: u64, mut watch: impl FnMut(&mut World)) {
         for _ in 0..span_ms / STEP_MS {
-            self.world.run(STEP_MS);
+            self.world.run_watching(STEP_MS, &mut watch);
             self.is_migrated |= match self.case.migration {
                 Migration::None | Migration::Compatible => false,
                 Migration::Breaking => self.has_new_task("migrate", TaskState::Complete),
@@ -280,15 +328,11 @@ impl Shop {
     }
 
     fn watch_undo(&mut self) {
-        if self.lease().is_some_and(|lease| lease.purpose.restores().is_some()) {
+        if lease(&self.world).is_some_and(|lease| lease.purpose.restores().is_some()) {
             let found = self.found_by_undo.get_or_insert_with(|| self.last_seen.clone()).clone();
             self.has_served_errors |= found.iter().any(|(site, worked)| *worked && self.answer(site) == Some(500));
         }
         self.last_seen = self.working();
-    }
-
-    fn lease(&self) -> Option<StackLease> {
-        records::get(&self.world.state(), "shop")
     }
 
     /// Returns the best answer of the site's tasks, because the entry nodes prefer a task that works.
@@ -319,11 +363,43 @@ impl Shop {
     }
 }
 
-/// Plays one case and judges it.
+/// Does to a running deploy what `disturbance` says. `last_step` is what the leader had stored at the last call.
+fn disturb(world: &mut World, command: Command, disturbance: Disturbance, last_step: &mut Option<serde_json::Value>) {
+    let Some(lease) = lease(world) else { return };
+    match disturbance {
+        Disturbance::None => {
+            let has_failed = command.rollout(world).journal.iter().any(|entry| matches!(entry, Entry::Failed(_)));
+            if has_failed && !lease.has_read_output {
+                command.send(world, LeaseAction::Renew);
+            }
+        }
+        Disturbance::KillAndElections => {
+            let mut step = command.rollout(world).progress;
+            step["time_left_ms"].take();
+            if last_step.replace(step.clone()) != Some(step) {
+                world.change_leader(0);
+            }
+        }
+        Disturbance::Interruption => {
+            if command.is_applied(world) && !lease.is_abandoned {
+                command.interrupt(world);
+            }
+        }
+    }
+}
+
 fn check(case: Case) {
+    let outcome = play(case);
+    if case.disturbance == Disturbance::KillAndElections {
+        assert_eq!(outcome, play(Case { disturbance: Disturbance::None, ..case }), "{case:?}");
+    }
+}
+
+/// Plays one case and judges it.
+fn play(case: Case) -> Outcome {
     let mut shop = Shop::open(case);
     let former_specs = shop.specs();
-    let exit = Command::new(&mut shop, 2).up(&case.specs(2), case.is_killed);
+    let exit = shop.deploy(2, case.disturbance);
     let worker_works = shop.worker_stays_up();
     let working = shop.working();
 
@@ -343,13 +419,14 @@ fn check(case: Case) {
     let was_undone = shop.found_by_undo.is_some();
     assert!(case.gets_worse() || !was_undone, "a deploy that has made nothing worse was undone: {case:?}");
 
-    // The third rule: the stack ends with the specs of exactly one deploy. A killed command may not have written all.
+    // The third rule: the stack ends with the specs of exactly one deploy. An interrupted one may not be written whole.
     let is_former = shop.specs() == former_specs;
     let is_deployed = |spec: &Spec| {
         let task = &shop.specs()[&spec.0.annotations.name];
         task.container().map(|container| &container.env) == spec.0.task.container().map(|container| &container.env)
     };
-    let is_cut_short = case.is_killed && (case.has_second_job() || case.extra == Extra::DependencyCrashes);
+    let is_interrupted = case.disturbance == Disturbance::Interruption;
+    let is_cut_short = is_interrupted && (case.has_second_job() || case.extra == Extra::DependencyCrashes);
     assert!(is_former || case.specs(2).iter().all(is_deployed) || is_cut_short, "two versions are mixed: {case:?}");
     let state = shop.world.state();
     let runs_new_task = state.all_tasks().any(|task| is_new(task) && task.is_wanted() && task.is_serving());
@@ -367,6 +444,8 @@ fn check(case: Case) {
     } else if case.after.site && shop.has_written_web {
         assert!(working["web"], "the only version that works on the migrated data does not run: {case:?}");
     }
+    let revisions = history(&shop.world).revisions.iter().map(|revision| revision.outcome).collect();
+    Outcome { revisions, specs: shop.specs(), working }
 }
 
 /// Judges whether a deploy that has made something worse was rightly undone, or rightly left.
@@ -386,7 +465,7 @@ fn check_each(cases: impl Iterator<Item = Case>) {
 
 /// The step is a prime, so the sample has each value of each condition with many values of the others.
 fn sample() -> impl Iterator<Item = Case> {
-    Case::all().into_iter().step_by(37)
+    Case::all().into_iter().step_by(79)
 }
 
 #[test]

@@ -195,6 +195,9 @@ fn a_new_write_is_made_after_a_revision_that_is_not_old() {
 fn a_client_that_cannot_refresh_its_revision_uses_the_last_known_one() {
     let (_dir, path, server) = serve(vec![Box::new(|served| {
         let mut served = served.greet();
+        let (stream, call, _) = served.request();
+        assert_eq!(call, Call::Query);
+        served.refuse(stream, &unavailable(false));
         let (stream, request) = served.write_request();
         assert_eq!(request.after, Revision(41));
         served.answer(stream, &WRITTEN);
@@ -203,6 +206,36 @@ fn a_client_that_cannot_refresh_its_revision_uses_the_last_known_one() {
     std::fs::remove_file(&path).unwrap();
     client.recent_until = Instant::from_nanos(0);
     client.write(write(), TIMEOUT).unwrap();
+    server.join().unwrap();
+}
+
+#[test]
+fn reads_that_are_sent_ahead_wait_together_and_a_write_discards_their_answers() {
+    let (_dir, path, server) = serve(vec![Box::new(|served| {
+        let mut served = served.greet();
+        let answer = |revision| Answer::Written { id: ObjectId(5), revision: Revision(revision) };
+        // Both requests arrive before either is answered, and the answers come in the other order.
+        let (first, ..) = served.request();
+        let (second, ..) = served.request();
+        served.answer(second, &answer(2));
+        served.answer(first, &answer(1));
+        for revision in [50, 3, 4] {
+            let (stream, ..) = served.request();
+            served.answer(stream, &answer(revision));
+        }
+    })]);
+    let mut client = Client::local(&path, TIMEOUT).unwrap();
+    let read = |client: &mut Client, what| match client.query(what, false, TIMEOUT) {
+        Ok(Answer::Written { revision, .. }) => Some(revision.0),
+        _ => None,
+    };
+    client.remember_reads();
+    client.ahead(|client| assert_eq!([QueryKind::Status, QueryKind::Members].map(|it| read(client, it)), [None; 2]));
+    let reads = [QueryKind::Status, QueryKind::Members, QueryKind::Status].map(|it| read(&mut client, it));
+    assert_eq!(reads, [Some(1), Some(2), Some(1)]);
+    client.recent_until = monotonic() + TIMEOUT;
+    client.write(write(), TIMEOUT).unwrap();
+    assert_eq!([QueryKind::Status, QueryKind::Status].map(|it| read(&mut client, it)), [Some(3), Some(4)]);
     server.join().unwrap();
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::types::Timestamp;
+use crate::types::record::Record;
 
 /// How long the backup of a deploy stays, whatever the retention policy says.
 pub const KEPT_MS: u64 = 7 * 86_400_000;
@@ -70,5 +71,27 @@ impl DeployBackup {
     /// Whether the retention policy must still spare these snapshots.
     pub const fn is_spared(&self, now: Timestamp) -> bool {
         now.0 < self.began.0 + KEPT_MS
+    }
+}
+
+/// Says that `skep backup now` still waits for the backup of a part. A deploy ends no dump that somebody waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AwaitedBackup {
+    pub part: super::repository::Part,
+    /// The time of the command's clock, which makes each renewal a change of the record.
+    pub renewed: Timestamp,
+}
+
+impl AwaitedBackup {
+    /// The record counts for this long after each write.
+    pub const VALID_MS: u64 = 10_000;
+}
+
+impl Record for AwaitedBackup {
+    const KIND: &'static str = " skep.awaited-backup";
+
+    fn key(&self) -> String {
+        self.part.to_string()
     }
 }

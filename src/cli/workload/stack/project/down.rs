@@ -31,7 +31,7 @@ use skep_deploy::lease::Lease;
 use skep_deploy::queries::{is_preview, swarm, tasks_of};
 use skep_deploy::removal::wait_for_tasks_to_end;
 use skep_deploy::wait::{WaitOptions, Waiter};
-use skep_deploy::{apply, variables};
+use skep_deploy::{removal, variables};
 
 /// The stack to remove, and the flags of the command.
 pub struct Target<'a> {
@@ -167,12 +167,12 @@ impl Removal<'_> {
     fn remove_objects(&mut self) -> Result<(), Failure> {
         let mut plan = swarm(self.context).plan_removal(self.target.stack)?;
         for index in 0..plan.steps.len() {
-            let applied = apply::write_step(self.context, self.lease, &mut plan, index);
+            let applied = removal::write_step(self.context, self.lease, &mut plan, index);
             let step = &plan.steps[index];
             match applied {
                 Ok(_) => self.report("remove", step.kind.name(), &step.name, None)?,
                 // The leader refuses to remove a network or a secret that another stack uses.
-                Err(failure) if step.kind != Kind::Service && apply::is_refusal(&failure) => {
+                Err(failure) if step.kind != Kind::Service && failure.is_refusal() => {
                     self.report("keep", step.kind.name(), &step.name, Some(&failure.message))?;
                 }
                 Err(failure) => return Err(failure),

@@ -36,7 +36,7 @@ use skep_deploy::command::output::{Output, tell, warn};
 use skep_deploy::command::protections;
 use skep_deploy::observer::with_warnings;
 use skep_deploy::project::{DeployedNames, LocatedProject, checks};
-use skep_deploy::queries::{services_of, tasks_of};
+use skep_deploy::queries::{ask_for_project, services_of, tasks_of};
 use skep_deploy::start_stop::{self, Switch};
 use skep_deploy::wait::WaitOptions;
 
@@ -92,10 +92,18 @@ impl Intent {
     /// Connects to the project's swarm. A change is refused if another project may own the stack.
     pub fn connect(self, common: &Common, out: Output, project: &LocatedProject) -> Result<CommandContext, Failure> {
         let mut context = project.connect(common, out)?;
+        ask_for_project(&mut context, &project.name);
         if self == Self::Change {
             checks::directory(&mut context, project, Some("--stack"))?;
         }
         Ok(context)
+    }
+
+    /// Call this once the stack is found. A command that changes it may poll, and so must read anew.
+    pub fn finish_lookup(self, context: &mut CommandContext) {
+        if self == Self::Change {
+            context.client.forget_reads();
+        }
     }
 }
 
@@ -123,6 +131,7 @@ fn open_project(
     if intent == Intent::Change {
         refuse_former_name(&project_name, &names.stack)?;
     }
+    intent.finish_lookup(&mut context);
     Ok((context, names))
 }
 
@@ -151,6 +160,7 @@ pub(super) fn open_stack(
     if args.stack.is_none() {
         refuse_former_name(&stack, &located.stack_name(&mut context))?;
     }
+    intent.finish_lookup(&mut context);
     Ok((context, stack))
 }
 

@@ -9,7 +9,6 @@ use super::UpArgs;
 use crate::workload::service::{ports, sites};
 use skep_base::types::Kind;
 use skep_base::types::api::Filter;
-use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::RouteStatus;
 use skep_deploy::command::context::CommandContext;
@@ -22,7 +21,6 @@ use skep_deploy::command::progress::Board;
 use skep_deploy::mounts;
 use skep_deploy::observer::Observer;
 use skep_deploy::stack::{Action, Change, DeployPlan, MountRow, Stack, Step, Warnings, stack_labels};
-use skep_deploy::wait::{Target, Waiter};
 
 /// Shows the deploy of `skep up`. The progress lines (`board`) are on the terminal only while the deploy waits for
 /// services. At any other time the deploy can print warnings without disturbing them.
@@ -168,13 +166,9 @@ impl Observer for UpView<'_> {
     }
 
     fn planned(&mut self, context: &mut CommandContext, plan: &DeployPlan) {
-        // The result describes the plan of the deploy, so the plan of a later rollback must not replace it.
-        let is_rollback = self.rollback_to.is_some();
-        if !is_rollback {
-            self.awaits_dump = plan.awaits_dump;
-            self.mounts.clone_from(&plan.storage.rows);
-            self.has_changes = plan.steps.iter().any(|step| step.action() != Action::Keep);
-        }
+        self.awaits_dump = plan.awaits_dump;
+        self.mounts.clone_from(&plan.storage.rows);
+        self.has_changes = plan.steps.iter().any(|step| step.action() != Action::Keep);
         // A deploy that changes nothing keeps its output short. Any other prints what was held back so far.
         if self.has_changes || self.args.dry_run || self.args.verbose || context.out.json {
             self.print_withheld(context.out.json);
@@ -206,19 +200,19 @@ impl Observer for UpView<'_> {
         context.out.flush().map(drop)
     }
 
-    fn wait(&mut self, context: &mut CommandContext, waiter: &Waiter, targets: &[Target]) -> Result<(), CommandError> {
-        let waited = waiter.on(&self.board).wait(context, targets);
-        let mut board = self.board.borrow_mut();
-        if let Err(CommandError::ServiceFailed(failure)) = &waited {
-            board.report(&[failure.service.as_str()], "has failed");
-        }
-        board.clear();
-        waited.map(drop)
+    fn board(&self) -> Option<Rc<RefCell<Board>>> {
+        Some(self.board.clone())
     }
 
-    fn left_alone(&mut self, summary: &ServiceSummary) {
+    fn failed(&mut self, service: &str) {
         let mut board = self.board.borrow_mut();
-        board.set(&summary.service.spec.annotations.name, "unchanged", false);
+        board.report(&[service], "has failed");
+        board.clear();
+    }
+
+    fn left_alone(&mut self, service: &str) {
+        let mut board = self.board.borrow_mut();
+        board.set(service, "unchanged", false);
         board.clear();
     }
 
@@ -230,7 +224,7 @@ impl Observer for UpView<'_> {
 
 /// Returns whether `step` creates a service or changes a service's labels, which define its routes.
 fn affects_routes(step: &Step) -> bool {
-    let creates_service = step.created().is_some();
+    let creates_service = step.kind == Kind::Service && step.action() == Action::Create;
     let changes_labels =
         step.changes.iter().any(|change| matches!(change, Change::Field(field) if field == "service_labels"));
     creates_service || changes_labels

@@ -3,7 +3,7 @@
 //! Moving a route from one service to another takes two writes. Between the writes, the route's requests go to a less
 //! specific route, which might be unprotected. If the deploy fails at that point, the route stays unprotected.
 
-use super::ServiceDefinition;
+use super::write_order::PlannedService;
 use skep_base::types::Status;
 use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::workload::https::route::protection::fallback;
@@ -13,14 +13,14 @@ use skep_base::types::workload::https::route::{self, HttpRoute};
 ///
 /// `declared` has the services that are to be written. `deployed` has all services of the swarm, including those that
 /// the deploy prunes.
-pub(super) fn check_moves(declared: &[ServiceDefinition], deployed: &[Service]) -> Result<(), Status> {
+pub fn check_moves(declared: &[PlannedService<'_>], deployed: &[Service]) -> Result<(), Status> {
     let mut routes_by_holder = Vec::new();
     for service in deployed {
         let annotations = &service.spec.annotations;
         routes_by_holder.push((annotations.name.as_str(), route::of(&annotations.labels)));
     }
     let deployed_routes = all_routes(deployed.iter().map(|service| &service.spec));
-    let declared_routes = all_routes(declared.iter().map(|service| &service.spec));
+    let declared_routes = all_routes(declared.iter().map(|service| service.spec));
 
     for service in declared {
         let annotations = &service.spec.annotations;
@@ -69,7 +69,7 @@ fn unprotected_fallback<'a>(missing: &HttpRoute, all: &'a [HttpRoute]) -> Option
 
 /// Returns the error that refuses to move the `protected` route from `former_holder` to `service`. `open` is the
 /// unprotected route that would get the requests during the move.
-fn refusal(service: &ServiceDefinition, protected: &HttpRoute, former_holder: &str, open: &HttpRoute) -> Status {
+fn refusal(service: &PlannedService<'_>, protected: &HttpRoute, former_holder: &str, open: &HttpRoute) -> Status {
     let moved = protected.address();
     let open = open.address();
     let why =
@@ -77,5 +77,5 @@ fn refusal(service: &ServiceDefinition, protected: &HttpRoute, former_holder: &s
     let hint = format!(
         "deploy once with its auth= or allow= on {open} too, then move it, and then open {open} again with public=true"
     );
-    service.location.error(why).with_hint(hint)
+    service.error(why).with_hint(hint)
 }

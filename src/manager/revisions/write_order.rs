@@ -3,12 +3,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ServiceDefinition;
-use skep_base::types::Status;
-use skep_base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
-use skep_manager::allocator::{choose_ports, rival_modes};
-use skep_manager::https::claims::{Clash, Holders};
-use skep_manager::settings;
+use crate::allocator::{choose_ports, rival_modes};
+use crate::https::claims::{Clash, Holders};
+use crate::settings;
+use skep_base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
+use skep_base::types::{Code, Status};
+
+/// A service that a deploy or a rollback is about to write.
+pub struct PlannedService<'a> {
+    pub spec: &'a ServiceSpec,
+    /// The names of the services that must be written before it.
+    pub dependencies: Vec<&'a str>,
+    /// Where the spec comes from, such as `compose.yaml:12`.
+    pub origin: String,
+}
+
+impl PlannedService<'_> {
+    pub(super) fn error(&self, why: String) -> Status {
+        Status::new(Code::InvalidArgument, format!("{}: {why}", self.origin))
+    }
+}
 
 /// Returns the indices of `services` in the order in which to write the services. `existing` lists the deployed
 /// services that the deploy does not remove.
@@ -17,7 +31,7 @@ use skep_manager::settings;
 ///
 /// The manager chooses the number of an automatic port. If the manager would choose a number that the files give to
 /// another service, that other service is written first.
-pub(super) fn write_order(services: &[ServiceDefinition], existing: &[&Service]) -> Result<Vec<usize>, Status> {
+pub fn write_order(services: &[PlannedService<'_>], existing: &[&Service]) -> Result<Vec<usize>, Status> {
     let mut trial = Trial::new(services, existing)?;
 
     // Each round writes the services that need not wait. If a round writes nothing, the remaining services wait for
@@ -70,7 +84,7 @@ enum Attempt {
 
 impl<'a> Trial<'a> {
     /// Returns the state before any write. `services` are to be written, and `existing` are deployed.
-    fn new(services: &'a [ServiceDefinition], existing: &[&'a Service]) -> Result<Self, Status> {
+    fn new(services: &'a [PlannedService<'a>], existing: &[&'a Service]) -> Result<Self, Status> {
         let mut trial = Self {
             endpoints: BTreeMap::new(),
             pending: services.iter().map(|service| service.spec.annotations.name.as_str()).collect(),
@@ -92,15 +106,14 @@ impl<'a> Trial<'a> {
 
     /// Simulates the write of `service`. If another service must be written first, nothing changes and the result is
     /// [`Attempt::Waits`]. An error means that no order of writes would help.
-    fn write(&mut self, service: &'a ServiceDefinition) -> Result<Attempt, Status> {
+    fn write(&mut self, service: &'a PlannedService<'a>) -> Result<Attempt, Status> {
         let name = service.spec.annotations.name.as_str();
-        let location = &service.location;
 
         // The service waits for its dependencies.
-        for dependency in service.after.keys() {
-            if self.pending.contains(dependency.as_str()) {
+        for dependency in &service.dependencies {
+            if self.pending.contains(dependency) {
                 let why = format!("{name} waits for {dependency}, which waits for one of its ports or routes");
-                return Ok(Attempt::Waits(location.error(why)));
+                return Ok(Attempt::Waits(service.error(why)));
             }
         }
 
@@ -110,8 +123,8 @@ impl<'a> Trial<'a> {
 
         // Choose the port numbers as the manager would. The service waits if one of them is not available yet.
         let old_endpoint = self.endpoints.get(name).copied();
-        let ports = choose_ports(&service.spec, old_endpoint, |port| self.held.is_free(port))
-            .map_err(|status| location.error(status.message).with_hint("name a published port, as in 8080:80"))?;
+        let ports = choose_ports(service.spec, old_endpoint, |port| self.held.is_free(port))
+            .map_err(|status| service.error(status.message).with_hint("name a published port, as in 8080:80"))?;
         for port in &ports {
             if let Some(reason) = self.reason_to_wait_for_port(service, port)? {
                 return Ok(Attempt::Waits(reason));
@@ -124,16 +137,16 @@ impl<'a> Trial<'a> {
         }
         self.held.add(name, &ports);
         self.routes.remove(name);
-        self.routes.add(&service.spec);
+        self.routes.add(service.spec);
         self.pending.remove(name);
         Ok(Attempt::Written)
     }
 
     /// Returns the reason why `service` must wait for one of its routes, or `None` if all its routes are free. An error
     /// means that waiting would not help.
-    fn reason_to_wait_for_routes(&self, service: &'a ServiceDefinition) -> Result<Option<Status>, Status> {
-        let Err(Clash { holder, status }) = self.routes.check(&service.spec) else { return Ok(None) };
-        let error = service.location.error(status.message);
+    fn reason_to_wait_for_routes(&self, service: &'a PlannedService<'a>) -> Result<Option<Status>, Status> {
+        let Err(Clash { holder, status }) = self.routes.check(service.spec) else { return Ok(None) };
+        let error = service.error(status.message);
 
         // A holder can release the route only if the holder is still to be written.
         let holder_is_pending = holder.is_some_and(|holder| self.pending.contains(holder));
@@ -148,7 +161,7 @@ impl<'a> Trial<'a> {
     /// that waiting would not help.
     fn reason_to_wait_for_port(
         &self,
-        service: &ServiceDefinition,
+        service: &PlannedService<'_>,
         port: &PortConfig,
     ) -> Result<Option<Status>, Status> {
         let name = service.spec.annotations.name.as_str();
@@ -161,7 +174,7 @@ impl<'a> Trial<'a> {
             }
             let why = format!("the service {holder} has port {number}, and cannot release it first");
             let hint = "services cannot swap ports in one deploy: deploy once without this port, and then with it";
-            return Ok(Some(service.location.error(why).with_hint(hint)));
+            return Ok(Some(service.error(why).with_hint(hint)));
         }
 
         // No other service has the port. So if the port is not free, this service has the port and can keep it.
@@ -172,7 +185,7 @@ impl<'a> Trial<'a> {
         // The port is free, but the files may request its number for another service. Then that service goes first.
         if let Some(other) = self.requested.rivals(port).into_iter().find(|other| *other != name) {
             let why = format!("{name} would be given port {number}, which the service {other} publishes");
-            return Ok(Some(service.location.error(why).with_hint("name a published port, as in 8080:80")));
+            return Ok(Some(service.error(why).with_hint("name a published port, as in 8080:80")));
         }
         Ok(None)
     }
@@ -231,10 +244,10 @@ impl<'a> Publishers<'a> {
 }
 
 /// Collects the ports for which the files request a number. Fails if two services request ports that clash.
-fn requested_ports(services: &[ServiceDefinition]) -> Result<Publishers<'_>, Status> {
+fn requested_ports<'a>(services: &[PlannedService<'a>]) -> Result<Publishers<'a>, Status> {
     let mut requested = Publishers::default();
     for service in services {
-        let ports = settings::ports(&service.spec);
+        let ports = settings::ports(service.spec);
         for port in ports {
             if let Some(other) = requested.rivals(port).first() {
                 return Err(clash(service, port, other));
@@ -245,7 +258,7 @@ fn requested_ports(services: &[ServiceDefinition]) -> Result<Publishers<'_>, Sta
     Ok(requested)
 }
 
-fn clash(service: &ServiceDefinition, port: &PortConfig, other: &str) -> Status {
+fn clash(service: &PlannedService<'_>, port: &PortConfig, other: &str) -> Status {
     let why = format!("port {} is also published by the service {other}", port.published_port);
-    service.location.error(why).with_hint("publish another port")
+    service.error(why).with_hint("publish another port")
 }
