@@ -210,7 +210,7 @@ fn a_version_that_breaks_the_site_of_an_unchanged_proxy_is_undone_also_after_a_k
     host.spawn("up", "env V=2 skep up");
     host.until_eq("500", status);
     host.kill("up", "KILL");
-    host.until_says("stack history", "deploying, by the leader");
+    host.until_says("stack history", "deploying");
     host.until_eq("200", status);
 
     host.sh("V=3 skep up; echo errors >/run/site/1").ok();

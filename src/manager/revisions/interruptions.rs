@@ -18,7 +18,8 @@ pub(super) fn of_plan(state: &State, mut lease: StackLease, action: LeaseAction)
     match action {
         LeaseAction::Renew => lease.has_read_output = true,
         // A restart always finishes, because it would otherwise leave the stack stopped.
-        LeaseAction::Finish(_) => lease.is_abandoned = lease.purpose != Purpose::Switch,
+        LeaseAction::Finish(_) if lease.purpose == Purpose::Switch => lease.is_hurried = true,
+        LeaseAction::Finish(_) => lease.is_abandoned = true,
         _ => return Err(Status::new(Code::FailedPrecondition, "the leader runs the plan of this lease")),
     }
     Ok(records::put_admitted(state, &lease))
@@ -33,7 +34,9 @@ pub(super) fn abandon(state: &State, lease: StackLease) -> Vec<Operation> {
     if lease.handover.is_some() {
         return unfinished(plan::COMMAND_HAS_GONE.to_owned());
     }
-    let Some(DisplacedWork { purpose, author, handover, planned_lease: Some(id) }) = lease.displaced.clone() else {
+    let Some(DisplacedWork { purpose, author, handover, planned_lease: Some(id), overridden, held_jobs }) =
+        lease.displaced.clone()
+    else {
         return end(state, &lease, DeployOutcome::Interrupted);
     };
 
@@ -42,6 +45,8 @@ pub(super) fn abandon(state: &State, lease: StackLease) -> Vec<Operation> {
         has_plan: true,
         is_abandoned: true,
         handover,
+        overridden,
+        held_jobs,
         ..StackLease::new(&lease.stack, id, purpose, author, lease.began)
     };
     let mut operations = plan::remove(state, &lease.stack, lease.id);

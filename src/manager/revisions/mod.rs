@@ -80,6 +80,8 @@ pub fn write(state: &State, stack: &str, step: &str, by: Principal, now_ms: u64)
                 author: former.author,
                 handover: former.handover,
                 planned_lease: former.has_plan.then_some(former.id),
+                overridden: former.overridden,
+                held_jobs: former.held_jobs,
             });
             let lease = StackLease {
                 commit: commit.filter(GitCommit::is_valid),

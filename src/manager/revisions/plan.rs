@@ -117,10 +117,15 @@ impl Plan {
         }
         // The parser's message may quote a value of the plan.
         let plan = serde_json::from_slice::<Self>(&json).ok().filter(|plan| plan.is_of(&lease.stack));
-        plan.ok_or_else(|| {
+        let plan = plan.ok_or_else(|| {
             Status::new(Code::InvalidArgument, "the leader cannot read the plan")
                 .with_hint("use the same version of skep as the managers")
-        })
+        })?;
+        if plan.steps.len() > MAX_STEPS {
+            let why = format!("a deploy can have at most {MAX_STEPS} services, networks, secrets and configs");
+            return Err(Status::new(Code::InvalidArgument, why).with_hint("split the stack"));
+        }
+        Ok(plan)
     }
 
     fn is_of(&self, stack: &str) -> bool {
@@ -202,6 +207,9 @@ fn too_large() -> Status {
     Status::new(Code::InvalidArgument, format!("the specs of this deploy exceed the limit of {limit_mib} MiB"))
         .with_hint("move large values from the environment and the labels into configs, or deploy with --only")
 }
+
+/// The lease keeps a fingerprint for each step, and must fit into a change.
+const MAX_STEPS: usize = 10_000;
 
 /// Why the deploy of a command of 0.8.0 is unfinished.
 pub(crate) const COMMAND_HAS_GONE: &str = "its command has gone, and was too old to leave a plan with the leader";

@@ -37,10 +37,14 @@ impl Run {
         } else {
             None
         };
-        let trouble = self.progress.troubles.first().cloned().or(unmended);
+        let left_out = self.progress.attempt.left_out.as_ref().map(|name| {
+            let why = format!("{name} was left out, because somebody has changed it meanwhile");
+            Trouble::from(Status::new(Code::Aborted, why).with_hint("run the command again to write it"))
+        });
+        let is_cut_short = left_out.is_some() || (look.lease.is_abandoned && self.first_unwritten().is_some());
+        let trouble = self.progress.troubles.first().cloned().or(unmended).or(left_out);
 
         let sequel = self.sequel(look, ending);
-        let is_cut_short = look.lease.is_abandoned && self.first_unwritten().is_some();
         let outcome = match (ending, &trouble) {
             (Ending::Undone, _) => DeployOutcome::Succeeded,
             (Ending::Succeeded | Ending::Unmended | Ending::Stays(_), _) if is_cut_short => DeployOutcome::Interrupted,
@@ -61,7 +65,12 @@ impl Run {
             }
             other => other,
         };
-        self.end(look, DeployOutcome::Interrupted, Sequel::None, End { trouble: Some(trouble), ..End::default() });
+        self.end(
+            look,
+            DeployOutcome::Interrupted,
+            self.gap().unwrap_or(Sequel::None),
+            End { trouble: Some(trouble), ..End::default() },
+        );
     }
 
     pub(super) fn end_for_rollback(&mut self, look: &mut Look<'_>, user: &str) {
@@ -70,8 +79,8 @@ impl Run {
         self.end(look, DeployOutcome::Interrupted, sequel, end);
     }
 
-    pub(super) fn end_for_restore(&mut self, look: &mut Look<'_>) {
-        let why = "the swarm was restored from a backup";
+    /// Ends a run that cannot go on, wherever it is.
+    pub(super) fn abort(&mut self, look: &mut Look<'_>, why: &str) {
         let end = End { trouble: Some(Status::new(Code::Aborted, why).into()), ..End::default() };
         self.end(look, DeployOutcome::Interrupted, Sequel::NeedsChoice(why.to_owned()), end);
     }
@@ -170,14 +179,15 @@ impl Run {
                 Sequel::NeedsChoice(format!("{has_failed}, and was not rolled back: {obstacle}"))
             }
             (Ending::Stopped, Phase::Undo) => Sequel::NeedsChoice(format!("its rollback has stopped: {obstacle}")),
-            _ if !look.lease.is_abandoned => Sequel::None,
             (Ending::Undone | Ending::TakenBack, _) => Sequel::None,
+            (Ending::UndoneInVain, _) if !look.lease.is_abandoned => Sequel::None,
+            _ if !look.lease.is_abandoned => self.gap().unwrap_or(Sequel::None),
             (Ending::UndoneInVain, _) => Sequel::NeedsDeploy(format!("{unmended} still fails after the rollback")),
             (Ending::Failed, _) => Sequel::NeedsChoice(format!(
                 "{has_failed}, and was not rolled back: no earlier revision has run, or the command had --no-rollback"
             )),
-            (Ending::Succeeded | Ending::Unmended | Ending::Stays(_), _) => match (self.first_unwritten(), ending) {
-                (Some(service), _) => Sequel::NeedsDeploy(format!("it has not reached {service}")),
+            (Ending::Succeeded | Ending::Unmended | Ending::Stays(_), _) => match (self.gap(), ending) {
+                (Some(gap), _) => gap,
                 (None, Ending::Stays(reason)) => {
                     Sequel::NeedsChoice(format!("{has_failed}, and stays, because {reason}"))
                 }
@@ -189,9 +199,20 @@ impl Run {
         }
     }
 
+    /// Returns the finding for a phase that has written some of its services and not the others.
+    fn gap(&self) -> Option<Sequel> {
+        let attempt = &self.progress.attempt;
+        let why = match (self.first_unwritten(), &attempt.left_out) {
+            (Some(service), _) => format!("it has not reached {service}"),
+            (None, Some(service)) => format!("it has left out {service}, which somebody has changed meanwhile"),
+            (None, None) => return None,
+        };
+        (!attempt.written.is_empty()).then_some(Sequel::NeedsDeploy(why))
+    }
+
     /// Returns the first service that the present phase has yet to write.
     fn first_unwritten(&self) -> Option<&str> {
-        let mut unwritten = self.steps[self.progress.attempt.next_step..].iter();
+        let mut unwritten = self.steps.iter().skip(self.progress.attempt.next_step);
         unwritten.find(|step| step.writes_service()).map(|step| step.name.as_str())
     }
 }

@@ -6,7 +6,6 @@ use super::Look;
 use super::run::{Break, Run, Stage};
 use crate::backup::{deploys, wants_backup};
 use crate::control::workload::confirm_plan;
-use crate::guard;
 use crate::revisions::migrations::{self, endangered_jobs};
 use crate::revisions::plan::{BackupNeed, NewClaim, Scrutiny};
 use crate::verdict::procedure::{Phase, Procedure};
@@ -18,7 +17,6 @@ use skep_base::types::record::{Edit, Record as _, RecordWrite};
 use skep_base::types::workload::Convergence;
 use skep_base::types::workload::backup::deploy::DeployBackupProgress;
 use skep_base::types::workload::handover::{Handover, StoredHandover};
-use skep_base::types::workload::harm::{ServiceWrite, outline};
 use skep_base::types::workload::revision::{DeployOutcome, Purpose, StackHistory, StackRevision};
 use skep_base::types::workload::rollout::{Entry, Notice, PlanStep, Shortfall, StepWrite, Trouble};
 use skep_base::types::workload::volumes::paths::StackData;
@@ -207,25 +205,12 @@ impl Run {
 
     /// Has the guard judge all writes of the plan together. The user has confirmed what needs only a confirmation.
     fn pass_guard(&mut self, look: &mut Look<'_>) -> Result<(), Break> {
-        let put = if Self::is_rollback(look) { ServiceWrite::Restore } else { ServiceWrite::Put };
-        let mut writes = Vec::new();
-        for step in self.steps.iter().filter(|step| step.kind == Kind::Service) {
-            let former = look.service(&step.name).map(|service| &service.spec);
-            let new = self.plan.spec_of(step);
-            if look.lease.overridden.contains(&step.name) || !former.into_iter().chain(new).any(guard::concerns) {
-                continue;
-            }
-            if let Some(spec) = new {
-                writes.push(put(outline(spec)));
-            } else if step.write == StepWrite::Remove {
-                writes.push(ServiceWrite::Remove(step.name.clone()));
-            }
-        }
+        let steps = self.steps.iter().filter(|step| !look.lease.overridden.contains(&step.name));
+        let writes = self.guarded_writes(look, steps)?;
         if writes.is_empty() {
             return Ok(());
         }
         self.check_author(look).map_err(refused)?;
-        let writes: Vec<_> = self.plan.circumstances.iter().cloned().chain(writes).collect();
         let operations = confirm_plan(look.state, &mut look.lease, &writes, self.author()).map_err(refused)?;
         look.operations.extend(operations);
         Ok(())

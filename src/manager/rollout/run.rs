@@ -12,10 +12,11 @@ use crate::revisions::plan::{Plan, Scrutiny};
 use crate::verdict::Comparison;
 use crate::verdict::procedure::{Event, Phase, Procedure, Step};
 use crate::{records, revisions};
+use skep_base::codec::envelope;
 use skep_base::types::access::Principal;
 use skep_base::types::workload::revision::{Purpose, StackLease};
-use skep_base::types::workload::rollout::{Entry, Notice, PlanStep, Rollout, Trouble, Waiting};
-use skep_base::types::{Code, Revision, Status};
+use skep_base::types::workload::rollout::{End, Entry, Notice, PlanStep, Rollout, Trouble, Waiting};
+use skep_base::types::{Code, Operation, Revision, Status};
 use skep_consensus::store::State;
 
 /// The leader's work on one plan.
@@ -34,6 +35,8 @@ pub(super) struct Run {
     /// Whether `progress` has changed in a way that a new leader could not work out again.
     pub has_progressed: bool,
     lease_id: u64,
+    /// Since when no change of this run has been committed, if the last one was not.
+    refused_since_ms: Option<u64>,
     /// What the store has once the last change is committed.
     stored: Stored,
 }
@@ -84,6 +87,8 @@ pub(super) struct Attempt {
     pub last_written: Option<String>,
     /// The services that somebody else has written first, and whose steps were therefore skipped.
     pub skipped: BTreeSet<String>,
+    /// The first of those that runs on with a spec which is not the plan's.
+    pub left_out: Option<String>,
     /// The written jobs whose runs may migrate the data.
     pub migrations: BTreeSet<String>,
     /// The unchanged services whose specs have worked. They are not waited for.
@@ -144,7 +149,9 @@ impl Run {
     pub fn resume(former: Option<Self>, now_ms: u64, state: &State, lease: &StackLease) -> Option<Self> {
         let former = former.filter(|run| run.lease_id == lease.id);
         let mut run = match former {
-            Some(run) if run.stored.renewals == lease.renewals && run.rollout.end.is_none() => run,
+            Some(run) if run.stored.renewals == lease.renewals && run.rollout.end.is_none() => {
+                Self { refused_since_ms: None, ..run }
+            }
             former => Self::read(former, now_ms, state, lease)?,
         };
         let attempt = &mut run.progress.attempt;
@@ -186,6 +193,7 @@ impl Run {
             memory: Memory::default(),
             has_progressed: false,
             lease_id: lease.id,
+            refused_since_ms: former.map(|run| run.refused_since_ms.unwrap_or(now_ms)),
             stored,
         })
     }
@@ -205,8 +213,7 @@ impl Run {
         loop {
             self.rollout.waiting = Waiting::default();
             if self.end_if_due(look) {
-                look.operations.extend(records::put_admitted(look.state, &self.rollout));
-                return;
+                return self.store_end(look);
             }
             let is_pending = !self.advance(look);
             // The next stage must see these writes in the store.
@@ -231,8 +238,14 @@ impl Run {
 
     /// Ends the run if its procedure has ended, or if something else ends it. Returns whether it has.
     fn end_if_due(&mut self, look: &mut Look<'_>) -> bool {
+        // A disk that is low on space takes the end of a plan, which frees the stack for `stack stop` and `stack rm`.
+        let is_stuck = self.refused_since_ms.is_some_and(|since_ms| look.clock.now_ms() >= since_ms + STUCK_AFTER_MS);
         if standby::get(look.state).is_some() {
-            self.end_for_restore(look);
+            self.abort(look, "the swarm was restored from a backup");
+        } else if self.unreadable.is_some() && self.progress.stage == Stage::Procedure {
+            self.abort(look, "a new leader cannot read its plan");
+        } else if is_stuck && !self.plan.is_restart {
+            self.abort(look, "the swarm has refused its changes for a minute");
         } else if let Some(user) = look.lease.ended_by.clone() {
             self.end_for_rollback(look, &user);
         } else if self.progress.stage == Stage::GivenUp || (look.lease.is_abandoned && !self.has_work_when_halted(look))
@@ -346,11 +359,19 @@ impl Run {
     fn store(&mut self, look: &mut Look<'_>) {
         let now_ms = look.clock.now_ms();
         self.progress.time_left_ms = Some(self.deadline_ms.saturating_sub(now_ms));
+        self.rollout.progress = serde_json::to_value(&self.progress).expect("every key in the progress is a string");
+        let record = self.fitting_record(look);
+        self.rollout.progress = serde_json::Value::Null;
+        let Some(record) = record else {
+            // The history of this end could not know of the writes that go with it.
+            look.operations.clear();
+            look.acts.clear();
+            self.abort(look, "it is too large for the leader to follow");
+            return self.store_end(look);
+        };
         look.lease.renewals += 1;
         look.operations.extend(records::put_admitted(look.state, &look.lease));
-        self.rollout.progress = serde_json::to_value(&self.progress).expect("every key in the progress is a string");
-        look.operations.extend(records::put_admitted(look.state, &self.rollout));
-        self.rollout.progress = serde_json::Value::Null;
+        look.operations.extend(record);
 
         self.has_progressed = false;
         self.stored = Stored {
@@ -359,6 +380,23 @@ impl Run {
             waiting: self.rollout.waiting.clone(),
             at_ms: now_ms,
         };
+    }
+
+    /// Adds the operations that store the end. A record that would be too large loses its last entries and its details.
+    fn store_end(&mut self, look: &mut Look<'_>) {
+        if self.fitting_record(look).is_none() {
+            self.rollout.journal.truncate(self.stored.entries);
+            let status = Status::new(Code::ResourceExhausted, "the outcome is too large to show")
+                .with_hint("`skep stack history` lists it");
+            self.rollout.end = Some(End { trouble: Some(status.into()), ..End::default() });
+        }
+        look.operations.extend(records::put_admitted(look.state, &self.rollout));
+    }
+
+    /// Returns the operations that store the record, or `None` if no change could carry it.
+    fn fitting_record(&self, look: &Look<'_>) -> Option<Vec<Operation>> {
+        let operations: Vec<Operation> = records::put_admitted(look.state, &self.rollout).into_iter().collect();
+        (operations.iter().map(envelope::encoded_len).sum::<usize>() <= MAX_RECORD_BYTES).then_some(operations)
     }
 
     /// Adds a notice to the journal, unless it is there already. A new leader would repeat some.
@@ -430,6 +468,9 @@ fn is_same_news(one: &Notice, other: &Notice) -> bool {
 const SHOW_EVERY_MS: u64 = 250;
 /// A new leader gives a plan at most this much more time than it had.
 const LONGEST_SILENCE_MS: u64 = 10_000;
+const STUCK_AFTER_MS: u64 = 60_000;
+/// With the lease and the largest spec, the change still fits into a frame.
+const MAX_RECORD_BYTES: usize = 1 << 20;
 const MAX_TROUBLES: usize = 50;
 const MAX_WARNINGS: usize = 100;
 const MAX_ROUTINE_NOTICES: usize = 1000;

@@ -18,7 +18,7 @@ use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::workload::harm::{ServiceWrite, outline};
 use skep_base::types::workload::readiness::Delay;
 use skep_base::types::workload::revision::{DeployStep, LeaseAction, RevisionSpec, StackHistory};
-use skep_base::types::workload::rollout::{Entry, PlanStep, StepWrite, Trouble};
+use skep_base::types::workload::rollout::{Entry, Notice, PlanStep, StepWrite, Trouble};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Status};
 
@@ -186,7 +186,11 @@ impl Run {
         if delay.is_overdue || self.is_overdue(look) {
             return Ok(Some(delay));
         }
-        Err(self.wait_for(format!("the deploy has failed, and its rollback waits: {}", delay.text)))
+        let activity = format!("the deploy has failed, and its rollback waits: {}", delay.text);
+        if !std::mem::replace(&mut self.memory.has_explained, true) {
+            self.tell(Notice::Note(activity.clone()));
+        }
+        Err(self.wait_for(activity))
     }
 
     /// Warns of a step that is left unwritten. Call it once it is certain that the attempt does not go on.

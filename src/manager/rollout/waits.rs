@@ -74,7 +74,9 @@ impl Run {
             step.after.iter().filter_map(|(name, condition)| Some((self.last_step_of(name)?, *condition))).collect();
         dependencies.order_by_key(|(index, _)| *index);
         for (index, condition) in dependencies {
-            if self.memory.reached.get(&index).is_some_and(|reached| *reached >= condition) {
+            // After Ctrl-C, a service that crashes must not keep the stack busy. A stop always ends.
+            let is_waived = look.lease.is_hurried && self.steps[index].write != StepWrite::Stop;
+            if is_waived || self.memory.reached.get(&index).is_some_and(|reached| *reached >= condition) {
                 continue;
             }
             let result = self.await_dependency(look, index, condition);
@@ -161,7 +163,7 @@ impl Run {
     /// Waits until the written services have converged, and have stayed up for their monitor period.
     pub(super) fn judge_services(&mut self, look: &mut Look<'_>) -> Result<(), Break> {
         let is_failed_restart = self.plan.is_restart && !self.progress.troubles.is_empty();
-        if self.plan.scrutiny == Scrutiny::None || is_failed_restart {
+        if self.plan.scrutiny == Scrutiny::None || is_failed_restart || look.lease.is_hurried {
             return Ok(());
         }
         self.await_services(look, self.last_targets(look), WaitFor::All)

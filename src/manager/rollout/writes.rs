@@ -5,19 +5,20 @@ use super::run::{Break, Run};
 use super::{Act, Look};
 use crate::control::workload::operations_for;
 use crate::control::{object_id, removal_for};
-use crate::records;
 use crate::users::authentication;
 use crate::verdict::procedure::Phase;
+use crate::{guard, records};
 use skep_base::types::access::Principal;
 use skep_base::types::api::Write;
 use skep_base::types::labels::{ASKS_FOR_ROLLBACK, STOPPED};
 use skep_base::types::object::{Service, ServiceSpec};
 use skep_base::types::workload::Convergence;
 use skep_base::types::workload::backup::BackupState;
+use skep_base::types::workload::harm::{ServiceWrite, outline};
 use skep_base::types::workload::revision::DeployOutcome;
 use skep_base::types::workload::rollout::{Entry, PlanStep, StepWrite, Trouble};
 use skep_base::types::workload::wire::WorkloadWrite;
-use skep_base::types::{Kind, Operation, Status};
+use skep_base::types::{Code, Kind, Operation, Status};
 
 impl Run {
     /// Carries out the step `Write` of the procedure.
@@ -84,7 +85,8 @@ impl Run {
             is_shown = step.write != StepWrite::Remove || self.remove_data(look, step);
         } else if self.is_overridden(look, step) {
             is_shown = false;
-            self.skip(step);
+            self.check_skip(look)?;
+            self.skip(look, step);
         } else if let Some(write) = self.write_of(look, step)? {
             let verb = verb_of(step, &write);
             if matches!(write, WorkloadWrite::CreateService(_)) {
@@ -118,15 +120,55 @@ impl Run {
     /// Returns whether the step must leave its service to somebody who has written it meanwhile.
     fn is_overridden(&self, look: &Look<'_>, step: &PlanStep) -> bool {
         // An undo keeps a stop as it is. To skip the service would leave the failed spec for the next `skep start`.
-        let is_stopped =
-            || look.service(&step.name).is_some_and(|service| STOPPED.of(&service.spec.annotations.labels));
-        let keeps_stop = step.write == StepWrite::Restore && is_stopped();
+        let keeps_stop = step.write == StepWrite::Restore && look.is_stopped(&step.name);
         step.write != StepWrite::None && look.lease.overridden.contains(&step.name) && !keeps_stop
     }
 
-    fn skip(&mut self, step: &PlanStep) {
+    /// Fails if the later steps are harmless only after the next one, which is to be skipped. For example, that one may
+    /// remove a service whose volume a later one takes. The guard has accepted the plan only as a whole.
+    fn check_skip(&self, look: &Look<'_>) -> Result<(), Break> {
+        let remaining = &self.steps[self.progress.attempt.next_step..];
+        let accepted = guard::harms(look.state, &self.guarded_writes(look, remaining)?);
+        let harms = guard::harms(look.state, &self.guarded_writes(look, &remaining[1..])?);
+        let Some(harm) = harms.iter().find(|harm| !accepted.contains(harm)) else { return Ok(()) };
+        let why = format!("somebody has changed {} meanwhile, and if it stays as it is, {harm}", remaining[0].name);
+        Err(Break::Refused(Status::new(Code::Aborted, why).with_hint("run the command again").into()))
+    }
+
+    /// Returns the writes of those `steps` that concern the guard.
+    pub(super) fn guarded_writes<'a>(
+        &self,
+        look: &Look<'_>,
+        steps: impl IntoIterator<Item = &'a PlanStep>,
+    ) -> Result<Vec<ServiceWrite>, Break> {
+        let put = if Self::is_rollback(look) { ServiceWrite::Restore } else { ServiceWrite::Put };
+        let mut writes = Vec::new();
+        for step in steps.into_iter().filter(|step| step.kind == Kind::Service) {
+            let former = look.service(&step.name).map(|service| &service.spec);
+            let restored =
+                (step.write == StepWrite::Restore).then(|| self.restored_spec(look, &step.name)).transpose()?;
+            let new = restored.as_ref().or(self.plan.spec_of(step));
+            if !former.into_iter().chain(new).any(guard::concerns) {
+                continue;
+            }
+            if let Some(spec) = new {
+                writes.push(put(outline(spec)));
+            } else if step.write == StepWrite::Remove {
+                writes.push(ServiceWrite::Remove(step.name.clone()));
+            }
+        }
+        if !writes.is_empty() {
+            writes.splice(..0, self.plan.circumstances.iter().cloned());
+        }
+        Ok(writes)
+    }
+
+    fn skip(&mut self, look: &Look<'_>, step: &PlanStep) {
         let name = &step.name;
         self.progress.attempt.skipped.insert(name.clone());
+        if !self.plan.is_restart && !look.is_stopped(name) {
+            self.progress.attempt.left_out.get_or_insert_with(|| name.clone());
+        }
         self.warn(if self.plan.is_restart {
             format!("somebody has stopped {name} meanwhile, so it stays stopped; `skep start {name}` starts it")
         } else {
@@ -215,6 +257,12 @@ impl Run {
             Principal::User(user) => authentication::check(look.state, &user, look.clock.wall_ms()),
             Principal::Anonymous | Principal::Node { .. } | Principal::Local { .. } => Ok(()),
         }
+    }
+}
+
+impl Look<'_> {
+    fn is_stopped(&self, service: &str) -> bool {
+        self.service(service).is_some_and(|service| STOPPED.of(&service.spec.annotations.labels))
     }
 }
 

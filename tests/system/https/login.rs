@@ -171,7 +171,7 @@ fn a_deploy_that_adds_a_password_and_then_crashes_never_opens_the_site() {
     up("/bin/false", "auth=staff").refused(7, &["wiki.lan loses its password (auth=) and is open to everybody"]);
     assert_eq!(curl.status("https://wiki.lan"), "401");
     m.skep("rollback").refused(3, &["is open to everybody", "--yes"]);
-    m.sh("! skep events | grep 'loses its password'").ok();
+    m.sh("! skep events | grep -v 'was not rolled back' | grep 'loses its password'").ok();
 
     // A failed deploy that leaves the protection as it is gets undone.
     up("/usr/bin/python3", "auth=staff").ok();

@@ -156,6 +156,9 @@ pub struct StackLease {
     /// Whether the command has read the output of the tasks that have failed, so that the undo may remove them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_read_output: bool,
+    /// Whether the command of a restart was interrupted. The leader then starts the services without waiting for them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hurried: bool,
     /// What the history needs to know of a `skep up`. It is `None` in the answer to a read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<StoredHandover>,
@@ -189,6 +192,10 @@ pub struct DisplacedWork {
     /// The id of the lease, if it has a plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned_lease: Option<u64>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub overridden: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held_jobs: BTreeSet<String>,
 }
 
 /// The revisions of one stack. Of the specs it holds only names, digests and images. [`RevisionSpec`] records hold the
@@ -359,6 +366,7 @@ impl StackLease {
             has_plan: false,
             overridden: BTreeSet::new(),
             has_read_output: false,
+            is_hurried: false,
             handover: None,
             is_abandoned: false,
             ended_by: None,

@@ -13,6 +13,7 @@ use skep_base::types::workload::harm::SharedData;
 use skep_base::types::workload::https::entry::EntryReport;
 use skep_base::types::workload::https::route::protection::ProtectedRoute;
 use skep_base::types::workload::pushed::PushedImage;
+use skep_base::types::workload::rollout::Rollout;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::{Kind, Operation, Timestamp};
 
@@ -184,10 +185,16 @@ fn purpose(command: &[u8]) -> Purpose {
             Operation::Update(object) if StoredRecord::of(object).is_some_and(StoredRecord::is::<EntryReport>) => {
                 return Purpose::FollowsUp;
             }
+            // The end of a deploy frees its stack's lease, which the commands that stop or remove the stack wait for.
+            Operation::Update(object) if is_ended_rollout(object) => return Purpose::Removes,
             _ => {}
         }
     }
     if only_removes(&change.operations) { Purpose::Removes } else { Purpose::Other }
+}
+
+fn is_ended_rollout(object: &Object) -> bool {
+    StoredRecord::of(object).and_then(StoredRecord::decode::<Rollout>).is_some_and(|rollout| rollout.end.is_some())
 }
 
 /// Whether the edit says that a task has ended with its node. A power cut may also have cost the node its record of the task.

@@ -311,7 +311,10 @@ impl Scope {
                 self.check_stack_key(state, &read.keys)?;
                 Ok(retain(page, |lease: StackLease| self.has_stack(&lease.stack)))
             }
-            Rollout::KIND => Ok(retain(page, |rollout: Rollout| self.has_stack(&rollout.stack))),
+            // The rollout of an admin may name other stacks. Only its own command knows its key.
+            Rollout::KIND => {
+                Ok(retain(page, |rollout: Rollout| matches!(read.keys, Keys::One(_)) && self.has_stack(&rollout.stack)))
+            }
             StackHistory::KIND => {
                 self.check_stack_key(state, &read.keys)?;
                 Ok(retain(page, |history: StackHistory| self.has_stack(&history.stack)))

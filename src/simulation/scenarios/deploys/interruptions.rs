@@ -178,10 +178,55 @@ fn a_halted_deploy_is_not_undone_once_somebody_else_has_changed_the_stack() {
 fn the_write_of_somebody_else_ends_no_deploy_and_stays() {
     let mut world = shop();
     let [job, app_2] = migration_and_app();
-    deploy_until(&mut world, &[job, app_2, added(SERVE)], "migrate");
+    let command = deploy_until(&mut world, &[job, app_2, added(SERVE)], "migrate");
     world.update(&app("hotfix"));
-    assert_eq!(finish(&mut world), [Succeeded]);
+    assert_eq!(finish(&mut world), [Interrupted]);
     assert_eq!((served(&world), world.serving("added").len()), (vec!["V=hotfix".to_owned()], 1));
+    assert!(command.end(&world).trouble.unwrap().clause().starts_with("app was left out"));
+    check_finding(&world, "it has left out app");
+}
+
+#[test]
+fn a_plan_stops_rather_than_skip_the_step_that_frees_a_volume() {
+    let database = |name| super::in_shop(Spec::replicated(name, 1)).volume("data");
+    let mut world = shop_with(&[database("old")]);
+    let mut plan = plan_of(&world, &[migration(20_000, 0), database("new")]);
+    plan.steps.retain(|step| step.name != "old");
+    let removal = PlanStep::new(Kind::Service, "old", Some(world.summary("old").service.id), StepWrite::Remove);
+    let after = [("migrate".to_owned(), Condition::Completed)].into();
+    plan.steps.insert(plan.steps.len() - 1, PlanStep { after, ..removal });
+    let command = Command::new(2).submit(&mut world, Purpose::Deploy, &Plan { rolls_back: false, ..plan });
+    run(&mut world, 10_000);
+    world.update(&database("old").label("a", "b"));
+    assert_eq!(finish(&mut world), [Failed]);
+    assert!(world.tasks("new").is_empty());
+    assert!(command.end(&world).trouble.unwrap().clause().starts_with("somebody has changed old meanwhile, and if"));
+    check_finding(&world, "it has not reached old");
+}
+
+#[test]
+fn a_halted_plan_that_judges_nothing_leaves_a_finding_too() {
+    let mut world = shop();
+    let plan = Plan { scrutiny: Scrutiny::Convergence { fails_fast: false }, ..plan_of(&world, &migration_and_app()) };
+    let command = Command::new(2).submit(&mut world, Purpose::Deploy, &plan);
+    run(&mut world, 5000);
+    command.interrupt(&mut world);
+    assert_eq!(finish(&mut world), [Interrupted]);
+    check_finding(&world, "it has not reached app");
+}
+
+#[test]
+fn a_plan_whose_record_would_not_fit_into_a_change_ends() {
+    let unchanged = |name: &str| PlanStep::new(Kind::Config, name, None, StepWrite::None);
+    let missing =
+        PlanStep { is_awaited: true, ..PlanStep::new(Kind::Service, &"n".repeat(5 << 20), None, StepWrite::Stop) };
+    for (steps, words) in [(vec![unchanged("c"); 10_001], "at most 10000"), (vec![missing], "too large")] {
+        let mut world = shop();
+        let plan = Plan { steps, ..plan_of(&world, &[]) };
+        let command = Command::new(2).submit(&mut world, Purpose::Deploy, &plan);
+        finish(&mut world);
+        assert!(command.end(&world).trouble.unwrap().clause().contains(words));
+    }
 }
 
 #[test]
@@ -230,11 +275,13 @@ fn the_next_command_need_not_wait_for_a_halted_deploy() {
 #[test]
 fn a_command_that_is_refused_does_not_end_the_leaders_work() {
     let mut world = shop();
-    deploy_until(&mut world, &[app("deaf")], "app").interrupt(&mut world);
+    let command = deploy_until(&mut world, &[app("deaf")], "app");
+    world.scale("proxy", 2);
+    command.interrupt(&mut world);
     Command::new(3).send(&mut world, LeaseAction::Begin(Purpose::Deploy));
     Command::new(3).send(&mut world, LeaseAction::FinishRefused);
     assert_eq!(finish(&mut world), [Interrupted, Succeeded]);
-    assert_eq!(served(&world), ["V=1"]);
+    assert_eq!((served(&world), world.serving("proxy").len()), (vec!["V=1".to_owned()], 2));
 }
 
 #[test]
@@ -335,9 +382,27 @@ fn a_restart_finishes_after_ctrl_c_and_elections_but_starts_nothing_that_somebod
             stop(&mut world, "proxy");
         }
         assert_eq!(finish(&mut world), []);
+        run(&mut world, 5000);
         assert!(world.serving("app").len() == 1 && world.serving("app").is_disjoint(&former_tasks));
         assert_eq!(world.serving("proxy").len(), usize::from(!stops_proxy));
     }
+}
+
+#[test]
+fn ctrl_c_frees_the_stack_of_a_restart_whose_service_never_gets_ready() {
+    let mut world = shop();
+    world.update(&app("1").runs(Program::Healthy { after_ms: 80_000 }).label("skep.stopped", "true"));
+    stop(&mut world, "proxy");
+    let step = |name| PlanStep { is_awaited: true, ..PlanStep::new(Kind::Service, name, None, StepWrite::Start) };
+    let steps = vec![step("app"), PlanStep { after: [("app".to_owned(), Condition::Healthy)].into(), ..step("proxy") }];
+    let scrutiny = Scrutiny::Convergence { fails_fast: false };
+    let plan = Plan { steps, scrutiny, is_restart: true, rolls_back: false, ..plan_of(&world, &[]) };
+    let command = Command::new(2).submit(&mut world, Purpose::Switch, &plan);
+    run(&mut world, 5000);
+    assert!(is_stopped(&world, "proxy"));
+    command.interrupt(&mut world);
+    run(&mut world, 1000);
+    assert!(lease(&world).is_none() && !is_stopped(&world, "proxy"));
 }
 
 #[test]

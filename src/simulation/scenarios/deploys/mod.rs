@@ -296,12 +296,24 @@ impl Shop {
         let revisions_before = history(&self.world).revisions.len();
         let deadline_ms = self.world.now_ms + TIME_LIMIT_MS;
         let mut last_step = None;
+        let mut seen_writes = 0;
         while lease(&self.world).is_some() {
             assert!(self.world.now_ms < deadline_ms, "{:?}: {:?}", command.rollout(&self.world).waiting, self.case);
-            self.run_watching(STEP_MS, |world| disturb(world, command, disturbance, &mut last_step));
+            self.run_watching(STEP_MS, |world| {
+                if std::mem::replace(&mut seen_writes, world.writes) != world.writes {
+                    disturb(world, command, disturbance, &mut last_step);
+                }
+            });
         }
         let outcome = history(&self.world).revisions[revisions_before].outcome;
-        assert_eq!(command.end(&self.world).trouble.is_none(), outcome != DeployOutcome::Failed, "{:?}", self.case);
+        if disturbance != Disturbance::Interruption {
+            assert_eq!(
+                command.end(&self.world).trouble.is_none(),
+                outcome == DeployOutcome::Succeeded,
+                "{:?}",
+                self.case
+            );
+        }
         if outcome == DeployOutcome::Succeeded { Exit::Succeeded } else { Exit::Failed }
     }
 
