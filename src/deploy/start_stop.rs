@@ -68,8 +68,20 @@ pub fn run(
 
 /// Returns the steps that stop the services against their order, and start them again. With `waits`, each start first
 /// waits for its dependencies. The stops are always waited for, or the swarm might never act on them.
-fn restart_steps(services: Vec<ServiceSummary>, waits: bool) -> Vec<PlanStep> {
-    let groups = in_order(services.into_iter().map(|summary| summary.service).collect());
+///
+/// A job is left out unless it is stopped. A stop would cut its run short, and the start would then repeat that run.
+fn restart_steps(summaries: Vec<ServiceSummary>, waits: bool) -> Vec<PlanStep> {
+    let mut services: Vec<Service> = summaries.into_iter().map(|summary| summary.service).collect();
+    let is_left_out = |spec: &ServiceSpec| spec.mode.is_job() && !STOPPED.of(&spec.annotations.labels);
+    let specs: Vec<ServiceSpec> = services.iter().map(|service| service.spec.clone()).collect();
+    let jobs: BTreeSet<&String> = specs.iter().filter(|it| is_left_out(it)).map(|it| &it.annotations.name).collect();
+    services.retain(|service| !is_left_out(&service.spec));
+    for service in &mut services {
+        if DEPENDS_ON.of(&service.spec.annotations.labels).keys().any(|name| jobs.contains(name)) {
+            inherit_dependencies(&mut service.spec, &specs);
+        }
+    }
+    let groups = in_order(services);
     let step = |service: &Service, write| {
         PlanStep::new(Kind::Service, &service.spec.annotations.name, Some(service.id), write)
     };

@@ -79,6 +79,30 @@ fn a_restart_whose_command_is_killed_leaves_the_stack_running() {
 }
 
 #[test]
+fn a_restart_waits_for_a_running_job_and_the_next_deploy_runs_a_check_that_ctrl_c_has_cut_off() {
+    let Some(lan) = Lan::start() else { return };
+    let m = lan.host("m");
+    m.start_node("");
+    m.write("compose.yaml", CHECKED_PROJECT.replace("DIR", &m.path().display().to_string()));
+    m.sh("touch ready done; VERSION=1 skep up; rm ready done").ok();
+    m.spawn("up", "env VERSION=2 skep up");
+    m.until("pgrep -xf 'sleep 1002'");
+    m.kill("up", "TERM");
+    m.sh("touch ready").ok();
+    m.spawn("again", "env VERSION=2 skep up --timeout 8s");
+    m.until_eq("run\nrun", || m.sh("cat runs").ok());
+
+    m.spawn("restart", "env VERSION=2 skep restart");
+    m.until("grep 'waiting for the job shop_check' restart.log");
+    let task = || m.sh("pgrep -xf 'sleep 1002' || true").ok();
+    let before = task();
+    m.sh("touch done").ok();
+    m.until_eq(true, || ![before.as_str(), ""].contains(&task().as_str()));
+    m.sh("VERSION=2 skep start web").ok();
+    assert_eq!(m.sh("cat runs").ok(), "run\nrun");
+}
+
+#[test]
 fn a_stop_during_a_deploy_stays_and_a_removed_author_writes_nothing_more() {
     let Some(shop) = Shop::open() else { return };
     let m = &shop.host;
@@ -96,6 +120,25 @@ fn a_stop_during_a_deploy_stays_and_a_removed_author_writes_nothing_more() {
     assert_eq!(shop.versions(), [0, 1, 0]);
     m.until("skep status | grep 'ci may not restore'");
 }
+
+/// The job `check` follows `web`, which is healthy with the file `ready`. The job ends with the file `done`.
+const CHECKED_PROJECT: &str = r#"
+name: shop
+services:
+  web:
+    image: host
+    user: "0"
+    restart: always
+    command: sleep 100${VERSION}
+    healthcheck: {test: test -e DIR/ready, interval: 200ms, start_period: 1m, start_interval: 200ms}
+    deploy: {update_config: {monitor: 1s}}
+  check:
+    image: host
+    user: "0"
+    command: [sh, -c, "echo run >>DIR/runs; until [ -e DIR/done ]; do sleep 0.1; done"]
+    depends_on: {web: {condition: service_healthy}}
+    deploy: {mode: replicated-job}
+"#;
 
 const PROJECT: &str = r#"
 name: shop

@@ -16,9 +16,11 @@ use skep_base::sys::time::wall_ms;
 use skep_base::types::api::{Filter, Write};
 use skep_base::types::object::{Sensitive, Service};
 use skep_base::types::user::User;
+use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::https::HttpsSettings;
+use skep_base::types::workload::revision::{DeployOutcome, StackHistory};
 use skep_base::types::workload::stream::VolumeAction;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::StackData;
@@ -157,6 +159,7 @@ impl Swarm<'_> {
         let summaries = self.client.services(&Filter::default(), false, self.timeout)?;
         let undone_jobs = self.undone_jobs(&stack.name, &summaries)?;
         existing.to_restart.extend(&undone_jobs);
+        existing.to_restart.extend(self.unreached_jobs(stack, &summaries)?);
         for summary in summaries {
             if existing::runs_again(&summary) && !undone_jobs.contains(&summary.service.id) {
                 if stack.is_up && up_defaults::is_completed_job(&summary) {
@@ -168,6 +171,28 @@ impl Swarm<'_> {
             existing.services.push(summary.service);
         }
         Ok(completed_jobs)
+    }
+
+    /// Returns the completed jobs that an interrupted deploy has not run again, although it has changed their dependencies.
+    fn unreached_jobs(&mut self, stack: &Stack, summaries: &[ServiceSummary]) -> Result<Vec<ObjectId>, ClientError> {
+        let history = self.client.record::<StackHistory>(&stack.name, false, self.timeout)?;
+        let newest = history.as_ref().and_then(|history| history.value.revisions.last());
+        let Some(interrupted) = newest.filter(|revision| revision.outcome == DeployOutcome::Interrupted) else {
+            return Ok(Vec::new());
+        };
+        let find = |name: &str| summaries.iter().find(|summary| summary.service.spec.annotations.name == name);
+        let mut jobs = Vec::new();
+        for definition in &stack.services {
+            let Some(job) = find(&definition.spec.annotations.name) else { continue };
+            let changed = interrupted.changes.iter().filter(|change| definition.after.contains_key(&change.service));
+            let is_outdated = changed
+                .filter_map(|change| find(&change.service))
+                .any(|it| it.service.spec_version > job.service.spec_version);
+            if is_outdated && up_defaults::is_completed_job(job) {
+                jobs.push(job.service.id);
+            }
+        }
+        Ok(jobs)
     }
 
     /// Limits the stack's services to the platforms of their images, and adds the defaults for new services.

@@ -166,10 +166,14 @@ impl Run {
     /// A run may hold locks behind which a migration, and all clients behind that, would queue. During the wait only the
     /// awaited jobs are held, so that one long run delays no other schedule.
     fn await_scheduled_runs(&mut self, look: &mut Look<'_>) -> Result<(), Break> {
-        let Some(own_job) = self.awaited_job() else { return Ok(()) };
         let mut scheduled = look.services();
         scheduled.retain(|service| service.spec.annotations.labels.contains_key(SCHEDULE.key));
         let name_of = |service: &&Service| service.spec.annotations.name.clone();
+        if self.plan.is_restart {
+            // A run that falls due would find the stack stopped.
+            look.lease.held_schedules = scheduled.iter().map(name_of).collect();
+        }
+        let Some(own_job) = self.awaited_job() else { return Ok(()) };
         let running: BTreeSet<String> = scheduled.iter().filter(|job| is_in_run(look, job)).map(name_of).collect();
 
         let still_awaited = running.intersection(&self.memory.awaited_schedules).next();
@@ -232,9 +236,6 @@ impl Run {
     /// Waits until no job runs whose task or dependencies the steps would stop. The lease keeps these jobs from starting a
     /// retry until their own steps are reached. If the time is up, the running job is left alone.
     fn await_endangered_jobs(&mut self, look: &mut Look<'_>) -> Result<(), Break> {
-        if self.plan.is_restart {
-            return Ok(());
-        }
         let services = look.services();
         let mut unfinished = BTreeSet::new();
         for job in services.iter().filter(|service| service.spec.mode.is_job()) {
@@ -244,7 +245,8 @@ impl Run {
         }
         let mut disturbed = BTreeSet::new();
         for step in self.steps.iter().filter(|step| step.writes_service()) {
-            if step.replaces_tasks || step.write == StepWrite::Remove || unfinished.contains(&step.name) {
+            let ends_tasks = step.replaces_tasks || matches!(step.write, StepWrite::Remove | StepWrite::Stop);
+            if ends_tasks || unfinished.contains(&step.name) {
                 disturbed.insert(step.name.clone());
             }
         }

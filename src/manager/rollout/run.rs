@@ -248,8 +248,7 @@ impl Run {
             self.abort(look, "the swarm has refused its changes for a minute");
         } else if let Some(user) = look.lease.ended_by.clone() {
             self.end_for_rollback(look, &user);
-        } else if self.progress.stage == Stage::GivenUp || (look.lease.is_abandoned && !self.has_work_when_halted(look))
-        {
+        } else if self.progress.stage == Stage::GivenUp || self.is_halted_without_work(look) {
             self.end_unchanged(look);
         } else if let (Stage::Procedure, Step::End(ending)) = (self.progress.stage, self.progress.procedure.step()) {
             self.conclude(look, &ending.clone());
@@ -257,10 +256,13 @@ impl Run {
         self.rollout.end.is_some()
     }
 
-    /// Returns whether a halted plan goes on. What `skep up` has written is judged, and undone if it fails.
-    fn has_work_when_halted(&self, look: &Look<'_>) -> bool {
+    /// Returns whether the command was interrupted, and leaves nothing to do. What `skep up` has written is judged, and undone
+    /// if it fails. A restart finishes, unless it still waits for a job.
+    fn is_halted_without_work(&self, look: &Look<'_>) -> bool {
+        let lease = &look.lease;
         let has_written = self.phase() != Phase::Deploy || !self.progress.attempt.written.is_empty();
-        look.lease.handover.is_some() && has_written
+        let awaits_job = self.progress.stage == Stage::Jobs && !lease.held_jobs.is_empty();
+        (lease.is_abandoned && !(lease.handover.is_some() && has_written)) || (lease.is_hurried && awaits_job)
     }
 
     /// Carries out the present stage, or the present step of the procedure. Returns false if that must wait.
