@@ -10,7 +10,8 @@ pub use skep_cli as cli;
 pub use skep_daemon::{Server, ServerOptions, run_helper_if_asked};
 #[cfg(node)]
 pub use skep_embed::{
-    Builder, Canceller, End, Entry, Error, Event, Lead, Map, MapUsage, Peer, TaskContext, Transaction, Watch, testing,
+    Builder, Canceller, End, Entry, Error, Event, Lead, Map, MapUsage, Peer, Profile, TaskContext, Transaction, Watch,
+    testing,
 };
 #[cfg(node)]
 pub use skep_node::{Config, Node, Options, StartError};

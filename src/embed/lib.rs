@@ -19,7 +19,7 @@
 //!     let end = node.while_leading(|lead| {
 //!         while lead.sleep(Duration::from_secs(1)) {
 //!             // An error hands the lead to another box.
-//!             settings.fenced(lead).put("last", std::fs::read("/dev/meter")?)?;
+//!             settings.put("last", std::fs::read("/dev/meter")?)?;
 //!         }
 //!         Ok(())
 //!     });
@@ -44,6 +44,7 @@
 #![cfg(node)]
 #![warn(missing_docs)]
 
+pub use skep_base::types::object::Profile;
 pub use skep_node::{
     Builder, Canceller, Config, End, Entry, Error, Event, Lead, Map, MapUsage, Node, Options, Peer, StartError,
     StartFailure, Stopped, TaskContext, Transaction, Watch, testing,

@@ -66,6 +66,7 @@ pub mod lag;
 pub mod level;
 pub mod logbroker;
 pub mod maps;
+pub mod mending;
 pub mod notify;
 pub mod orchestrator;
 pub mod outdated;

@@ -78,7 +78,7 @@ pub fn write(state: &State, write: &MapWrite) -> Result<Vec<Operation>, Status> 
         });
     }
     if let Ok(growth @ 1..) = u64::try_from(growth) {
-        check_room(state, growth)?;
+        check_room(state, &write.map, growth)?;
     }
     Ok(operations)
 }
@@ -122,13 +122,30 @@ fn uses_more_than(state: &State, bytes: u64) -> bool {
     state.bytes(Kind::Resource) > bytes && used_bytes(state) > bytes
 }
 
-fn check_room(state: &State, growth: u64) -> Result<(), Status> {
+fn check_room(state: &State, map: &str, growth: u64) -> Result<(), Status> {
     let limit = limit_bytes(state);
-    if !uses_more_than(state, limit.saturating_sub(growth)) {
+    let fits = |bytes: u64| !uses_more_than(state, bytes.saturating_sub(growth));
+    // A queue that has filled the maps must not keep a setting out of another map.
+    if fits(limit) || (stays_small(state, map, growth) && fits(limit + RESERVE_BYTES)) {
         return Ok(());
     }
     let message = format!("the maps are full: all together hold at most {} MiB", limit >> 20);
     Err(Status::new(map::FULL, message).with_hint("remove keys, or make values smaller"))
+}
+
+/// Whether the map is small, also after it has grown. It reads no more entries than a small map has.
+fn stays_small(state: &State, map: &str, growth: u64) -> bool {
+    let ids = map::ids_of(map);
+    let search = state.search(Kind::Resource, &[Selector::All], *ids.start());
+    let entries = state.candidates(Kind::Resource, &search, *ids.start());
+    let mut bytes = growth;
+    for stored in entries.take_while(|stored| ids.contains(&stored.object.id())) {
+        bytes += u64::from(stored.bytes);
+        if bytes > SMALL_MAP_BYTES {
+            return false;
+        }
+    }
+    bytes <= SMALL_MAP_BYTES
 }
 
 fn visit_resources(state: &State, ids: &RangeInclusive<ObjectId>, mut each: impl FnMut(&Arc<Stored>)) {
@@ -141,6 +158,9 @@ fn visit_resources(state: &State, ids: &RangeInclusive<ObjectId>, mut each: impl
     }
 }
 
+/// Only small maps may use this much beyond the limit.
+const RESERVE_BYTES: u64 = 1 << 20;
+const SMALL_MAP_BYTES: u64 = 256 << 10;
 const MAX_LISTING_BYTES: usize = 3 << 20;
 /// Maps that are fuller than this are a finding.
 pub const NEARLY_FULL_PERCENT: u64 = 80;
@@ -238,6 +258,16 @@ mod tests {
         assert_eq!(stored, 63);
         assert_eq!(run(&mut state, &edit("another", "k", Some(&value))), Err(map::FULL));
         run(&mut state, &edit("m", "0", Some(&value))).unwrap();
+
+        // Small maps have a reserve, which the large one cannot use.
+        let part = &value[..200_000];
+        let fill = |state: &mut State, map: &dyn Fn(usize) -> String| {
+            (100..200).take_while(|key| run(state, &edit(&map(*key), &key.to_string(), Some(part))).is_ok()).count()
+        };
+        let mut crowded = state.clone();
+        assert_eq!(fill(&mut crowded, &|_| "m".to_owned()), 1);
+        assert_eq!(fill(&mut crowded, &|_| "small".to_owned()), 1);
+        assert_eq!(fill(&mut crowded, &|key| format!("small-{key}")), 4);
         run(&mut state, &edit("m", "0", None)).unwrap();
         run(&mut state, &edit("another", "k", Some(&value))).unwrap();
     }

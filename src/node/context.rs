@@ -31,7 +31,6 @@ pub struct NodeContext {
     pub keys: Keys,
     pub progress: Progress,
     pub changes: Arc<Changes>,
-    pub boots_alone: bool,
     /// The machine's clock was never set when the node started.
     pub clock_unset: bool,
     /// Where other nodes reach this node's tasks while it is a worker. Empty: the address that it connects from.

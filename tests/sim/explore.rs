@@ -569,7 +569,7 @@ pub fn relief(world: &mut World) {
             _ => {}
         }
     }
-    if world.lost.is_some() && world.entropy.below(4) == 0 {
+    if world.lost.is_some() && !world.court.mends && world.entropy.below(4) == 0 {
         world.relieve();
         world.start_all();
         world.replace_lost();

@@ -24,6 +24,7 @@
 //! join, leave, move, and leadership is handed around; all managers but one are lost, and the swarm is begun anew from that
 //! one (`world::recovery`), with power cuts within the recovery and former managers that come back afterwards. `scenarios` tells single stories with what must come of each.
 //! In `roles` people ask for managers to become workers and the other way round, and the leader's service sees to it.
+//! In `mending` a founder returns by itself from a damaged or old log. In `ranking` the lead goes to a manager that has work.
 //!
 //! # What must hold
 //!
@@ -77,9 +78,11 @@ mod failure;
 mod hashes;
 mod history;
 mod linear;
+mod mending;
 mod node;
 mod planted;
 mod promises;
+mod ranking;
 mod reorder;
 mod roles;
 mod scenarios;

@@ -67,6 +67,8 @@ pub struct Node {
     pub clock: Clock,
     /// Its state was changed behind its back.
     pub corrupted: bool,
+    /// A program on it waits for the lead.
+    pub has_work: bool,
 }
 
 /// Why a manager is down though nobody killed it.
@@ -241,6 +243,7 @@ impl Node {
             sync_us: (100, 1000),
             clock: Clock::new(),
             corrupted: false,
+            has_work: false,
         }
     }
 

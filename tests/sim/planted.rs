@@ -51,6 +51,7 @@
 //! | `DivergenceUnnoticed` | a replica that is wrong votes and serves | liveness | story | 1 |
 //! | `QuorumUnguarded` | a demotion takes the majority with it | liveness | story | 1 |
 //! | `WorkerWhileMember` | who counts as a worker votes, and may be the leader | roles | story | 5 |
+//! | `LogSetAsideEarly` | a founder gives up the last copy of an acknowledged write | lost write | story | 1 |
 //! | `LineageKept` | former managers that come back are taken for removed ones, and give up what they have | history | story | 3 |
 //! | `RevisionNotRaised` | revisions that were told to somebody are given away again | history | story | 1 |
 //! | `TailNotRaised` | a version that the lost managers told somebody names something else | history | story | 3 |
@@ -84,6 +85,7 @@ use skep_consensus::raft::Stop;
 
 use crate::explore::{Nemesis, Settings, explore};
 use crate::failure::{Failure, catch, ensure};
+use crate::mending;
 use crate::ms;
 use crate::node::Cause;
 use crate::roles;
@@ -161,6 +163,7 @@ const ROWS: &[Row] = &[
     row(Fault::DivergenceUnnoticed, "a replica that is wrong votes and serves", &["liveness"], Story(replica_corrupted), 1),
     row(Fault::QuorumUnguarded, "a demotion takes the majority with it", &["liveness"], Story(roles::demoted_while_another_dies), 1),
     row(Fault::WorkerWhileMember, "who counts as a worker votes, and may be the leader", &["roles"], Story(roles::asked_for_in_trouble), 5),
+    row(Fault::LogSetAsideEarly, "a founder gives up the last copy of an acknowledged write", &["lost write"], Story(mending::leader_is_lost_during_the_mend), 1),
     row(Fault::LineageKept, "former managers that come back are taken for removed ones, and give up what they have", &["history"], Story(recovered), 3),
     row(Fault::RevisionNotRaised, "revisions that were told to somebody are given away again", &["history"], Story(recovered), 1),
     row(Fault::TailNotRaised, "a version that the lost managers told somebody names something else", &["history"], Story(recovered_with_a_tail), 3),

@@ -62,9 +62,13 @@ pub struct Ping {
     pub mark: Option<(u64, u128)>,
     /// How full the sender's disk is.
     pub disk: DiskLevel,
+    /// Whether a program on the sender waits for the lead, or acts on it.
+    pub has_work: bool,
 }
 
 impl Ping {
+    /// Flag bit in the index of `mark`. A manager of 0.8.0 takes it for an index that it has no hash of.
+    const WORK: u64 = 1 << 62;
     /// Flag bit in the index of `mark`: the hash is XXH3. The decoder ignores a mark without it.
     const XXH3: u64 = 1 << 63;
     /// Flag bit in `sync_us`: the disk is full, not merely low on space.
@@ -74,6 +78,7 @@ impl Ping {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(49);
         let (index, sum) = self.mark.map_or((0, 0), |(index, sum)| (index | Self::XXH3, sum));
+        let index = index | if self.has_work { Self::WORK } else { 0 };
         let sync_us = self.sync_us & !Self::FULL | if self.disk == DiskLevel::Full { Self::FULL } else { 0 };
         for word in [self.sent_ns, self.wall_ms, sync_us, index] {
             bytes.extend_from_slice(&word.to_le_bytes());
@@ -86,22 +91,22 @@ impl Ping {
     /// Reads a ping or pong body.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader(bytes);
+        let sent_ns = reader.u64()?;
+        let wall_ms = reader.u64()?;
+        let sync_us = reader.u64()?;
+        let index = reader.u64()?;
+        let sum = u128::from(reader.u64()?) | u128::from(reader.u64()?) << 64;
         let mut ping = Self {
-            sent_ns: reader.u64()?,
-            wall_ms: reader.u64()?,
-            sync_us: reader.u64()?,
-            mark: {
-                let index = reader.u64()?;
-                let low = reader.u64()?;
-                let high = reader.u64()?;
-                let sum = u128::from(low) | u128::from(high) << 64;
-                (index & Self::XXH3 != 0).then_some((index & !Self::XXH3, sum))
-            },
+            sent_ns,
+            wall_ms,
+            sync_us,
+            mark: (index & Self::XXH3 != 0).then_some((index & !(Self::XXH3 | Self::WORK), sum)),
             disk: match reader.take(1)? {
                 [0] => DiskLevel::Ok,
                 [1] => DiskLevel::Low,
                 _ => return Err(DecodeError::Unknown("ping")),
             },
+            has_work: index & Self::WORK != 0,
         };
         if ping.disk == DiskLevel::Low && ping.sync_us & Self::FULL != 0 {
             ping.disk = DiskLevel::Full;
@@ -130,8 +135,9 @@ mod tests {
 
     #[test]
     fn a_ping_round_trips() {
-        let mut ping = Ping { sent_ns: 1, wall_ms: 2, sync_us: 3, mark: Some((4, u128::MAX - 5)), disk: DiskLevel::Ok };
+        let mut ping = Ping { sent_ns: 1, wall_ms: 2, sync_us: 3, mark: Some((4, u128::MAX - 5)), ..Ping::default() };
         for level in [DiskLevel::Ok, DiskLevel::Full, DiskLevel::Low] {
+            ping.has_work = level == DiskLevel::Full;
             ping.disk = level;
             assert_eq!(Ping::decode(&ping.encode()), Ok(ping));
         }

@@ -104,6 +104,8 @@ faults! {
     QuorumUnguarded,
     /// A manager's role is set to worker before it has left the Raft group.
     WorkerWhileMember,
+    /// A founder may set its log aside before its removal from Raft is committed.
+    LogSetAsideEarly,
 
     // ---- a new history ----
     /// A recovery keeps the old lineage instead of starting a new one.

@@ -76,6 +76,8 @@ pub enum FindingKey {
     Grace(NodeId),
     /// Whether a manager keeps up with the leader.
     Lag(NodeId),
+    /// Whether the leader has work.
+    Lead,
     /// The room in all maps together.
     Maps,
     /// The keys of all users.
@@ -200,6 +202,10 @@ pub enum Cause {
     ManagerRolledBack,
     /// A manager is connected, and does not keep up with the leader.
     ManagerBehind,
+    /// A founder has lost its log in the last day, and has mended itself or waits for that.
+    ManagerMended,
+    /// No program acts on the lead, although one on another manager waits for it.
+    LeadWithoutWork,
     /// An entry node fails while another one serves.
     EntryFault,
     ReplicasMissing,
@@ -415,6 +421,7 @@ impl FindingKey {
                 Self::AllSites,
                 Self::EntryNodes,
                 Self::Repository,
+                Self::Lead,
                 Self::Maps,
                 Self::UserKeys,
                 Self::UnpinnedVolumes,
@@ -471,6 +478,7 @@ impl fmt::Display for FindingKey {
             Self::Checkup(node) => write!(f, "checkup/{node}"),
             Self::Grace(node) => write!(f, "grace/{node}"),
             Self::Lag(node) => write!(f, "lag/{node}"),
+            Self::Lead => f.write_str("lead"),
             Self::Maps => f.write_str("maps"),
             Self::UserKeys => f.write_str("user-keys"),
             Self::Schedule(job) => write!(f, "schedule/{job}"),
@@ -542,6 +550,7 @@ impl Cause {
             | Self::LoginDown => AlertKind::SiteDown,
             Self::MajorityLost => AlertKind::MajorityLost,
             Self::NodeDown | Self::ManagerRolledBack | Self::ManagerBehind => AlertKind::NodeDown,
+            Self::ManagerMended | Self::LeadWithoutWork => AlertKind::NodeDown,
             Self::EntryFault | Self::PortUnavailable | Self::NoAddress | Self::TunnelFault => AlertKind::Network,
             Self::ProxyStuck | Self::GuardIgnored | Self::LoginOpen | Self::SitePaused => AlertKind::Network,
             Self::NoTunnel => AlertKind::Network,
@@ -643,6 +652,7 @@ mod tests {
             (FindingKey::Disk(node), "disk/ID"),
             (FindingKey::Checkup(node), "checkup/ID"),
             (FindingKey::Lag(node), "lag/ID"),
+            (FindingKey::Lead, "lead"),
             (FindingKey::Maps, "maps"),
             (FindingKey::UserKeys, "user-keys"),
             (FindingKey::Schedule(id), "schedule/ID"),

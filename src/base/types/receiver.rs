@@ -82,6 +82,31 @@ pub struct Delivery {
     /// The recipients that the mail server refuses, although it takes e-mails for the others.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<RefusedRecipient>,
+    /// The recipients that the mail server has refused for now, with what the others have got.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deferred: Vec<DeferredRecipient>,
+}
+
+/// An address in `to=` that is still owed some e-mails.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeferredRecipient {
+    pub address: String,
+    /// Since when the server has refused the first of them.
+    pub since: Timestamp,
+    /// The oldest comes first.
+    pub mails: Vec<DeferredMail>,
+}
+
+/// The content of an e-mail that is to be repeated.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeferredMail {
+    pub id: u64,
+    pub time: Timestamp,
+    pub entries: Vec<DeliveryEntry>,
+    pub dropped: u64,
+    pub deploy: Option<DeployNote>,
 }
 
 /// An address in `to=` that gets no e-mail.

@@ -298,14 +298,12 @@ fn print_exactly(out: &mut Output, template: &RowTemplate, entries: &[StoredEntr
     DONE
 }
 
-/// Reports what the library's watch reports: all entries, each change, and that its manager is cut off. It ends at a gap, because a
-/// script could not tell a second list of all keys from their changes.
+/// Reports what the library's watch reports: all entries, each change, and that its manager is cut off.
 fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
     let deadline = context.is_limited.then(|| monotonic() + context.timeout);
+    let mut shown = BTreeMap::new();
     let mut watch = begin_watch(context, Some(keys.map))?;
-    for entry in keys.in_order(&snapshot(&mut watch)?) {
-        show_change(&mut context.out, Action::Create, entry)?;
-    }
+    show_differences(&mut context.out, &mut watch, keys, &mut shown)?;
     show_mark(&mut context.out, &watch, "listed")?;
     let mut contact = Contact { confirmed_at: monotonic(), is_cut_off: false };
     while let (Written::Yes, true) = (context.out.flush()?, is_read(&stdout())) {
@@ -313,11 +311,23 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
             return Err(Failure::refused(Code::DeadlineExceeded, "the watch has reached its time limit")
                 .with_hint("without --timeout, it goes on until its reader ends"));
         }
-        if let Some(WatchItem::Change { revision, events }) = watch.next_until(Some(monotonic() + READER_PERIOD))? {
+        let item = match watch.next_until(Some(monotonic() + READER_PERIOD)) {
+            // The manager has caught up by a snapshot, and so has not seen each change.
+            Err(error) if error.status().code == Code::OutOfRange => {
+                watch = context.client.watch_map(Some(keys.map), context.timeout)?;
+                show_differences(&mut context.out, &mut watch, keys, &mut shown)?;
+                continue;
+            }
+            item => item?,
+        };
+        if let Some(WatchItem::Change { revision, events }) = item {
             for event in &events {
-                if let Some(entry) = keys.entry_of(&event.object) {
-                    show_change(&mut context.out, event.action, StoredEntry { version: revision, ..entry })?;
-                }
+                let Some(entry) = keys.entry_of(&event.object) else { continue };
+                show_change(&mut context.out, event.action, StoredEntry { version: revision, ..entry })?;
+                match event.action {
+                    Action::Remove => shown.remove(entry.key),
+                    _ => shown.insert(entry.key.to_owned(), revision),
+                };
             }
             // The manager is catching up or up to date, and a probe must not hold back its changes.
             contact.confirmed_at = monotonic();
@@ -326,6 +336,28 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
         }
     }
     DONE
+}
+
+/// Prints how the entries with which `watch` begins differ from the versions that have been `shown`.
+fn show_differences(
+    out: &mut Output,
+    watch: &mut Watch,
+    keys: Keys<'_>,
+    shown: &mut BTreeMap<String, Revision>,
+) -> Result<(), Failure> {
+    let objects = snapshot(watch)?;
+    let mut former = std::mem::take(shown);
+    for entry in keys.in_order(&objects) {
+        if former.remove(entry.key) != Some(entry.version) {
+            show_change(out, Action::Create, entry)?;
+        }
+        shown.insert(entry.key.to_owned(), entry.version);
+    }
+    let version = Watch::position(watch).map_or(Revision(0), |(_, revision)| revision);
+    for key in former.keys() {
+        show_change(out, Action::Remove, StoredEntry { map: keys.map, key, value: &[], version })?;
+    }
+    Ok(())
 }
 
 /// Whether a watch's manager reaches the majority and keeps up with it. One that does not is as quiet as a map without changes.

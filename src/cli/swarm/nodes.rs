@@ -21,7 +21,7 @@ use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::{FormatArg, pretty, rows};
 use skep_deploy::command::nodes::{member_reports, resolve_all, resolve_self, role_of};
-use skep_deploy::command::output::word;
+use skep_deploy::command::output::{warn, word};
 use skep_deploy::command::parse::{self, FilterTerm};
 use skep_deploy::command::pinned;
 use skep_deploy::command::steps::{ids, inspect, list, pairs, write_and_show};
@@ -233,7 +233,7 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
         NodeCommand::Demote(args) => each_node(context, args, "demote", |node| role_of(node, Role::Worker)),
         NodeCommand::Rm { force, nodes } => {
             for name in resolve_all(context, &nodes.nodes)? {
-                warn_of_live_data(context, name);
+                warn_of_removal(context, name);
             }
             each_node(context, nodes, "remove", |node| Write::RemoveNode { node, force: *force })
         }
@@ -275,13 +275,21 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
 }
 
 /// Names the data that services lose with a node. If the node is not found, its removal says so.
-fn warn_of_live_data(context: &mut CommandContext, name: String) {
+fn warn_of_removal(context: &mut CommandContext, name: String) {
     let answer = context.client.query(QueryKind::Inspect(Kind::Node, name), true, context.timeout);
     if let Ok(Answer::Object(object)) = answer
         && let Object::Node(node) = &*object
     {
         let text = format!("its tasks cannot run once that node is removed; {}", live_data::WAY_BACK);
         pinned::report(context, |volume| volume.is_live_on(node.id), &text);
+        if node.description.facts().is_founder {
+            let name = clean(&node.description.hostname);
+            let text = format!(
+                "{name} has the founders' secret, with which an empty box joins again; to keep it out, give the others a \
+                 new secret with `skep install --founder-secret-file FILE`"
+            );
+            warn(context.out.json, &text);
+        }
     }
 }
 

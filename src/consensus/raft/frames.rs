@@ -8,22 +8,33 @@ use super::Outgoing;
 use super::run::Outlet;
 use skep_base::codec::raft_message;
 use skep_base::types::NodeId;
+use skep_base::types::object::Profile;
 
-/// A frame of messages is sent when it is this long.
-const FRAME_BYTES: usize = 1 << 20;
+/// On a fast link, a frame of messages is sent when it is this long.
+pub const FRAME_BYTES: usize = 1 << 20;
+/// A follower hears nothing from its leader while a frame crosses the link. At 200 kbit/s this one takes under a second.
+const SLOW_FRAME_BYTES: usize = 16 << 10;
+
+/// Returns the length of a frame in a swarm with this profile.
+pub const fn frame_bytes(profile: Profile) -> usize {
+    match profile {
+        Profile::Lan => FRAME_BYTES,
+        Profile::Wan | Profile::Sdcard => SLOW_FRAME_BYTES,
+    }
+}
 
 /// Splits a message into parts that each fit a frame. raft-rs merges all appends to a peer in one `Ready`, up to the
 /// in-flight limit. Without splitting, every message to a lagging follower would be too long to send.
-fn parts(mut message: Message) -> impl Iterator<Item = Message> {
+fn parts(mut message: Message, frame_bytes: usize) -> impl Iterator<Item = Message> {
     let mut entries = VecDeque::new();
-    if message.entries.iter().map(|entry| entry.data.len()).sum::<usize>() > FRAME_BYTES {
+    if message.entries.iter().map(|entry| entry.data.len()).sum::<usize>() > frame_bytes {
         entries = message.take_entries().into_iter().collect();
     }
     let mut next = Some(message);
     std::iter::from_fn(move || {
         let mut part = next.take()?;
         let mut bytes = 0;
-        while entries.front().is_some_and(|entry: &Entry| bytes == 0 || bytes + entry.data.len() <= FRAME_BYTES)
+        while entries.front().is_some_and(|entry: &Entry| bytes == 0 || bytes + entry.data.len() <= frame_bytes)
             && let Some(entry) = entries.pop_front()
         {
             bytes += entry.data.len().max(1);
@@ -45,11 +56,11 @@ fn parts(mut message: Message) -> impl Iterator<Item = Message> {
 }
 
 /// Sends messages in as few frames as possible, in order per peer. Returns the peers whose messages were dropped.
-pub fn send_all(outlet: &dyn Outlet, messages: Vec<Outgoing>) -> Vec<NodeId> {
+pub fn send_all(outlet: &dyn Outlet, messages: Vec<Outgoing>, frame_bytes: usize) -> Vec<NodeId> {
     let mut frames: Vec<(NodeId, bool, Vec<u8>)> = Vec::new();
     let mut dropped = Vec::new();
     for (to, message) in
-        messages.into_iter().flat_map(|Outgoing { to, message }| parts(message).map(move |it| (to, it)))
+        messages.into_iter().flat_map(|Outgoing { to, message }| parts(message, frame_bytes).map(move |it| (to, it)))
     {
         // Urgent messages are sent first. No append is urgent, not even an empty one: it would overtake earlier
         // appends, be rejected, and cause them all to be resent.
@@ -63,7 +74,7 @@ pub fn send_all(outlet: &dyn Outlet, messages: Vec<Outgoing>) -> Vec<NodeId> {
             }
         };
         raft_message::encode_into(&message, body);
-        if body.len() >= FRAME_BYTES {
+        if body.len() >= frame_bytes {
             let full = std::mem::take(body);
             if !outlet.send(to, full, urgent) {
                 dropped.push(to);
@@ -96,7 +107,7 @@ mod tests {
         joined.index = 10;
         joined.log_term = 5;
         joined.set_entries(entries.clone().into());
-        let sent: Vec<Message> = parts(joined.clone()).collect();
+        let sent: Vec<Message> = parts(joined.clone(), FRAME_BYTES).collect();
         let mut before = (10, 5);
         for part in &sent {
             assert_eq!((part.index, part.log_term), before);
@@ -110,8 +121,8 @@ mod tests {
 
         // A message that fits is not split, nor is a heartbeat.
         joined.set_entries(entries[2..5].to_vec().into());
-        assert_eq!(parts(joined.clone()).collect::<Vec<_>>(), [joined]);
+        assert_eq!(parts(joined.clone(), FRAME_BYTES).collect::<Vec<_>>(), [joined]);
         let heartbeat = Message { msg_type: MessageType::MsgHeartbeat, ..Message::default() };
-        assert_eq!(parts(heartbeat.clone()).collect::<Vec<_>>(), [heartbeat]);
+        assert_eq!(parts(heartbeat.clone(), FRAME_BYTES).collect::<Vec<_>>(), [heartbeat]);
     }
 }

@@ -115,10 +115,15 @@ pub struct Applied {
 /// An administrative request to Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Hands leadership over.
+    /// Hands leadership over for a person. For five minutes, the next leader then stays although it has no work.
     Transfer {
-        /// The target voter; `None` selects the most up-to-date one.
+        /// The target voter; `None` selects the best one.
         to: Option<NodeId>,
+    },
+    /// Hands leadership over, because this member is to leave.
+    HandOver {
+        /// The target voter.
+        to: NodeId,
     },
     /// Writes a snapshot now.
     Snapshot,
@@ -262,6 +267,18 @@ pub enum Event {
         node: NodeId,
         /// The new level.
         level: DiskLevel,
+    },
+    /// Says whether a program on a member, which may be this one, waits for the lead or acts on it.
+    Work {
+        /// The member.
+        node: NodeId,
+        /// Whether it has such a program.
+        has_work: bool,
+    },
+    /// The program on this member has failed, so another member with work should lead.
+    WorkFailed {
+        /// The term in which the program has led.
+        term: Term,
     },
     /// The data on disk is sealed with a key that is being retired. Replace it with a new snapshot and drop the log,
     /// even if followers lag.

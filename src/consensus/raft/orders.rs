@@ -62,6 +62,8 @@ pub struct Transfer {
     pub term: Term,
     /// When this member stepped down, if it has.
     pub ended: Option<Instant>,
+    /// Whether a person has asked for it.
+    pub is_chosen: bool,
 }
 
 /// The pending administrative requests.

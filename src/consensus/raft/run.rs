@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 
-use super::frames::send_all;
+use super::frames::{FRAME_BYTES, frame_bytes, send_all};
 use super::journal::Journal;
 use super::machine::{Durable, Machine};
 use super::{Applied, Effects, Event, FetchSnapshot, Leadership, Outgoing, Replicated, Reply, Report, Stop};
@@ -56,6 +56,10 @@ pub trait Outlet: Send + Sync + 'static {
     fn departed(&self, nodes: Option<Vec<NodeId>>);
     /// The leadership changed.
     fn leadership(&self, leadership: Leadership);
+    /// Whether a program on this node waits for the lead, or acts on the present one.
+    fn has_work(&self) -> bool {
+        false
+    }
     /// [`Handle::lags`] has changed.
     fn lags_changed(&self) {}
     /// Keep connections to these members.
@@ -225,7 +229,7 @@ impl Handle {
     /// Queues a link change or a ping result. The latter waits for the next turn, which is a few ticks away at most.
     pub fn link(&self, event: Event) {
         match event {
-            Event::Measured { .. } => self.queue_report(Input::Event(event)),
+            Event::Measured { .. } | Event::Work { .. } => self.queue_report(Input::Event(event)),
             _ => self.internal(Input::Event(event)),
         }
     }
@@ -466,6 +470,7 @@ impl Raft {
     fn tick(&mut self, now: Instant) {
         let sync_us = self.sync_histogram.recent_median_us();
         self.machine.step(now, Event::OwnSync { sync_us });
+        self.machine.step(now, Event::Work { node: self.machine.node_id(), has_work: self.outlet.has_work() });
         self.machine.step(now, Event::Tick);
     }
 
@@ -546,7 +551,7 @@ impl Raft {
         if !effects.happened.is_empty() {
             lock(&self.inbox.shared.journal).extend(monotonic(), effects.happened);
         }
-        for node in send_all(&*self.outlet, effects.messages) {
+        for node in send_all(&*self.outlet, effects.messages, frame_bytes(self.machine.profile())) {
             self.machine.step(monotonic(), Event::Unreachable { node });
         }
         for (batch, release) in effects.persist {
@@ -626,7 +631,7 @@ pub fn on_durable(
             // A stopped node must not vote or acknowledge.
             return;
         }
-        let dropped = send_all(&*outlet, releases.into_iter().flatten().collect());
+        let dropped = send_all(&*outlet, releases.into_iter().flatten().collect(), FRAME_BYTES);
         handle.queue_report(Input::Event(Event::Persisted { number: durable.number }));
         for node in dropped {
             handle.queue_report(Input::Event(Event::Unreachable { node }));

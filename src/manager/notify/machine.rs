@@ -60,7 +60,7 @@ impl Notifier {
         let wants_deploys = receivers.iter().any(|receiver| receiver.wants_deploys);
         let histories: Vec<StackHistory> = if wants_deploys { records::list(state).collect() } else { Vec::new() };
         for receiver in receivers {
-            let outbox = self.outboxes.entry(receiver.id).or_insert_with(|| load_outbox(state, receiver));
+            let outbox = self.outboxes.entry(receiver.id).or_insert_with(|| load_outbox(context, state, receiver));
             if receiver.format != Format::Heartbeat {
                 outbox.update_entries(context, &open, |id| records::get(state, &id.to_string()));
             }
@@ -154,10 +154,10 @@ impl Controller for Notifier {
 /// Creates the receiver's outbox from its stored `Delivery` record.
 ///
 /// The outbox starts empty if there is no record, or if the record belongs to a removed receiver with the same name.
-fn load_outbox(state: &State, receiver: &Receiver) -> Outbox {
+fn load_outbox(context: &DeliveryContext, state: &State, receiver: &Receiver) -> Outbox {
     let delivery = match records::get::<Delivery>(state, &receiver.name) {
         Some(stored) if stored.receiver_id == receiver.id => stored,
         _ => Delivery::new(receiver),
     };
-    Outbox::of_leader(delivery, receiver)
+    Outbox::of_leader(context, delivery, receiver)
 }

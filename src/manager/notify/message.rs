@@ -356,6 +356,8 @@ fn describe_end(alert: &Alert) -> String {
         Cause::GuardIgnored => format!("{name} no longer has a guard that skep ignores"),
         Cause::ManagerRolledBack => format!("{name} has been given its role"),
         Cause::ManagerBehind => format!("{name} is no longer behind"),
+        Cause::ManagerMended => format!("{name} has kept its log for a day"),
+        Cause::LeadWithoutWork => "the leader has work again".to_owned(),
         Cause::MapsNearlyFull => "the maps have room again".to_owned(),
         Cause::MajorityLost => format!("{name} has a leader again"),
         Cause::NoRoom => "the swarm can store changes again".to_owned(),

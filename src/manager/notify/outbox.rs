@@ -139,8 +139,10 @@ impl Outbox {
 
     /// Returns an outbox for the leader. It skips the alerts below the receiver's `--impact`, and it tests a failing
     /// receiver automatically.
-    pub fn of_leader(delivery: Delivery, receiver: &Receiver) -> Self {
+    pub fn of_leader(context: &DeliveryContext, mut delivery: Delivery, receiver: &Receiver) -> Self {
+        let deferred = std::mem::take(&mut delivery.deferred);
         Self {
+            deferrals: Deferrals::restore(&deferred, &context.empty_message(receiver), context.now_ms),
             least_impact: receiver.least_impact.unwrap_or(Impact::Notice),
             retests_after_failure: true,
             ..Self::new(delivery)
@@ -149,12 +151,19 @@ impl Outbox {
 
     /// Returns the delivery as a record that fits the size limit.
     ///
-    /// If the record is too large, the alerts' texts are cut first. The next leader can read the texts of open alerts
+    /// If the record is too large, the oldest deferred e-mails are left out first, and then the alerts' texts are cut.
+    /// The next leader can read the texts of open alerts
     /// from the `Alert` records. If it is still too large, ended alerts are dropped, beginning with those never
     /// announced.
     pub fn to_store(&self) -> Delivery {
         let fits = |delivery: &Delivery| delivery.to_json().0.len() <= Delivery::LIMIT.bytes;
-        let mut delivery = self.delivery.clone();
+        let mut delivery = Delivery { deferred: self.deferrals.to_store(), ..self.delivery.clone() };
+        while !delivery.deferred.is_empty() && !fits(&delivery) {
+            for recipient in &mut delivery.deferred {
+                recipient.mails.drain(..recipient.mails.len().div_ceil(2));
+            }
+            delivery.deferred.retain(|recipient| !recipient.mails.is_empty());
+        }
         if fits(&delivery) {
             return delivery;
         }
@@ -457,7 +466,7 @@ impl Outbox {
 
     /// Records that each recipient of `sent` has got it, except those of `refusals`.
     fn record_answers(&mut self, context: &DeliveryContext, sent: &InFlight, refusals: &[Refusal], history: &Recorder) {
-        self.deferrals.record(&sent.message, refusals, context.now_ms);
+        self.deferrals.record(&sent.message, refusals, context.now_ms, context.wall_time);
         self.deferrals.report(&mut self.delivery, &sent.message, refusals, context.now_ms, context.wall_time);
         if sent.message.only_to.is_none() {
             self.record_success(context, sent, history);

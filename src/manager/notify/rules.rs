@@ -62,9 +62,11 @@ impl Rules for Delivery {
             test_failure: _,
             deploys,
             refused: _,
+            deferred,
         } = &mut self;
         // A reader may not be allowed to know of all stacks.
         *deploys = None;
+        deferred.clear();
         for entry in entries {
             entry.alert.detail.clear();
         }

@@ -4,8 +4,8 @@ use super::rules::{Entry, Limit, Rules, Series};
 use skep_base::types::access::Permission;
 use skep_base::types::alert::{Alert, AlertSettings};
 use skep_base::types::flaps::Flaps;
-use skep_base::types::founding::{Founding, Vacancy};
-use skep_base::types::lag::LagReport;
+use skep_base::types::founding::{Founding, Mending, Vacancy};
+use skep_base::types::lag::{IdleLead, LagReport};
 use skep_base::types::preview::Preview;
 use skep_base::types::receiver::{Delivery, Receiver, Silence};
 use skep_base::types::user::{Successions, User};
@@ -69,6 +69,8 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<GivenUid>(),
     Entry::of::<ImageReport>(),
     Entry::of::<LagReport>(),
+    Entry::of::<IdleLead>(),
+    Entry::of::<Mending>(),
     Entry::of::<LeftStopped>(),
     Entry::of::<Pause>(),
     Entry::of::<PoolStart>(),

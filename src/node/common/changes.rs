@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::Term;
 use skep_consensus::raft::Leadership;
 
 /// No code of the program runs on the node's threads: they only count a change, and the program's threads look for themselves.
@@ -21,6 +22,10 @@ struct State {
     leadership: Leadership,
     /// `None` while a leader is known, and before the node is a manager.
     leaderless_since: Option<Instant>,
+    /// How many threads of the program wait for the lead.
+    awaiting_lead: usize,
+    /// The term of the last lead that the program has taken.
+    taken_lead: Option<Term>,
 }
 
 /// Makes changes of the store count, until it is dropped.
@@ -42,6 +47,22 @@ impl Changes {
                 Some(left) => drop(self.changed.wait_timeout_while(self.lock(), left, is_unchanged)),
             }
         }
+    }
+
+    /// Calls `wait`, which returns the term of the lead that the program gets. The node has work meanwhile, and in that term.
+    pub fn await_lead<T>(&self, wait: impl FnOnce() -> Option<(Term, T)>) -> Option<(Term, T)> {
+        self.lock().awaiting_lead += 1;
+        let lead = wait();
+        let mut state = self.lock();
+        state.awaiting_lead -= 1;
+        state.taken_lead = lead.as_ref().map(|(term, _)| *term).or(state.taken_lead);
+        lead
+    }
+
+    /// Whether the program waits for the lead, or has taken the present one.
+    pub fn has_work(&self) -> bool {
+        let state = self.lock();
+        state.awaiting_lead > 0 || (state.leadership.serving && state.taken_lead == Some(state.leadership.term))
     }
 
     /// Call this after the change.

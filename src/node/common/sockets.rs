@@ -57,25 +57,38 @@ impl SocketAnchor {
     }
 }
 
+/// What a node has been before this start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It has nothing to serve yet, so an address that the machine lacks is an error.
+    Newcomer,
+    Worker,
+    Manager,
+}
+
 /// Binds all listeners; a worker gets no peer listener. Call this before writing any state, so that a port in use does
 /// not leave a half-initialized node behind.
-pub fn bind(config: &Config, is_worker: bool, former_port: Option<u16>) -> Result<Sockets, StartError> {
-    let (listen, advertise) = match is_worker {
-        true => (None, String::new()),
-        false => bind_listen(config, former_port).map(|(listen, advertise)| (Some(listen), advertise))?,
+pub fn bind(config: &Config, standing: Standing, former_port: Option<u16>) -> Result<Sockets, StartError> {
+    let (listen, advertise) = match standing {
+        Standing::Worker => (None, String::new()),
+        _ => bind_listen(config, standing, former_port).map(|(listen, advertise)| (Some(listen), advertise))?,
     };
-    let http = config.http.as_deref().map(|addr| bind_tcp(addr, "--http")).transpose()?;
+    let http = config.http.as_deref().map(|addr| bind_tcp(addr, "--http", standing)).transpose()?;
     let (unix, path) = bind_unix(config)?;
     let of_group = config.socket_group.is_some();
     Ok(Sockets { listen, unix, of_group, path, http, advertise })
 }
 
 /// Binds the peer listener. Also returns the address to advertise. A node that asks for any port tries its former one first.
-pub fn bind_listen(config: &Config, former_port: Option<u16>) -> Result<(TcpListener, String), StartError> {
+pub fn bind_listen(
+    config: &Config,
+    standing: Standing,
+    former_port: Option<u16>,
+) -> Result<(TcpListener, String), StartError> {
     let former = config.listen.strip_suffix(":0").zip(former_port);
-    let listen = match former.map(|(host, port)| bind_tcp(&format!("{host}:{port}"), "--listen")) {
+    let listen = match former.map(|(host, port)| bind_tcp(&format!("{host}:{port}"), "--listen", standing)) {
         Some(Ok(listen)) => listen,
-        Some(Err(_)) | None => bind_tcp(&config.listen, "--listen")?,
+        Some(Err(_)) | None => bind_tcp(&config.listen, "--listen", standing)?,
     };
     let local = listen.local_addr().map_err(|error| internal(format!("cannot listen on {}", config.listen), error))?;
     let advertise = advertise(config, local);
@@ -94,13 +107,26 @@ fn internal(what: String, error: impl std::fmt::Display) -> StartError {
     StartError::new(StartFailure::Internal, what, error, "")
 }
 
-fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
+fn bind_tcp(addr: &str, flag: &str, standing: Standing) -> Result<TcpListener, StartError> {
     let what = format!("cannot listen on {addr}");
     let addresses: Vec<SocketAddr> = lookup::socket_addresses(addr)
         // Report `Internal` rather than `Refused`, because a retry may help: the name may resolve later, once the
         // network is up.
         .map_err(|error| StartError::new(StartFailure::Internal, &what, error, format!("give {flag} an IP address")))?;
-    TcpListener::bind(&addresses[..]).and_then(with_system_backlog).map_err(|error| {
+    let bound = match (TcpListener::bind(&addresses[..]), addresses.first()) {
+        // The router may be off. A member must resume its tasks and serve its own copy of the maps all the same.
+        (Err(error), Some(first))
+            if error.kind() == io::ErrorKind::AddrNotAvailable && standing != Standing::Newcomer =>
+        {
+            warn!(
+                "this machine does not have the address {} of {flag}; the node answers there once it does",
+                first.ip()
+            );
+            bind_absent(*first)
+        }
+        (bound, _) => bound,
+    };
+    bound.and_then(with_system_backlog).map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::AddrInUse => {
                 format!("another process listens there: see `ss -ltnp`, or choose another port with {flag}")
@@ -120,6 +146,15 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
         };
         StartError::new(StartFailure::Internal, &what, why, hint)
     })
+}
+
+/// Binds an address that the machine does not have yet. `IP_FREEBIND` also applies to IPv6 (ip(7)).
+fn bind_absent(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.set_freebind_v4(true)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
 }
 
 /// Raises the standard library's backlog of 128, which overflows when a rack of nodes reconnects at once. The kernel

@@ -113,6 +113,7 @@ impl TaskHost {
             Instance::new(digest128(&[boot_id().as_bytes(), &dir.dev().to_le_bytes(), &dir.ino().to_le_bytes()]));
         description.update_facts(|facts| {
             facts.task_ports.clone_from(&options.task_ports);
+            facts.is_founder = options.founders.is_some();
             if !options.executors.is_empty() {
                 facts
                     .daemon_ports
@@ -235,6 +236,13 @@ impl TaskHost {
     pub fn set_turned_away(&self, is_turned_away: bool) {
         if let Some(manager) = &self.manager {
             manager.set_turned_away(is_turned_away);
+        }
+    }
+
+    /// See [`TaskManager::stop_tasks_at`].
+    pub fn stop_tasks_at(&self, at: skep_base::sys::time::Instant) {
+        if let Some(manager) = &self.manager {
+            manager.stop_tasks_at(at);
         }
     }
 

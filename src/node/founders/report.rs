@@ -81,6 +81,7 @@ pub fn clearing_advice() -> String {
 pub fn contents(swarm: &Membership) -> String {
     let details = &swarm.details;
     let services = match details.services {
+        0 if details.has_data => "data but no service".to_owned(),
         0 => "no service".to_owned(),
         1 => "1 service".to_owned(),
         count => format!("{count} services"),

@@ -8,8 +8,19 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use skep_base::types::alert::Alert;
+use skep_base::types::flaps::Flaps;
+use skep_base::types::founding::Founding;
+use skep_base::types::lag::LagReport;
+use skep_base::types::record::Record as _;
+use skep_base::types::workload::checkup::Checkup;
+use skep_base::types::workload::defaults::ServiceDefaults;
+use skep_base::types::workload::disk::DiskReport;
+use skep_base::types::workload::failover::FailoverSettings;
+use skep_base::types::workload::network::PoolStart;
 use skep_base::types::{ClusterId, Kind, Lineage, NodeId};
 use skep_consensus::store::{ERA, State};
+use skep_manager::records;
 
 /// The swarm of a founder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +37,9 @@ pub struct Details {
     /// A recovered swarm keeps its id, and differs from the former one only in this.
     pub lineage: Lineage,
     pub services: usize,
+    /// Whether a user has stored anything in the swarm. A box of 0.8.0 does not say.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_data: bool,
     /// The swarm was recovered or restored.
     pub was_recovered: bool,
 }
@@ -38,6 +52,7 @@ impl Membership {
             name: state.node(node)?.description.hostname.clone(),
             lineage: state.lineage(),
             services: state.count(Kind::Service),
+            has_data: has_data(state),
             was_recovered: state.revision().0 >= ERA,
         };
         Some(Self { id, is_alone: state.members().len() == 1, details })
@@ -47,10 +62,31 @@ impl Membership {
         self.id == other.id && self.details.lineage == other.details.lineage
     }
 
-    /// Whether the box is alone, has no service, and was never recovered or restored.
+    /// Whether the box is alone, has no data, and was never recovered or restored.
     pub fn is_spare(&self) -> bool {
-        self.is_alone && self.details.services == 0 && !self.details.was_recovered
+        self.is_alone && !self.details.has_data && !self.details.was_recovered
     }
+}
+
+/// Whether the swarm has anything that skep has not made by itself. A kind of record that is not listed here counts as data.
+fn has_data(state: &State) -> bool {
+    let own_kinds = [
+        Alert::KIND,
+        Checkup::KIND,
+        DiskReport::KIND,
+        FailoverSettings::KIND,
+        Flaps::KIND,
+        Founding::KIND,
+        LagReport::KIND,
+        PoolStart::KIND,
+        ServiceDefaults::KIND,
+    ];
+    let own_records: usize = own_kinds.into_iter().map(|kind| records::of_kind(state, kind).count()).sum();
+    let is_own_network = |name: &str| ["host", "ingress"].contains(&name);
+    [Kind::Service, Kind::Secret, Kind::Config, Kind::Extension, Kind::Volume].iter().any(|kind| state.count(*kind) > 0)
+        || state.count(Kind::Resource) > own_records
+        || state.count(Kind::Node) > state.members().len()
+        || state.iter(Kind::Network).any(|stored| !stored.object.name().is_some_and(is_own_network))
 }
 
 /// The founders that share one swarm.
@@ -91,7 +127,14 @@ impl Membership {
     /// A box with the name `bNODE` in a swarm that has no service.
     pub fn sample(swarm: u128, node: u128, is_alone: bool) -> Self {
         let name = format!("b{node}");
-        let details = Details { node: NodeId(node), name, lineage: Lineage(swarm), services: 0, was_recovered: false };
+        let details = Details {
+            node: NodeId(node),
+            name,
+            lineage: Lineage(swarm),
+            services: 0,
+            has_data: false,
+            was_recovered: false,
+        };
         Self { id: ClusterId(swarm), is_alone, details }
     }
 }
@@ -116,11 +159,20 @@ mod tests {
     }
 
     #[test]
+    fn a_new_swarm_has_no_data_until_a_key_is_put() {
+        let swarm = crate::testing::Swarm::start(1, |builder| builder).unwrap();
+        let check = || has_data(&swarm[0].core().local_state().unwrap());
+        assert!(!check());
+        swarm[0].map("badges").put("ann", "yes").unwrap();
+        assert!(check());
+    }
+
+    #[test]
     fn only_a_spare_gives_way_and_only_to_most_founders() {
         let spare = Membership::sample(1, 1, true);
         let [first, second] = [2, 3].map(|node| Membership::sample(2, node, false));
         assert!(gives_way(&spare, [&first, &second]));
-        assert!(!gives_way(&with(spare.clone(), |it| it.services = 1), [&first, &second]));
+        assert!(!gives_way(&with(spare.clone(), |it| it.has_data = true), [&first, &second]));
         assert!(!gives_way(&with(spare.clone(), |it| it.was_recovered = true), [&first, &second]));
         assert!(!gives_way(&Membership::sample(1, 1, false), [&first, &second]));
         assert!(!gives_way(&spare, [&first, &first]));

@@ -138,7 +138,14 @@ impl World {
         let number = self.disks[index]?;
         let Swarm { id, members, services, was_recovered } = self.swarms[&number];
         let node = NodeId(index as u128);
-        let details = Details { node, name: String::new(), lineage: Lineage(number.into()), services, was_recovered };
+        let details = Details {
+            node,
+            name: String::new(),
+            lineage: Lineage(number.into()),
+            services,
+            has_data: services > 0,
+            was_recovered,
+        };
         Some(Membership { id: ClusterId(id.into()), is_alone: members == 1, details })
     }
 
@@ -146,7 +153,7 @@ impl World {
     fn look(&mut self, index: usize, round: &[Answer]) -> Process {
         let mut own = self.membership(index).unwrap();
         if matches!(self.fault, Some(Planted::ContentsIgnored)) {
-            own.details.services = 0;
+            own.details.has_data = false;
         }
         if second_swarm::gives_way_to(&own, &machine::groups(round)).is_some() {
             self.stops.push(self.swarms[&self.disks[index].unwrap()]);

@@ -90,7 +90,7 @@ impl Watch {
     fn look(&self, published: &mut Report) -> bool {
         let addresses = self.founders.addresses();
         let Ok(answers) = ask_all(&self.founders, &self.progress) else { return false };
-        // Until the manager serves, its store may lack the last writes, and with them a service.
+        // Until the manager serves, its store may lack the last writes, and with them its data.
         let raft = self.raft.report();
         let is_current = raft.serving && raft.applied == raft.last;
         let Some(own) = self.own.membership() else { return false };
@@ -99,7 +99,7 @@ impl Watch {
         if is_current && let Some(group) = second_swarm::gives_way_to(&own, &groups) {
             let others: Vec<&str> = group.places.iter().map(|place| addresses[*place].as_str()).collect();
             self.stop.give_way(format!(
-                "this box has a swarm of its own with no service, and the founders at {} have another one {}",
+                "this box has a swarm of its own without data, and the founders at {} have another one {}",
                 others.join(" and "),
                 report::contents(group.swarm)
             ));

@@ -1,6 +1,8 @@
 //! Raft's leadership, as the right of one node to act.
 
+use std::cell::RefCell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::core::Core;
@@ -12,8 +14,8 @@ use skep_consensus::store::ERA;
 /// One period in which this node leads the swarm. It costs no write.
 ///
 /// Two nodes may believe for a moment that they lead, as when one was frozen. So protect what must not happen twice with
-/// [`Map::fenced`](super::Map::fenced), or give [`Self::fence`] to the receiver. Any manager may be elected, so each must run the
-/// program.
+/// [`Map::fenced`](super::Map::fenced), or give [`Self::fence`] to the receiver. A manager on which no program waits for the
+/// lead hands it to one on which a program does.
 ///
 /// ```
 /// # use skep_node as skep_embed;
@@ -32,16 +34,44 @@ pub struct Lead {
     core: Arc<Core>,
     term: Term,
     fence: u64,
+    swarm: Arc<str>,
+    /// How often [`Self::sleep`] has returned true.
+    rounds: Arc<AtomicU32>,
+}
+
+thread_local! {
+    /// The leads whose closures this thread is in. One closure may call that of another node.
+    static RUNNING: RefCell<Vec<Lead>> = const { RefCell::new(Vec::new()) };
 }
 
 impl Lead {
     pub(super) fn wait(core: &Arc<Core>) -> Option<Self> {
-        let look = || match present_term(core) {
-            _ if core.is_stopping() => Some(None),
-            Some((term, fence)) => Some(Some(Self { core: core.clone(), term, fence })),
-            None => None,
-        };
-        core.monitors.changes.wait_for(None, look)?
+        let look = || if core.is_stopping() { Some(None) } else { present_term(core).map(Some) };
+        let changes = &core.monitors.changes;
+        let (term, fence) = changes.await_lead(|| changes.wait_for(None, look)?)?;
+        let swarm = core.shared()?.cluster_id.to_string().into();
+        Some(Self { core: core.clone(), term, fence, swarm, rounds: Arc::default() })
+    }
+
+    /// Returns the lead whose closure the calling thread runs for this node.
+    pub(super) fn of_this_thread(core: &Arc<Core>) -> Option<Self> {
+        let find = |leads: &RefCell<Vec<Self>>| leads.borrow().iter().rfind(|it| Arc::ptr_eq(&it.core, core)).cloned();
+        // A thread that is ending may still write from a destructor.
+        RUNNING.try_with(find).ok()?
+    }
+
+    /// Calls `work`, which must not panic, with this as the lead of the calling thread.
+    pub(super) fn run_here<T>(&self, work: impl FnOnce() -> T) -> T {
+        RUNNING.with_borrow_mut(|leads| leads.push(self.clone()));
+        let result = work();
+        RUNNING.with_borrow_mut(Vec::pop);
+        result
+    }
+
+    /// The id of the swarm. Fences begin anew in a new swarm, as when all disks were replaced, so a receiver should remember the
+    /// highest fence for each id.
+    pub fn swarm(&self) -> &str {
+        &self.swarm
     }
 
     /// A number that is higher for every later lead, on any node. A receiver that remembers the highest one can refuse the others.
@@ -65,6 +95,7 @@ impl Lead {
         while changes.wait_for(Some(wake_at), is_over).is_none() {
             // A node that was frozen or cut off does not know yet that another leads.
             if self.core.barrier_unless(monotonic() + CONFIRMATION_TIMEOUT, &|| self.must_end()).is_ok() {
+                self.rounds.fetch_add(1, Relaxed);
                 return !self.must_end();
             }
             wake_at = monotonic() + CONFIRMATION_PAUSE;
@@ -75,6 +106,11 @@ impl Lead {
     /// Whether the work of this lead should return.
     pub(super) fn must_end(&self) -> bool {
         self.core.is_stopping() || !self.is_held()
+    }
+
+    /// Returns how often [`Self::sleep`] has returned true since the last call.
+    pub(super) fn take_rounds(&self) -> u32 {
+        self.rounds.swap(0, Relaxed)
     }
 
     pub(super) const fn term(&self) -> Term {

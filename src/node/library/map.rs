@@ -8,6 +8,7 @@ use super::core::{self, Core};
 use super::node::deadline_after;
 use super::{Error, Lead, Watch};
 use skep_base::sys::mutex::lock;
+use skep_base::sys::time::monotonic;
 use skep_base::types::map::{self, MapWrite, StoredEntry};
 use skep_base::types::object::Sensitive;
 use skep_base::types::{Revision, Status};
@@ -17,7 +18,7 @@ use skep_manager::maps;
 /// Keys and values that all managers share. All calls but the local reads are linearizable, and need a majority.
 ///
 /// Keys are exact, and have 1 to 512 bytes. A value has up to 256 KiB. All maps together hold 64 MiB, or 16 MiB with the profile
-/// `sdcard`, where each entry counts about 128 bytes more.
+/// `sdcard`, where each entry counts about 128 bytes more. Maps of under 256 KiB share another 1 MiB.
 ///
 /// ```
 /// # use skep_node as skep_embed;
@@ -33,7 +34,16 @@ pub struct Map {
     core: Arc<Core>,
     name: Arc<str>,
     timeout: Duration,
-    fence: Option<Lead>,
+    fence: Fence,
+}
+
+/// The lead with which a map's writes end.
+#[derive(Clone, Debug)]
+enum Fence {
+    /// That of the closure which the writing thread is in, if it is in one.
+    OfThread,
+    Given(Lead),
+    None,
 }
 
 /// The value of a key.
@@ -58,7 +68,7 @@ pub struct Entry {
 
 impl Map {
     pub(super) fn new(core: Arc<Core>, name: &str) -> Self {
-        Self { core, name: name.into(), timeout: DEFAULT_TIMEOUT, fence: None }
+        Self { core, name: name.into(), timeout: DEFAULT_TIMEOUT, fence: Fence::OfThread }
     }
 
     /// Reads a key. It sees every write that was acknowledged before, on any node.
@@ -185,10 +195,11 @@ impl Map {
     }
 
     /// Sets a key to what `next` makes of its value, and returns the new version. If somebody else writes the key meanwhile, it
-    /// reads again and calls `next` again, until it wins. The timeout applies to each read and write.
+    /// reads again and calls `next` again, until it wins or the timeout has passed.
     ///
     /// # Errors
-    /// After [`Error::OutcomeUnknown`] it does not try again, because the change might then count twice.
+    /// [`Error::Unavailable`] if others have always been first. After [`Error::OutcomeUnknown`] it does not try again, because the
+    /// change might then count twice.
     ///
     /// ```
     /// # use skep_node as skep_embed;
@@ -198,11 +209,17 @@ impl Map {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn update<V: AsRef<[u8]>>(&self, key: &str, mut next: impl FnMut(Option<&[u8]>) -> V) -> Result<u64, Error> {
+        let deadline = deadline_after(self.timeout);
+        // A write that is given up has an unknown outcome, so even the last one gets time for an answer.
+        let in_time = || self.with_timeout(deadline.since(monotonic()).max(self.timeout.min(SHORTEST_ATTEMPT)));
         loop {
-            let old = self.get(key)?;
+            let old = in_time().get(key)?;
             let value = next(old.as_ref().map(|entry| &entry.value[..]));
-            if let Some(version) = self.swap(key, old.map(|entry| entry.version), value)? {
+            if let Some(version) = in_time().swap(key, old.map(|entry| entry.version), value)? {
                 return Ok(version);
+            }
+            if monotonic() >= deadline {
+                return Err(Error::Unavailable(format!("others have kept writing {key:?} for {:?}", self.timeout)));
             }
         }
     }
@@ -230,8 +247,7 @@ impl Map {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn transaction(&self) -> Transaction {
-        let fence = self.fence.as_ref().map(Lead::term);
-        let write = MapWrite { map: self.name.to_string(), fence, is_by_program: true, ..MapWrite::default() };
+        let write = MapWrite { map: self.name.to_string(), is_by_program: true, ..MapWrite::default() };
         Transaction { map: self.clone(), write }
     }
 
@@ -255,6 +271,9 @@ impl Map {
 
     /// The same map, whose writes fail with [`Error::Deposed`] once `lead` is over. The swarm itself checks that.
     ///
+    /// The thread that is in the closure of [`Node::while_leading`](super::Node::while_leading) needs no such call. Any other
+    /// thread does, even with a map that it has got from that closure.
+    ///
     /// ```
     /// # use skep_node as skep_embed;
     /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
@@ -265,7 +284,21 @@ impl Map {
     /// ```
     #[must_use]
     pub fn fenced(&self, lead: &Lead) -> Self {
-        Self { fence: Some(lead.clone()), ..self.clone() }
+        Self { fence: Fence::Given(lead.clone()), ..self.clone() }
+    }
+
+    /// The same map, whose writes also take effect after the lead is over. Use it to record what the closure has already done.
+    ///
+    /// ```
+    /// # use skep_node as skep_embed;
+    /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
+    /// # let node = &swarm[0];
+    /// node.map("orders").unfenced().remove("sent")?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn unfenced(&self) -> Self {
+        Self { fence: Fence::None, ..self.clone() }
     }
 
     /// The same map, whose calls give up after `timeout` instead of 10 s. They fail sooner if the node knows that it has no majority.
@@ -328,11 +361,17 @@ impl Transaction {
     /// Returns the version of all keys that were set, or `None` if a condition does not hold.
     pub fn commit(self) -> Result<Option<u64>, Error> {
         let Map { core, timeout, fence, .. } = &self.map;
-        let is_deposed = || fence.as_ref().is_some_and(|lead| !lead.is_held());
+        let lead = match fence {
+            Fence::OfThread => Lead::of_this_thread(core),
+            Fence::Given(lead) => Some(lead.clone()),
+            Fence::None => None,
+        };
+        let write = MapWrite { fence: lead.as_ref().map(Lead::term), ..self.write };
+        let is_deposed = || lead.as_ref().is_some_and(|lead| !lead.is_held());
         if is_deposed() {
             return Err(Error::Deposed);
         }
-        match core.write(self.write, deadline_after(*timeout)) {
+        match core.write(write, deadline_after(*timeout)) {
             Err(Error::Unavailable(_)) if is_deposed() => Err(Error::Deposed),
             result => result,
         }
@@ -358,3 +397,4 @@ fn invalid(status: Status) -> Error {
 }
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+const SHORTEST_ATTEMPT: Duration = Duration::from_secs(2);

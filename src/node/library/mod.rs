@@ -12,7 +12,7 @@
 //! | `pages` | the keys of a map in their order |
 //! | `members` | who leads, and who is reachable |
 //! | `lead` | Raft's leadership, with a fence |
-//! | `leading` | the leader's work, and the handover when it fails |
+//! | `leading` | the leader's work, and when its failure hands the lead over |
 //! | `function` | the executor of a function |
 //! | `testing` | several nodes in one test, with faults |
 //!

@@ -136,6 +136,8 @@ impl Node {
     /// Sleeps, and returns true. Returns false as soon as the node is stopping or has ended. It needs no majority, so it paces the
     /// work that every box does by itself.
     ///
+    /// On the thread that is in the closure of [`Self::while_leading`], it is [`Lead::sleep`], and so also ends with the lead.
+    ///
     /// ```
     /// # use skep_node as skep_embed;
     /// # let swarm = skep_embed::testing::Swarm::start(1, |builder| builder)?;
@@ -148,6 +150,9 @@ impl Node {
     /// ```
     pub fn sleep(&self, duration: Duration) -> bool {
         let core = self.core();
+        if let Some(lead) = Lead::of_this_thread(core) {
+            return lead.sleep(duration);
+        }
         core.monitors.changes.wait_for(Some(deadline_after(duration)), || core.is_stopping().then_some(())).is_none()
     }
 
@@ -155,10 +160,12 @@ impl Node {
     ///
     /// `work` should return soon after [`Lead::sleep`] has returned false. [`Self::stop`] keeps the lead until then.
     ///
-    /// After `Ok`, the call waits for the next lead. An error or a panic is logged, and hands the lead to a reachable voter. An
-    /// error after the lead is over is no failure.
+    /// While `work` runs, this thread's writes to this node's maps are [fenced](Map::fenced).
     ///
-    /// After a handover, this node makes no other for a minute, and that time doubles up to an hour while its work keeps failing.
+    /// After `Ok`, the call waits for the next lead. An error or a panic is logged, and hands the lead to the next voter on which
+    /// a program waits for it. An error after the lead is over is no failure.
+    ///
+    /// After a handover, this node makes no other for a minute, and that time doubles up to five while its work keeps failing.
     /// If it leads meanwhile, or has nobody to hand over to, it calls `work` again after a pause of 1 to 10 s.
     ///
     /// ```
@@ -168,7 +175,7 @@ impl Node {
     /// # let upload = |_: &[u8]| { node.stop(std::time::Duration::from_secs(5)); std::io::Result::Ok(()) };
     /// # node.map("orders").put("1", "tea")?;
     /// let end = node.while_leading(|lead| {
-    ///     let orders = node.map("orders").fenced(lead);
+    ///     let orders = node.map("orders");
     ///     while lead.sleep(std::time::Duration::from_millis(100)) {
     ///         for (key, order) in orders.list_after("", None, 100)? {
     ///             upload(&order.value)?;
@@ -187,7 +194,8 @@ impl Node {
 
     /// Blocks until this node leads the swarm. Returns `None` once the node is stopping or has ended.
     ///
-    /// Prefer [`Self::while_leading`], which also hands the lead over after a failure, and for which a stop waits.
+    /// Prefer [`Self::while_leading`], which also fences the writes and hands the lead over after a failure, and for which a stop
+    /// waits.
     ///
     /// ```
     /// # use skep_node as skep_embed;

@@ -92,6 +92,14 @@ fn three_nodes_count_with_swaps_and_a_watch_sees_each_step() {
 }
 
 #[test]
+fn an_update_that_never_wins_ends_with_its_timeout() {
+    let swarm = Swarm::start(1, |builder| builder).unwrap();
+    let map = swarm[0].map("m");
+    let result = map.with_timeout(Duration::from_secs(3)).update("k", |_| map.put("k", "other").unwrap().to_string());
+    assert_eq!(result, Err(Error::Unavailable("others have kept writing \"k\" for 3s".to_owned())));
+}
+
+#[test]
 fn a_lead_moves_with_a_higher_fence_and_the_swarm_refuses_the_old_one() {
     let mut swarm = Swarm::start(3, |builder| builder).unwrap();
     let first = leader(&swarm, &[0, 1, 2]);

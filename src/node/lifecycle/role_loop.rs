@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use super::rolled_back;
+use super::rolled_back::{self, Unfit};
 use super::worker::{Worker, WorkerEnd};
 use crate::common::StartError;
 use crate::common::changes::Changes;
 use crate::common::error::internal;
-use crate::common::sockets;
+use crate::common::sockets::{self, Standing};
 use crate::common::startup_server::Progress;
 use crate::common::stop::{StopCell, Stopped};
 use crate::common::task_host::TaskHost;
@@ -28,7 +28,7 @@ use crate::manager::assemble::Starter;
 use skep_base::sys::backoff::Backoff;
 use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
-use skep_base::types::NodeId;
+use skep_base::types::{ClusterId, NodeId};
 use skep_worker::executor::Detach;
 
 /// The role that a node currently runs. Clones share it.
@@ -46,6 +46,7 @@ pub enum ActiveRole {
 #[derive(Debug)]
 pub struct Shared {
     pub node_id: NodeId,
+    pub cluster_id: ClusterId,
     data_dir: PathBuf,
     /// The directory stays locked until the last thread has dropped it. Only the count is read, which no panic can spoil.
     open_dir: AssertUnwindSafe<Weak<DataDir>>,
@@ -114,11 +115,17 @@ const PROMOTION_PAUSE: Duration = Duration::from_secs(120);
 /// How long to wait for a role's threads to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Starts the `node` thread for a node that runs as `active_role`.
-pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> io::Result<(Arc<Shared>, Thread)> {
+/// Starts the `node` thread for a node that runs as `active_role`. An `unfit` manager has no role yet.
+pub fn begin(
+    context: NodeContext,
+    file: NodeFile,
+    active_role: ActiveRole,
+    unfit: Option<Unfit>,
+) -> io::Result<(Arc<Shared>, Thread)> {
     let http = context.sockets.http.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
     let shared = Arc::new(Shared {
         node_id: context.own.identity().node_id,
+        cluster_id: context.own.identity().cluster_id,
         data_dir: context.config.data_dir.clone(),
         open_dir: AssertUnwindSafe(Arc::downgrade(&context.dir)),
         http,
@@ -131,8 +138,16 @@ pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> i
     });
     let pause = Duration::ZERO;
     let retry_at = Instant::default();
-    let role_loop =
-        RoleLoop { context, file, shared: shared.clone(), pause, retry_at, unretired: false, has_given_way: false };
+    let role_loop = RoleLoop {
+        context,
+        file,
+        unfit,
+        shared: shared.clone(),
+        pause,
+        retry_at,
+        unretired: false,
+        has_given_way: false,
+    };
     let thread = thread::spawn("node", move || role_loop.run())?;
     Ok((shared, thread))
 }
@@ -140,6 +155,8 @@ pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> i
 struct RoleLoop {
     context: NodeContext,
     file: NodeFile,
+    /// Why the node has to give up its log, until it has.
+    unfit: Option<Unfit>,
     shared: Arc<Shared>,
     /// The last pause before a change of role was tried again.
     pause: Duration,
@@ -204,7 +221,7 @@ impl RoleLoop {
             let next = match self.shared.active_role() {
                 ActiveRole::Manager(manager) => match self.manage(&manager) {
                     Some(reason) => return reason,
-                    None if self.file.fenced.is_some() => Ok(ActiveRole::Changing),
+                    None if self.unfit.is_some() => Ok(ActiveRole::Changing),
                     None => self.become_worker(true),
                 },
                 ActiveRole::Worker(worker) => match worker.wait() {
@@ -224,8 +241,8 @@ impl RoleLoop {
                     }
                 },
                 ActiveRole::Changing => {
-                    if let Some(why) = self.file.fenced.clone()
-                        && let Err(reason) = rolled_back::step_down(&self.context, &mut self.file, &why)
+                    if let Some(unfit) = self.unfit.take()
+                        && let Err(reason) = rolled_back::step_down(&self.context, &mut self.file, &unfit)
                     {
                         return reason;
                     }
@@ -273,6 +290,7 @@ impl RoleLoop {
         if let Stopped::Fenced(why) = &reason {
             // Save `fenced` in `node.json` at once, so that the node never votes again, however this process ends.
             self.file.fenced = Some(why.clone());
+            self.unfit = Unfit::of(&self.file);
             if let Err(error) = self.context.dir.write(&self.file) {
                 error!("{error}");
             }
@@ -361,7 +379,8 @@ impl RoleLoop {
             self.context.dir.retire(wall_ms()).map_err(internal)?;
             self.unretired = false;
         }
-        let (listen, advertise) = sockets::bind_listen(&self.context.config, self.context.dir.former_port())?;
+        let (listen, advertise) =
+            sockets::bind_listen(&self.context.config, Standing::Manager, self.context.dir.former_port())?;
         let advertise = self.context.address.current(&advertise);
         self.file = self.context.dir.read()?.unwrap_or_else(|| self.file.clone());
         self.file.phase = Phase::Joining;

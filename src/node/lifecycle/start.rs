@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use super::locked;
 use super::role_loop::{self, ActiveRole, Shared};
+use super::rolled_back::Unfit;
 use super::worker::{Worker, reachable_host};
 use crate::common::changes::Changes;
 use crate::common::description::describe;
 use crate::common::error::internal;
 use crate::common::exposure;
 use crate::common::founders::Founders;
-use crate::common::sockets::{self, Sockets};
+use crate::common::sockets::{self, Sockets, Standing};
 use crate::common::startup_server::{Joiner, Progress, StartupServer};
 use crate::common::task_host::TaskHost;
 use crate::common::{Config, Options, StartError, StartFailure};
@@ -30,6 +31,7 @@ use skep_base::pki::{self, Keyring, UnlockKey};
 use skep_base::sys::metrics::Metrics;
 use skep_base::sys::thread::Thread;
 use skep_base::sys::time::{distrust_before, set_floor, wall_ms};
+use skep_base::types::founding::LogDefect;
 use skep_base::types::object::Profile;
 use skep_base::types::workload::addresses::DEFAULT_TASK_PORTS;
 use skep_base::types::{ClusterId, NodeId, Role, Timestamp};
@@ -151,9 +153,13 @@ fn attempt(
             tell(what);
         }
     };
-    let is_worker = known.as_ref().is_some_and(|file| file.phase == Phase::Worker);
+    let standing = match known.as_ref().map(|file| file.phase) {
+        Some(Phase::Worker) => Standing::Worker,
+        Some(Phase::Member) => Standing::Manager,
+        _ => Standing::Newcomer,
+    };
     skep_worker::shim::reclaim_ports(&config.data_dir, &exposure::daemon_listeners(&config));
-    let sockets = sockets::bind(&config, is_worker, dir.former_port())?;
+    let sockets = sockets::bind(&config, standing, dir.former_port())?;
     let (mut sockets, unlock) = match &known {
         Some(file) => locked::unlock(&config, &dir, file, sockets, waits.then_some(&mut waiting))?,
         None => (sockets, None),
@@ -190,6 +196,7 @@ fn attempt(
     if file.advertise.is_none() {
         file.advertise.clone_from(&config.advertise);
     }
+    let mut unfit = Unfit::of(&file);
     let opened = match file.phase {
         Phase::Founding => {
             let description = describe(config.name.as_deref());
@@ -213,12 +220,20 @@ fn attempt(
             let waiting = waits.then_some(&mut waiting as _);
             join_begin(&config, &options, &dir, &mut file, &sockets, progress, unlock.as_ref(), waiting)?
         }
-        Phase::Member if file.fenced.is_some() => Opened { keys: node_keys(&dir, &file, unlock.as_ref())?, log: None },
+        Phase::Member if unfit.is_some() => Opened { keys: node_keys(&dir, &file, unlock.as_ref())?, log: None },
         Phase::Member => {
             make_room(&dir);
             // Sync the new boot counter before any peer sees it.
             dir.write(&file)?;
-            reopen(&dir, &file, unlock.as_ref())?
+            let can_mend = options.founders.is_some() && !managers::remembered(&dir).is_empty();
+            match reopen(&dir, &file, unlock.as_ref()) {
+                Err(error) if can_mend && error.failure == StartFailure::Damaged && file.lineage.is_some() => {
+                    unfit = Some(Unfit { defect: LogDefect::Damaged, why: format!("{}: {}", error.what, error.why) });
+                    // This fails again if the damage is in the keys, and not in the log.
+                    Opened { keys: node_keys(&dir, &file, unlock.as_ref())?, log: None }
+                }
+                opened => opened?,
+            }
         }
         Phase::Worker => {
             // Only a manager must persist its boot counter. A worker must start even on a full disk, so that it can
@@ -241,7 +256,6 @@ fn attempt(
     let own = SharedIdentity::new(opened.keys.identity.clone(), opened.keys.root_pem.clone());
     let clock_unset = correct_unset_clock(&own, managers::remembered_ms(&dir));
     let listen = sockets.listen.take();
-    let boots_alone = options.boots_alone;
     let site = options.site.clone();
     let founders = options.founders.clone();
     let witness = options.witness.clone().unwrap_or_default();
@@ -262,7 +276,6 @@ fn attempt(
         witness,
         metrics: metrics.clone(),
         changes: changes.clone(),
-        boots_alone,
         own,
         keys: opened.keys.clone(),
         progress: progress.clone(),
@@ -275,7 +288,7 @@ fn attempt(
     let takes_part = opened.log.is_some() || file.phase == Phase::Joining;
     let active_role = match listen {
         // The role loop asks the leader whether the node may go on as a worker.
-        _ if file.fenced.is_some() => ActiveRole::Changing,
+        _ if unfit.is_some() => ActiveRole::Changing,
         Some(listen) if takes_part => {
             let advertise = context.sockets.advertise.clone();
             let manager = Starter::new(&context, file.clone(), listen, advertise, opened)?.run(file.join.as_slice())?;
@@ -287,7 +300,7 @@ fn attempt(
             ActiveRole::Worker(Arc::new(Worker::start(&context, &file, file.phase == Phase::Member)?))
         }
     };
-    role_loop::begin(context, file, active_role).map_err(internal)
+    role_loop::begin(context, file, active_role, unfit).map_err(internal)
 }
 
 /// Waits until this empty box may create or join the founders' swarm, and completes `config` for that.

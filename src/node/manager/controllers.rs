@@ -37,6 +37,7 @@ use skep_manager::controller::{Machine, Now, Proposal};
 use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
 use skep_manager::https::certificates::{CertificateRunner, Issuer};
 use skep_manager::lag::LagWriter;
+use skep_manager::mending::Mender;
 use skep_manager::notify::outage::{ManagerView, Trouble};
 use skep_manager::notify::{DeliveryRunner, Notifier, OutageWatch, Peers};
 use skep_manager::orchestrator::{self, EventLog, FlapCounter};
@@ -220,7 +221,8 @@ impl Runner {
             controllers.push(Box::new(ImageChecker::new(Box::new(runner))));
             controllers.push(Box::new(FlapCounter::new(self.absences.clone(), self.recorder.clone())));
             let raft = self.raft.clone();
-            controllers.push(Box::new(LagWriter::new(move || raft.lags())));
+            controllers.push(Box::new(LagWriter::new(self.node_id, move || raft.lags())));
+            controllers.push(Box::new(Mender::default()));
             controllers.push(Box::new(Alerts::default()));
             let runner = delivery_runner(&self.mailbox, Peers::default(), &self.metrics);
             controllers.push(Box::new(Notifier::new(self.node_id, Box::new(runner), self.recorder.clone())));

@@ -124,6 +124,10 @@ impl Outlet for EventSink {
         self.net.send_raft(to, body, urgent)
     }
 
+    fn has_work(&self) -> bool {
+        self.changes.has_work()
+    }
+
     fn replies(&self, replies: Vec<Reply>) {
         let replies = self.controllers.take_replies(self.leader.take_replies(replies));
         if !replies.is_empty() {

@@ -398,7 +398,7 @@ impl Leader {
                 Work::RemoveMember(node_id) => {
                     self.order(token, Order::Leave { node_id, force: false, for_good: false })
                 }
-                Work::Transfer(to) => self.order(token, Order::Transfer { to: Some(to) }),
+                Work::Transfer(to) => self.order(token, Order::HandOver { to }),
             };
             if let (Err(ended), Some(current)) = (asked, &mut self.current) {
                 let now_ms = current.wall_ms();

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::event_sink::{Completion, LocalRequest};
 use super::prober::Prober;
+use crate::common::stop::{StopCell, Stopped};
 use crate::common::task_host::TaskHost;
 use crate::datadir::keys::KeyStore;
 use crate::datadir::managers::managers_of;
@@ -49,6 +50,8 @@ pub struct LocalSwarm {
     /// Dropping the sender stops the agent.
     pub stop: Receiver<()>,
     pub stopped: bool,
+    /// Ends the manager.
+    pub end: Arc<StopCell<Stopped>>,
     /// Builds the hello for direct calls to other managers.
     pub hello: Box<dyn Fn() -> Hello + Send>,
     /// The applied position at the last poll of the store.
@@ -203,7 +206,15 @@ impl LocalSwarm {
             let called =
                 self.own.target(&addr, wall_ms(), || (self.hello)()).map_err(Status::from).and_then(|target| {
                     let mut client = Client::tls(target, CALL_TIMEOUT).map_err(ClientError::into_status)?;
-                    client.call(call, body, CALL_TIMEOUT).map_err(ClientError::into_status)
+                    let answer = client.call(call, body, CALL_TIMEOUT).map_err(ClientError::into_status);
+                    // No peer greets a manager with an expired certificate, so this is all that it hears of its removal. A
+                    // recovered swarm says the same of the managers that it has dropped, but that may be a mistake.
+                    let is_removed = call == Call::Issue && answer.as_ref().is_err_and(is_removal_in_renewal);
+                    let is_own_lineage = client.hello().lineage == self.store.view(State::lineage);
+                    if is_removed && is_own_lineage && self.raft.report().leader.is_none() {
+                        self.end.stop(Stopped::Removed);
+                    }
+                    answer
                 });
             match called {
                 Ok(answer) => return Ok(answer),

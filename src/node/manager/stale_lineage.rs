@@ -3,7 +3,8 @@
 //! Managers of the newer lineage reject the member. That alone does not stop it: a recovery on the minority side of a
 //! partition must not stop a swarm that is healthy or only restarting. The member reports the rejection and keeps
 //! running. It stops only after being both leaderless and rejected for longer than a reboot or a network repair takes.
-//! Its tasks stop with it. What it has resumed after a boot stops at the first rejection (`TaskManager::set_turned_away`).
+//! Its tasks may have successors, and so stop much sooner ([`tasks_patience`]). What it has resumed after a boot stops at the
+//! first rejection (`TaskManager::set_turned_away`).
 //! The newer lineage reports the members that it rejects, because most of them together are a second swarm.
 //! This module reads no clock and does no I/O.
 
@@ -12,6 +13,8 @@ use std::time::Duration;
 
 use skep_base::sys::time::Instant;
 use skep_base::types::NodeId;
+use skep_base::types::object::Profile;
+use skep_consensus::raft::Timing;
 use skep_manager::control::{CLEAR_NODE, OUTLIVED};
 
 /// A member stops after being both leaderless and rejected for this long.
@@ -20,6 +23,12 @@ const STOP_AFTER: Duration = Duration::from_secs(600);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A rejection expires after this time. A live peer repeats it sooner, because connections are redialled.
 const REJECTION_TTL: Duration = Duration::from_secs(180);
+
+/// Returns how long a rejected member keeps its tasks without a leader. An ordinary election is long over by then.
+pub fn tasks_patience(profile: Profile) -> Duration {
+    let timing = Timing::of(profile);
+    Duration::from_millis(4 * timing.tick_ms * timing.election_ticks as u64).max(Duration::from_secs(30))
+}
 
 /// Tracks rejections by managers of a newer lineage.
 #[derive(Debug, Default)]

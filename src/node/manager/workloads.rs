@@ -15,6 +15,7 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::access::Principal;
 use skep_base::types::api::Call;
+use skep_base::types::founding::{LogDefect, MENDING_LEVEL};
 use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::wire::{NodeCall, NodeReport, WorkloadAnswer, WorkloadQuery, WorkloadRead};
 use skep_base::types::{Code, NodeId, ObjectId, Outcome, Status};
@@ -69,6 +70,13 @@ impl Workloads {
         }
     }
 
+    /// See [`TaskHost::stop_tasks_at`].
+    pub fn stop_tasks_at(&self, at: Instant) {
+        if let Some(tasks) = &self.tasks {
+            tasks.stop_tasks_at(at);
+        }
+    }
+
     pub fn assignments(&self) -> MutexGuard<'_, Assignments<StreamId>> {
         lock(&self.assignments)
     }
@@ -95,6 +103,12 @@ impl Workloads {
         }
         let node =
             || request.caller.node_id().ok_or_else(|| Status::new(Code::PermissionDenied, "this call is for a node"));
+        let step_down = |node, change, instance, defect, is_founder: bool| {
+            let is_node_heard = node == here || attendance.is_vouched_for(node);
+            let mends = is_founder && store.view(|state| state.feature_level()) >= MENDING_LEVEL;
+            let request = rolled_back::Request { node, instance, is_node_heard, defect, mends };
+            rolled_back::decide(&store.snapshot(), request, control::nodes_attempt_id(change, attempt), wall_ms())
+        };
         Ok(match request.call {
             Call::Write => control::workload::decide(&store.snapshot(), &decode(request)?, by, attempt, wall_ms()),
             Call::Query => match decode(request)? {
@@ -140,17 +154,14 @@ impl Workloads {
                     NodeReport::Attachment(_)
                     | NodeReport::Leave { .. }
                     | NodeReport::Record { .. }
-                    | NodeReport::RolledBack { .. },
+                    | NodeReport::RolledBack { .. }
+                    | NodeReport::Mend { .. },
                 ) if !confirmed => Step::Barrier,
                 (node, NodeReport::RolledBack { change, instance }) => {
-                    let is_node_heard = node == here || attendance.is_vouched_for(node);
-                    let request = rolled_back::Request { node, instance, is_node_heard };
-                    rolled_back::decide(
-                        &store.snapshot(),
-                        request,
-                        control::nodes_attempt_id(change, attempt),
-                        wall_ms(),
-                    )
+                    step_down(node, change, instance, LogDefect::GoneBack, false)
+                }
+                (node, NodeReport::Mend { change, instance, defect }) => {
+                    step_down(node, change, instance, defect, true)
                 }
                 (node, NodeReport::Leave { change }) => {
                     node_requests::decide_leave(&store.snapshot(), node, change, attempt, wall_ms())
@@ -241,7 +252,7 @@ impl Workloads {
     pub fn ended<W>(store: &Store, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<W> {
         match decode(request) {
             _ if request.call == Call::Report => match decode(request) {
-                Ok(NodeReport::RolledBack { .. }) => Step::Refuse(rolled_back::under_way()),
+                Ok(NodeReport::RolledBack { .. } | NodeReport::Mend { .. }) => Step::Refuse(rolled_back::under_way()),
                 Ok(NodeReport::Leave { .. }) => node_requests::leave_ended(outcome),
                 Ok(NodeReport::Record { .. }) => node_requests::record_ended(outcome),
                 _ => attachments::ended(outcome),

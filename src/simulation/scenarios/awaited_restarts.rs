@@ -57,6 +57,47 @@ fn the_node_starts_the_task_and_the_next_leader_keeps_it() {
 }
 
 #[test]
+fn a_daemon_that_is_restarted_without_a_leader_finds_the_task_in_the_boot_memo() {
+    for in_overlay in [false, true] {
+        let mut world = swarm();
+        world.let_boot_alone(1);
+        let network = world.create_network("front", "");
+        let spec = database().secret("key");
+        let task = await_restart(&mut world, &if in_overlay { spec.network(network) } else { spec });
+        world.change_leader(OUTAGE_MS);
+        world.run(1000);
+        world.restart_daemon(1);
+        world.run(20_000);
+        assert_eq!(world.serving("a"), [task].into());
+        world.run(OUTAGE_MS);
+        world.settle();
+        assert!(world.state().task(task).unwrap().is_serving());
+    }
+}
+
+#[test]
+fn a_node_starts_nothing_alone_once_a_finite_disconnect_wait_has_passed() {
+    for (wait, expected) in [("5s", 0), ("1h", 1)] {
+        for has_started in [false, true] {
+            let mut world = swarm();
+            let task = await_restart(&mut world, &Spec::replicated("a", 1).label("skep.disconnect.wait", wait));
+            if has_started {
+                world.run(10_000);
+            }
+            world.change_leader(OUTAGE_MS);
+            if has_started {
+                world.node(1).kill(task);
+            }
+            world.run(60_000);
+            assert_eq!(world.serving("a").len(), expected, "{wait} {has_started}");
+            world.run(OUTAGE_MS);
+            world.settle();
+            assert_eq!(world.serving("a").len(), 1);
+        }
+    }
+}
+
+#[test]
 fn the_delay_holds_with_and_without_a_leader() {
     for outage_ms in [0, OUTAGE_MS] {
         let mut world = swarm();

@@ -8,6 +8,7 @@ use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::monotonic;
 use skep_base::types::ChangeId;
 use skep_base::types::api::Call;
+use skep_base::types::founding::LogDefect;
 use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::volumes::VolumeSummary;
 use skep_base::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
@@ -57,8 +58,17 @@ impl Client {
 
     /// Sends [`NodeReport::RolledBack`] once.
     #[doc(hidden)]
-    pub fn report_rollback(&mut self, instance: Option<Instance>, timeout: Duration) -> Result<(), ClientError> {
-        let body = envelope::encode_v2(&NodeReport::RolledBack { change: ChangeId(OsEntropy.next_u128()), instance });
+    pub fn report_rollback(
+        &mut self,
+        instance: Option<Instance>,
+        defect_of_founder: Option<LogDefect>,
+        timeout: Duration,
+    ) -> Result<(), ClientError> {
+        let change = ChangeId(OsEntropy.next_u128());
+        let body = envelope::encode_v2(&match defect_of_founder {
+            Some(defect) => NodeReport::Mend { change, instance, defect },
+            None => NodeReport::RolledBack { change, instance },
+        });
         self.attempt_with(Call::Report, &body, monotonic() + timeout, envelope::decode_v2)
     }
 

@@ -568,7 +568,9 @@ fn ping(input: &[u8]) {
 }
 
 fn ping_seeds() -> Vec<(String, Vec<u8>)> {
-    numbered([Ping { sent_ns: 1, wall_ms: 2, sync_us: 3, mark: Some((4, 5)), disk: DiskLevel::Low }.encode()])
+    numbered([
+        Ping { sent_ns: 1, wall_ms: 2, sync_us: 3, mark: Some((4, 5)), disk: DiskLevel::Low, has_work: true }.encode()
+    ])
 }
 
 fn raft_messages(input: &[u8]) {

@@ -185,7 +185,7 @@ impl World {
         token
     }
 
-    pub(super) fn request(&mut self, id: NodeId, event: Event) {
+    pub fn request(&mut self, id: NodeId, event: Event) {
         let after = self.between((10, 200));
         self.at_node(id, after, Happening::Request(Box::new(event)));
     }

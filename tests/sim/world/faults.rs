@@ -133,6 +133,12 @@ impl World {
         self.note(|_| format!("node {} finds its disk {room:?}", id.0));
     }
 
+    /// A program on the manager waits for the lead from now on, or none does.
+    pub fn set_work(&mut self, id: NodeId, has_work: bool) {
+        self.nodes.get_mut(&id).expect("the node exists").has_work = has_work;
+        self.note(|_| format!("node {} has work: {has_work}", id.0));
+    }
+
     /// Only so many bytes fit on the disk from now on; `None` makes room.
     pub fn limit_disk(&mut self, id: NodeId, free: Option<u64>) {
         self.nodes[&id].disk.limit(free);

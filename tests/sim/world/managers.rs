@@ -126,6 +126,7 @@ impl World {
         match happening {
             Happening::Tick => {
                 machine.step(now, Event::OwnSync { sync_us: node.sync_us.1 });
+                machine.step(now, Event::Work { node: id, has_work: node.has_work });
                 if node.room != run.room {
                     run.room = node.room;
                     let space = DiskSpace { level: node.room, segments: 2, ..DiskSpace::default() };

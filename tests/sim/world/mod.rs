@@ -7,6 +7,7 @@ mod clients;
 mod faults;
 mod managers;
 mod memory;
+mod mending;
 mod network;
 mod orders;
 mod recovery;
@@ -265,6 +266,10 @@ impl World {
 
     pub fn term(&self, id: NodeId) -> u64 {
         self.nodes[&id].run.as_ref().map_or(0, |run| run.machine.leadership().term.0)
+    }
+
+    pub fn lags(&self, id: NodeId) -> skep_base::types::lag::Lags {
+        self.nodes[&id].run.as_ref().expect("it runs").machine.lags()
     }
 
     pub fn followers(&self) -> Vec<NodeId> {

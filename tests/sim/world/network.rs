@@ -321,12 +321,14 @@ impl World {
         let sync_us = if node.stalled { 10_000_000 } else { node.sync_us.1 };
         let rtt_us = 2 * self.net.latency_us.1;
         let low = Event::PeerDisk { node: peer, level: node.room };
+        let work = Event::Work { node: peer, has_work: node.has_work };
         let event = Event::Measured { node: peer, rtt_us, sync_us, mark };
         let node = self.nodes.get_mut(&id).expect("the node exists");
         let now = node.clock.at(self.now);
         let machine = &mut node.run.as_mut().expect("it runs").machine;
         machine.step(now, event);
         machine.step(now, low);
+        machine.step(now, work);
         self.finish_soon(id);
     }
 }

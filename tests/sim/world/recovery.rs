@@ -69,6 +69,12 @@ impl World {
         true
     }
 
+    /// Returns the state that a recovery from this manager's disk would begin with.
+    pub(super) fn recoverable_state(&self, id: NodeId) -> State {
+        let node = &self.nodes[&id];
+        everything(node, &self.layout, node.lineage).0
+    }
+
     /// Former managers that can be started again, with all that they had.
     pub fn left_behind(&self) -> Vec<NodeId> {
         let may_return = |id: &NodeId| {

@@ -5,7 +5,7 @@
 //! back. What people ask is decided by `control`, against the leader's state. A node is promoted once at most, and demoted
 //! once: what a demoted manager's process does is not simulated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep::types::api::{Answer, Call, Write, WriteRequest};
 use skep::types::log::Command;
@@ -54,6 +54,10 @@ pub struct Court {
     pub idle: bool,
     /// Workers: nodes that have never managed.
     pub workers: Vec<NodeId>,
+    /// Managers are founders, which mend themselves (`mending`). So nobody replaces a lost member.
+    pub mends: bool,
+    /// Founders that have set their logs aside, and have not joined again.
+    pub set_aside: BTreeSet<NodeId>,
     /// Nodes that ask to be taken into the group, since when.
     joining: BTreeMap<Token, (NodeId, Instant)>,
     /// What people asked, and what became of it.
@@ -123,7 +127,7 @@ impl World {
     }
 
     /// Proposes a change at a manager; `None` when its outcome is not known.
-    fn propose_change(&mut self, id: NodeId, change: Change) -> Option<Outcome> {
+    pub(super) fn propose_change(&mut self, id: NodeId, change: Change) -> Option<Outcome> {
         let token = self.token(id);
         self.issued.insert(change.id);
         self.court.asked.insert(token, None);
@@ -207,7 +211,7 @@ impl World {
     }
 
     /// What a manager's wall clock shows. It has room to be set back.
-    fn wall_ms(&self, id: NodeId) -> u64 {
+    pub(super) fn wall_ms(&self, id: NodeId) -> u64 {
         (BEGAN_MS + self.now.as_nanos() / 1_000_000).saturating_add_signed(self.nodes[&id].clock.wall_ms)
     }
 
@@ -269,7 +273,7 @@ impl World {
                 Work::RemoveMember(node_id) => {
                     Event::Order { token, order: Order::Leave { node_id, force: false, for_good: false } }
                 }
-                Work::Transfer(to) => Event::Order { token, order: Order::Transfer { to: Some(to) } },
+                Work::Transfer(to) => Event::Order { token, order: Order::HandOver { to } },
             };
             self.request(id, event);
         }
@@ -332,13 +336,13 @@ impl World {
         let Some(leader) = self.leader().filter(|leader| !self.nodes[leader].paused) else { return };
         let now = self.now;
         self.court.joining.retain(|_, (_, since)| now.since(*since) < ms(3000));
-        for id in self.court.workers.clone() {
+        for id in [self.court.workers.clone(), self.court.set_aside.iter().copied().collect()].concat() {
             let is_to_manage = self.view(leader, |state| {
                 node_of(state, id)
                     .is_some_and(|node| (node.role, node.spec.desired_role) == (Role::Manager, Role::Manager))
             });
             let asks = self.court.joining.values().any(|(joiner, _)| *joiner == id);
-            if is_to_manage && !asks && !self.nodes.contains_key(&id) {
+            if is_to_manage && !asks && (!self.nodes.contains_key(&id) || self.court.set_aside.contains(&id)) {
                 let token = self.token(leader);
                 self.court.joining.insert(token, (id, now));
                 let order = Order::Join { node_id: id, addr: address(id) };
@@ -348,9 +352,18 @@ impl World {
     }
 
     fn taken_in(&mut self, id: NodeId, result: &OrderResult) {
-        if let OrderResult::Done(Answer::Joined(answer)) = result
-            && !self.nodes.contains_key(&id)
-        {
+        let OrderResult::Done(Answer::Joined(answer)) = result else { return };
+        if self.court.set_aside.remove(&id) {
+            let node = self.nodes.get_mut(&id).expect("the node exists");
+            node.raft_id = answer.raft_id;
+            // The others remember the starts that an old directory has lost.
+            node.boot += 1000;
+            node.image = None;
+            self.raft_ids.insert(answer.raft_id, id);
+            self.may_fence.remove(&id);
+            self.lost = None;
+            self.boot(id, &Start::Disk);
+        } else if !self.nodes.contains_key(&id) {
             self.new_node_as(id, answer.raft_id);
             self.boot(id, &Start::Disk);
         }

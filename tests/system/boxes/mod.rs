@@ -2,6 +2,7 @@
 
 mod history;
 mod through_map;
+mod tie_breaker;
 mod tills;
 
 use std::collections::BTreeMap;

@@ -45,6 +45,9 @@ pub struct NodeFacts {
     pub was_rolled_back: bool,
     /// The node resumes its tasks if it boots without a leader.
     pub boots_alone: bool,
+    /// The node has the founders' list and secret.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_founder: bool,
     /// The volumes of running tasks that had files before a boot and none after it, each with when the node found that.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub emptied_volumes: BTreeMap<String, Timestamp>,

@@ -398,6 +398,12 @@ pub enum NodeReport {
         change: ChangeId,
         instance: Option<super::instance::Instance>,
     },
+    /// Works like [`Self::RolledBack`] for a founder, which the leader promotes again afterwards.
+    Mend {
+        change: ChangeId,
+        instance: Option<super::instance::Instance>,
+        defect: crate::types::founding::LogDefect,
+    },
 }
 
 /// Connects or disconnects a standalone container. The caller repeats it until the answer is `Done`.

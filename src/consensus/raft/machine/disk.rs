@@ -124,38 +124,6 @@ impl Machine {
     pub(super) fn has_applied_tail(&self) -> bool {
         !self.creating_snapshot && self.low_disk_tail.is_some_and(|tail| self.applied >= tail)
     }
-
-    /// Transfers leadership to a voter with more disk space. A leader with a full disk stays if the voters with room
-    /// are no majority, because they could commit nothing.
-    pub(super) fn watch_space(&mut self, now: Instant) {
-        let tried = self.handed_over_at.is_some_and(|at| now.since(at) < DISK_STALL);
-        if self.disk.level == DiskLevel::Ok || tried || self.node.raft.lead_transferee.is_some() {
-            return;
-        }
-        let with_room = self.voters().filter(|member| self.has_room(member)).count();
-        if self.disk.level == DiskLevel::Full && with_room <= self.voters().count() / 2 {
-            return;
-        }
-        // A voter that is low on disk space still accepts changes that remove objects, so it is better than a leader
-        // with a full disk.
-        let level = self.disk.level;
-        if self.transfer_to_healthy() || self.transfer_to_best(|peer, lag| peer.disk < level && lag <= MAX_LAG_ENTRIES)
-        {
-            self.handed_over_at = Some(now);
-            let why = if self.disk.is_log_lost() { "the log is lost" } else { "the disk is almost full" };
-            warn!("{why}: handing leadership over");
-        }
-    }
-
-    /// Transfers leadership to a caught-up voter whose disk is fast and has room.
-    pub(super) fn transfer_to_healthy(&mut self) -> bool {
-        self.transfer_to_best(is_healthy)
-    }
-}
-
-/// Whether a voter that lags by `lag` entries is a preferred target for a leadership transfer.
-pub(super) fn is_healthy(peer: &Peer, lag: u64) -> bool {
-    peer.sync_us <= HEALTHY_SYNC_US && peer.disk == DiskLevel::Ok && lag <= MAX_LAG_ENTRIES
 }
 
 /// What a command means for a disk that is low on space.
@@ -423,24 +391,6 @@ mod tests {
             let Some(OrderResult::Refused(status)) = result else { panic!("{result:?}") };
             assert!(status.message.contains("is full"), "{status}");
         }
-    }
-
-    #[test]
-    fn leadership_goes_to_who_can_take_it_at_once_and_has_more_room() {
-        let now = Instant::from_nanos(1_000_000_000);
-        let mut machine = crate::raft::machine::tests::machine(now, 3);
-        let nodes: Vec<(NodeId, RaftId)> = machine.voters().map(|member| (member.node_id, member.raft_id)).collect();
-        let last = machine.node.raft.raft_log.last_index();
-        for (place, matched) in [(1, last), (2, 0)] {
-            machine.peers.entry(nodes[place].0).or_default().up = true;
-            machine.node.raft.mut_prs().get_mut(nodes[place].1.0).unwrap().matched = matched;
-        }
-        assert_eq!(machine.best_voter(|_, _| true), Some(nodes[1].1));
-        assert_eq!(machine.best_voter(|_, lag| lag == last), Some(nodes[2].1));
-        let slow = Peer { sync_us: HEALTHY_SYNC_US + 1, ..Peer::default() };
-        let low = Peer { disk: DiskLevel::Low, ..Peer::default() };
-        assert!(is_healthy(&Peer::default(), MAX_LAG_ENTRIES) && !is_healthy(&Peer::default(), MAX_LAG_ENTRIES + 1));
-        assert!(!is_healthy(&slow, 0) && !is_healthy(&low, 0));
     }
 
     #[test]

@@ -44,11 +44,6 @@ impl Machine {
         }
     }
 
-    /// Transfers leadership to a healthy voter, or else to any reachable one. Returns whether a transfer began.
-    pub(super) fn hand_over(&mut self) -> bool {
-        self.transfer_to_healthy() || self.transfer_to_best(|_, _| true)
-    }
-
     /// Calls [`Self::fence`] if this batch of events showed that the replica is wrong. Stops such a leader once its
     /// leadership transfer ends or times out.
     pub(super) fn watch_fence(&mut self, now: Instant) {

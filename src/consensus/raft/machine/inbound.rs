@@ -82,6 +82,7 @@ impl Machine {
             MessageType::MsgAppend if self.is_over_budget() || self.has_no_room_for(&message) => return,
             // A sole voter would win at once, and raft-rs panics if it wins while a Ready is unsynced.
             MessageType::MsgTimeoutNow if self.is_installing() || self.is_sole_voter() => return,
+            MessageType::MsgTimeoutNow => self.ranking.takes_over(now, &message),
             MessageType::MsgReadIndex => self.pacing.follower_reads(now),
             MessageType::MsgSnapshot => return self.on_snapshot_offer(now, from, message),
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse
@@ -97,6 +98,9 @@ impl Machine {
             _ => {}
         }
         let is_answer = message.msg_type == MessageType::MsgAppendResponse;
+        if is_answer {
+            self.open_window(message.from);
+        }
         self.step_raft(message);
         // Promote a learner that has caught up without waiting for the next tick.
         if is_answer && self.has_learners() {

@@ -12,6 +12,8 @@ pub(super) struct LagTests {
     /// beyond its own log, and a leader's heartbeats carry none.
     heard_commit: Index,
     followers: BTreeMap<NodeId, LagTest>,
+    /// How long this leader has had no connection to each follower that lacks one.
+    unlinked: BTreeMap<NodeId, Duration>,
 }
 
 impl LagTests {
@@ -42,7 +44,8 @@ impl Machine {
             Verdict::Behind(cause) => Some(cause),
             Verdict::Unknown | Verdict::Current => None,
         };
-        Lags { own, members, has_full_peer: self.some_disk_full }
+        let unlinked = self.lag.unlinked.iter().filter(|(_, lasted)| **lasted >= UNLINKED_AFTER).map(|(node, _)| *node);
+        Lags { own, members, has_full_peer: self.some_disk_full, unlinked: unlinked.collect(), work: self.work() }
     }
 
     pub(super) fn test_lag(&mut self, now: Instant) {
@@ -55,6 +58,7 @@ impl Machine {
         }
 
         let mut former = std::mem::take(&mut self.lag.followers);
+        let unlinked = std::mem::take(&mut self.lag.unlinked);
         if !self.is_leader() {
             return;
         }
@@ -68,7 +72,11 @@ impl Machine {
                     }
                     test.tick(elapsed, sample);
                 }
-                None => test.disconnected(),
+                None => {
+                    test.disconnected();
+                    let before = unlinked.get(&member.node_id).copied().unwrap_or_default();
+                    self.lag.unlinked.insert(member.node_id, before + elapsed);
+                }
             }
             self.lag.followers.insert(member.node_id, test);
         }
@@ -109,6 +117,8 @@ impl Machine {
     }
 }
 
+/// A manager that nobody reaches has been declared down by this time.
+const UNLINKED_AFTER: Duration = Duration::from_secs(60);
 /// A sync that takes longer is the likely cause if nothing is applied.
 const HUNG_SYNC: Duration = Duration::from_secs(1);
 

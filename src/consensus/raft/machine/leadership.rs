@@ -76,6 +76,7 @@ impl Machine {
             transfer.ended = Some(now);
         }
         self.mark_proposed = None;
+        self.ranking.lead_ended();
         for peer in self.peers.values_mut() {
             peer.snapshot = None;
         }

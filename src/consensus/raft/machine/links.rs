@@ -1,4 +1,4 @@
-//! Handles ticks, link changes and ping results. Ticks detect stalled disks, transfers and snapshot fetches.
+//! Handles ticks, link changes and ping results. Ticks detect stalled transfers and snapshot fetches.
 
 use super::*;
 
@@ -28,11 +28,10 @@ impl Machine {
         if !expired.is_empty() {
             self.effects.replies.push(Reply::ReadFailed(expired));
         }
+        self.watch_rank(now);
         if !self.is_leader() {
             self.watch_ended_transfer(now);
         } else {
-            self.watch_disk(now);
-            self.watch_space(now);
             self.watch_transfer();
             self.watch_snapshots(now);
             self.promote_learners();
@@ -46,30 +45,6 @@ impl Machine {
         let raft = &mut self.node.raft;
         if raft.state == StateRole::Follower && !raft.promotable() && raft.pass_election_timeout() {
             raft.leader_id = 0;
-        }
-    }
-
-    /// Disk latency is part of a leader's liveness: heartbeats alone would keep a leader that can write nothing.
-    pub(super) fn watch_disk(&mut self, now: Instant) {
-        let stall = self.in_flight.iter().find(|flight| flight.sync).map_or(Duration::ZERO, |f| now.since(f.since));
-        // Retry periodically: a transfer may fail, and the swarm commits nothing under a stalled leader.
-        let tried = self.handed_over_at.is_some_and(|at| now.since(at) < DISK_STALL);
-        let free = self.node.raft.lead_transferee.is_none();
-        if stall <= DISK_STALL || tried || !free || planted(Fault::StalledLeaderStays) {
-            return;
-        }
-        // The next leader needs a majority without this member.
-        let others =
-            self.voters().filter(|member| member.raft_id != self.raft_id && self.is_up(member.node_id)).count();
-        if others <= self.voters().count() / 2 {
-            return;
-        }
-        // A slow or almost full disk is better than a stalled one. But wait longer before choosing such a voter: all
-        // disks may have stalled at once, and this leader still serves reads.
-        if self.transfer_to_healthy() || stall > 3 * DISK_STALL && self.hand_over() {
-            self.handed_over_at = Some(now);
-            self.effects.happened.push(JournalEvent::DiskStalled);
-            warn!("the disk has not finished a write for {DISK_STALL:?}: handing leadership over");
         }
     }
 

@@ -1,7 +1,6 @@
 //! Handles administrative requests (leadership transfer, join, leave, address change) and proposes the resulting
 //! membership changes.
 
-use super::disk::is_healthy;
 use super::*;
 
 impl Machine {
@@ -29,7 +28,8 @@ impl Machine {
         }
         let immediate = match order {
             Order::Snapshot => None,
-            Order::Transfer { to } => self.order_transfer(token, to),
+            Order::Transfer { to } => self.order_transfer(token, to, true),
+            Order::HandOver { to } => self.order_transfer(token, Some(to), false),
             Order::Join { node_id, addr } => self.order_join(token, node_id, addr),
             Order::Leave { node_id, force, for_good } => self.order_leave(token, node_id, force, for_good),
             Order::SetAddress { node_id, addr } => self.order_address(token, node_id, &addr),
@@ -39,8 +39,10 @@ impl Machine {
         }
     }
 
-    pub(super) fn order_transfer(&mut self, token: Token, to: Option<NodeId>) -> Option<OrderResult> {
+    /// With `is_chosen`, a person has asked for the transfer.
+    fn order_transfer(&mut self, token: Token, to: Option<NodeId>, is_chosen: bool) -> Option<OrderResult> {
         if to == Some(self.node_id) {
+            self.suspend_ranking();
             return Some(OrderResult::Done(Answer::Leader(self.node_id)));
         }
         if self.orders.transfer.is_some() {
@@ -48,7 +50,7 @@ impl Machine {
             return Some(OrderResult::Refused(status.with_hint("see who leads with `skep members`")));
         }
         let target = match to {
-            None => self.best_voter(is_healthy).or_else(|| self.best_voter(|_, _| true)),
+            None => self.best_voter(),
             Some(node) => match self.voters().find(|member| member.node_id == node) {
                 Some(member) if self.is_up(node) => Some(member.raft_id),
                 Some(_) => {
@@ -67,7 +69,8 @@ impl Machine {
         };
         self.node.transfer_leader(to.0);
         self.effects.happened.push(JournalEvent::HandsOver { to });
-        self.orders.transfer = Some(Transfer { token: Some(token), to, term: Term(self.node.raft.term), ended: None });
+        let term = Term(self.node.raft.term);
+        self.orders.transfer = Some(Transfer { token: Some(token), to, term, ended: None, is_chosen });
         None
     }
 
@@ -370,36 +373,6 @@ impl Machine {
             let node_id = member.node_id;
             self.orders.want(QueuedChange { token: None, node_id, kind, force: false });
         }
-    }
-
-    /// Begins a transfer to [`Self::best_voter`]. Returns false if there is none.
-    pub(super) fn transfer_to_best(&mut self, is_fit: impl Fn(&Peer, u64) -> bool) -> bool {
-        if !self.is_leader() {
-            return false;
-        }
-        let Some(to) = self.best_voter(is_fit) else { return false };
-        self.node.transfer_leader(to.0);
-        self.effects.happened.push(JournalEvent::HandsOver { to });
-        if self.orders.transfer.is_none() {
-            self.orders.transfer = Some(Transfer { token: None, to, term: Term(self.node.raft.term), ended: None });
-        }
-        true
-    }
-
-    /// The reachable voter with the longest log among those that pass `is_fit`, which gets the peer and its lag in
-    /// entries.
-    pub(super) fn best_voter(&self, is_fit: impl Fn(&Peer, u64) -> bool) -> Option<RaftId> {
-        let raft = &self.node.raft;
-        let last = raft.raft_log.last_index();
-        self.voters()
-            .filter(|member| member.raft_id != self.raft_id)
-            .filter_map(|member| {
-                let peer = self.peers.get(&member.node_id).filter(|peer| peer.up)?;
-                let matched = raft.prs().get(member.raft_id.0)?.matched;
-                is_fit(peer, last.saturating_sub(matched)).then_some((matched, std::cmp::Reverse(member.raft_id)))
-            })
-            .max()
-            .map(|(_, id)| id.0)
     }
 
     pub(super) fn finish_snapshot_orders(&mut self, result: OrderResult) {

@@ -14,9 +14,11 @@ mod leadership;
 mod links;
 mod membership;
 mod pace;
+mod ranking;
 mod ready;
 mod requests;
 mod snapshots;
+mod window;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -46,6 +48,7 @@ use skep_base::sys::backoff::Backoff;
 use skep_base::sys::faults::{Fault, planted};
 use skep_base::sys::time::Instant;
 use skep_base::types::api::{Answer, DiskLevel, DiskSpace, JoinAnswer, Progress, RaftState};
+use skep_base::types::lag::Work;
 use skep_base::types::log::{Command, Configuration, StateHash};
 use skep_base::types::member::MemberChange;
 use skep_base::types::object::Profile;
@@ -64,10 +67,6 @@ const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
 const MAX_APPLYING_BYTES: u64 = 16 << 20;
 /// Entry bytes committed and not yet applied, above which a leader refuses proposals and a follower drops appends.
 const MAX_UNAPPLIED_BYTES: u64 = 64 << 20;
-/// A leader transfers leadership when its oldest unsynced append is older than this.
-const DISK_STALL: Duration = Duration::from_secs(5);
-/// A stalled leader prefers to hand over to a voter whose median sync takes at most this long.
-const HEALTHY_SYNC_US: u64 = 100_000;
 /// Minimum interval between snapshots taken to free log segments when disk space is low.
 const LOW_DISK_PAUSE: Duration = Duration::from_secs(30);
 /// A leader sends a new commit index with its next entries, or alone after this delay.
@@ -171,6 +170,7 @@ struct Peer {
     rtt_us: u64,
     sync_us: u64,
     disk: DiskLevel,
+    has_work: bool,
     marks: VecDeque<(Index, u128)>,
     /// When the peer was offered its pending snapshot, or last fetched a part of it.
     snapshot: Option<Instant>,
@@ -196,8 +196,6 @@ pub struct Machine {
     durable: Durable,
     /// The commit index last handed to the log with a sync.
     commit_asked: Index,
-    /// See [`Self::with_synced_commits`].
-    syncs_commits: bool,
     /// When the log was last asked for a sync.
     last_persist: Instant,
     /// On a leader, the commit index last sent to the followers. `commit_due` is when to send a newer one.
@@ -222,6 +220,7 @@ pub struct Machine {
     early_votes: Vec<Message>,
 
     pacing: Pacing,
+    windows: window::Windows,
     proposing: Vec<(Token, Bytes)>,
     pending: VecDeque<(Index, Term, Token)>,
     reads: Reads,
@@ -243,8 +242,7 @@ pub struct Machine {
     last_leader: Option<RaftId>,
     leader_lost: Option<Instant>,
     elections: u64,
-    /// When a stalled disk last made this leader try to hand over.
-    handed_over_at: Option<Instant>,
+    ranking: ranking::Ranking,
     stopping: bool,
     /// The bytes that controllers may still write on a low disk, to carry out a stop or to replace tasks after a boot.
     low_disk_allowance: usize,
@@ -302,7 +300,8 @@ impl Machine {
     pub fn new(now: Instant, options: Options) -> Result<Self, raft::Error> {
         let timing = Timing::of(options.profile);
         let inflight_bytes: u64 = if options.profile == Profile::Sdcard { 2 << 20 } else { 8 << 20 };
-        let message_bytes: u64 = 256 << 10;
+        // raft-rs sends all entries of a probe again once the follower has answered a part of it.
+        let message_bytes = super::frames::frame_bytes(options.profile).min(256 << 10) as u64;
         let config = Config {
             id: options.raft_id.0,
             election_tick: timing.election_ticks,
@@ -341,7 +340,6 @@ impl Machine {
             unsynced_bytes: 0,
             durable: Durable { hard_state: options.hard_state, last },
             commit_asked: options.hard_state.commit,
-            syncs_commits: false,
             last_persist: now,
             commit_sent: Index(0),
             commit_due: None,
@@ -354,7 +352,8 @@ impl Machine {
             installing: None,
             installed_early: None,
             early_votes: Vec::new(),
-            pacing: Pacing::new(options.pace, config.max_inflight_msgs, now, last.index),
+            pacing: Pacing::new(options.pace, now, last.index),
+            windows: window::Windows::new(config.max_inflight_msgs),
             proposing: Vec::new(),
             pending: VecDeque::new(),
             reads: Reads::new(options.nonce),
@@ -371,7 +370,7 @@ impl Machine {
             last_leader: None,
             leader_lost: Some(now),
             elections: 0,
-            handed_over_at: None,
+            ranking: ranking::Ranking::default(),
             stopping: false,
             some_disk_full: false,
             log_bytes: options.log_bytes,
@@ -473,6 +472,8 @@ impl Machine {
                 self.peers.entry(node).or_default().disk = level;
                 self.some_disk_full = self.peers.values().any(|peer| peer.disk == DiskLevel::Full);
             }
+            Event::Work { node, has_work } => self.on_work(node, has_work),
+            Event::WorkFailed { term } => self.on_failed_work(term),
             Event::Retire { upto } => self.on_retire(upto),
             Event::SnapshotUnreadable { position } => self.on_snapshot_unreadable(position),
             Event::Unreadable { upto } => self.on_unreadable(upto),
@@ -565,6 +566,14 @@ impl Machine {
         if self.is_leader() { HEARTBEAT_TICKS } else { 1 }
     }
 
+    pub const fn node_id(&self) -> NodeId {
+        self.node_id
+    }
+
+    pub const fn profile(&self) -> Profile {
+        self.profile
+    }
+
     /// Who leads, as last announced.
     pub const fn leadership(&self) -> Leadership {
         self.leadership
@@ -597,6 +606,7 @@ impl Machine {
         // raft-rs returns term 0 for compacted entries.
         let term = |index: u64| term(index).filter(|term| *term != 0 || index == 0);
         set_predecessor(&mut message, term)?;
+        self.mark_chosen(&mut message);
         Some(Outgoing { to, message })
     }
 

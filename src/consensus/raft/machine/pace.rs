@@ -46,9 +46,6 @@ impl Default for Pace {
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     pace: Pace,
-    /// The normal limit on in-flight appends to a follower. It is restored when the follower's entries are no longer
-    /// delayed.
-    max_inflight: usize,
     /// The time and last log index from which growth is measured.
     counted: (Instant, u64),
     busy_until: Instant,
@@ -65,8 +62,8 @@ pub(super) struct Pacing {
 }
 
 impl Pacing {
-    pub(super) fn new(pace: Pace, max_inflight: usize, now: Instant, last: Index) -> Self {
-        Self { pace, max_inflight, counted: (now, last.0), ..Self::default() }
+    pub(super) fn new(pace: Pace, now: Instant, last: Index) -> Self {
+        Self { pace, counted: (now, last.0), ..Self::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -102,9 +99,11 @@ impl Pacing {
     /// Whether to drop `message` because it is a ReadIndex heartbeat to a follower outside the fastest majority. A
     /// majority is enough to confirm the read.
     pub(super) fn spares(&self, message: &Message) -> bool {
-        message.msg_type == MessageType::MsgHeartbeat
-            && !message.context.is_empty()
-            && self.spared.contains(&message.to)
+        message.msg_type == MessageType::MsgHeartbeat && !message.context.is_empty() && self.is_spared(message.to)
+    }
+
+    pub(super) fn is_spared(&self, follower: u64) -> bool {
+        self.spared.contains(&follower)
     }
 }
 
@@ -159,7 +158,7 @@ impl Machine {
         self.pacing.race = raft.raft_log.last_index();
         for id in self.pacing.spared.drain(..) {
             // Restore the limit even after a step-down: raft-rs would keep it for the next term.
-            raft.adjust_max_inflight_msgs(id, self.pacing.max_inflight);
+            raft.adjust_max_inflight_msgs(id, self.windows.of(id));
             // Send at least one append, for the commit index. Send more while entries remain and the in-flight window
             // has room.
             let mut before = None;
@@ -190,6 +189,21 @@ mod tests {
     use MessageType::*;
 
     use super::*;
+
+    #[test]
+    fn the_window_of_a_follower_opens_by_one_append_with_each_answer() {
+        let mut leader = Leader::after(2, 0);
+        let sent = |leader: &mut Leader| (0..10).filter(|_| !leader.propose(1).is_empty()).count();
+        let first = sent(&mut leader);
+        assert!((4..=5).contains(&first), "{first}");
+        // The first answer acknowledges entries that were not sent, so that nothing is left in flight.
+        leader.hear(2, MsgAppendResponse);
+        assert_eq!(sent(&mut leader), first + 1);
+        leader.turn([Event::Unreachable { node: NodeId(2) }]);
+        leader.propose(1);
+        leader.hear(2, MsgAppendResponse);
+        assert_eq!(sent(&mut leader), 4);
+    }
 
     /// Member 1 as leader, with instant syncs.
     struct Leader {

@@ -1,5 +1,6 @@
 //! raft-rs's ready loop: sends messages, requests persistence, and tracks what is durable.
 
+use super::ranking::{DISK_STALL, FAST_SYNC_US};
 use super::*;
 
 impl Machine {
@@ -133,18 +134,13 @@ impl Machine {
         wal::HardState { term: Term(raft.term), vote: RaftId(raft.vote), commit: Index(raft.raft_log.committed) }
     }
 
-    /// Makes the machine sync the commit index once writes have paused. That index otherwise reaches the disk only with the next
-    /// entry, so a member that boots without a majority could not apply the last write, however old it is.
-    #[must_use]
-    pub fn with_synced_commits(self, syncs_commits: bool) -> Self {
-        Self { syncs_commits, ..self }
-    }
-
+    /// Syncs the commit index once writes have paused. That index otherwise reaches the disk only with the next entry, so a
+    /// member that boots without a majority could not apply the last write, however old it is.
     pub(super) fn sync_commit_after_pause(&mut self, now: Instant) {
         let is_behind = Index(self.node.raft.raft_log.committed) > self.commit_asked;
         let has_paused = self.in_flight.is_empty() && now.since(self.last_persist) >= COMMIT_SYNC_PAUSE;
         // A Ready that is not handled yet may hold entries below that commit index.
-        if self.syncs_commits && is_behind && has_paused && !self.is_installing() && !self.node.has_ready() {
+        if is_behind && has_paused && !self.is_installing() && !self.node.has_ready() {
             self.persist(now, None, Vec::new(), None, Vec::new());
         }
     }
@@ -199,7 +195,7 @@ impl Machine {
         let mut done = self.in_flight.iter().take_while(|flight| flight.number <= number);
         let Some(since) = done.find(|flight| flight.sync).map(|flight| flight.since) else { return };
         let took = now.since(since);
-        if took > Duration::from_micros(HEALTHY_SYNC_US) {
+        if took > Duration::from_micros(FAST_SYNC_US) {
             self.effects.happened.push(JournalEvent::SlowSync { ms: took.as_millis() as u64, times: 1 });
         }
     }

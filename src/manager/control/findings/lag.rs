@@ -1,10 +1,10 @@
-//! Judges whether each manager keeps up with the leader.
+//! Judges whether each manager keeps up with the leader, and whether the leader has work.
 
 use super::round::{Round, Verdict};
 use crate::records;
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey};
-use skep_base::types::lag::{LagCause, LagReport};
+use skep_base::types::lag::{IdleLead, LagCause, LagReport};
 
 pub(super) fn judge(round: &mut Round<'_>) {
     let state = round.state;
@@ -22,6 +22,17 @@ pub(super) fn judge(round: &mut Round<'_>) {
             }
         }
     }
+    let idle = records::get::<IdleLead>(state, IdleLead::KEY).and_then(|idle| state.node(idle.node));
+    round.conclude_undated(FindingKey::Lead, idle.map(|node| of_idle_lead(&node.description.hostname)));
+}
+
+fn of_idle_lead(hostname: &str) -> Finding {
+    let subject = Subject { node: Some(hostname.to_owned()), ..Subject::default() };
+    let summary =
+        format!("manager {hostname} leads without work, while a program on another manager waits for the lead");
+    let hint = "the lead moves five minutes after a `skep raft transfer`, and only to a manager that keeps up and has room \
+                on its disk";
+    Finding::new(Cause::LeadWithoutWork, subject, summary, hint.to_owned())
 }
 
 /// Returns the finding for a manager that is behind.

@@ -14,6 +14,7 @@ use crate::{records, volumes};
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
 use skep_base::types::floor;
+use skep_base::types::founding::Mending;
 use skep_base::types::object::{Availability, Node, NodeState};
 use skep_base::types::workload::disk::DiskReport;
 use skep_base::types::{NodeId, Role, Selector};
@@ -63,10 +64,26 @@ fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&HeldUp
 
 fn judge_role(round: &mut Round<'_>, node: &Node) {
     let key = FindingKey::Role(node.id);
-    let finding = node.description.was_rolled_back().then(|| lost_role(round.state, node));
+    let finding = match records::get::<Mending>(round.state, &node.id.to_string()) {
+        Some(mending) => Some(lost_log(round.state, node, &mending)),
+        None => node.description.was_rolled_back().then(|| lost_role(round.state, node)),
+    };
     if finding.is_some() || round.open.contains_key(&key) {
         round.conclude(key, round.clock.node_updated_ms(node), finding);
     }
+}
+
+fn lost_log(state: &State, node: &Node, mending: &Mending) -> Finding {
+    let name = &node.description.hostname;
+    let times = if mending.count > 1 { format!(" {} times", mending.count) } else { String::new() };
+    let mut summary = format!("founder {name} has given up its log{times}, because {}", mending.defect.clause());
+    let mut hint = format!("its card may be failing: look for errors in `dmesg` on {name}, and replace the card");
+    if node.description.was_rolled_back() && mending.promoted_at.is_some() {
+        let reference = lost::reference(state, node.id).unwrap_or_default();
+        summary += ", and does not vote";
+        hint += &format!("; skep promotes it once a day at most, and `skep node promote {reference}` does so now");
+    }
+    Finding::new(Cause::ManagerMended, Subject { node: Some(name.clone()), ..Subject::default() }, summary, hint)
 }
 
 fn lost_role(state: &State, node: &Node) -> Finding {

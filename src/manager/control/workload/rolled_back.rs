@@ -3,10 +3,14 @@
 //! The machine may have been restored from a snapshot, or it may be an old copy beside the original. The two look alike, so the
 //! leader waits until the node is down or has announced its shutdown. One change then demotes the node and puts its data in doubt.
 //!
-//! Not here: finding the loss (`node::manager::greeting`), and the steps of the demotion (`roles`).
+//! A founder takes the same path if its log is damaged. Its data is then in no doubt.
+//!
+//! Not here: finding the loss (`node::manager::greeting`), the steps of the demotion (`roles`), and a founder's return (`mending`).
 
 use crate::records;
 use skep_base::codec::envelope;
+use skep_base::sys::faults::{Fault, planted};
+use skep_base::types::founding::{LogDefect, Mending};
 use skep_base::types::workload::instance::Instance;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::loss::UnconfirmedLoss;
@@ -21,6 +25,9 @@ pub struct Request {
     pub instance: Option<Instance>,
     /// A manager has a link or a session with the node. The instance that asks has neither.
     pub is_node_heard: bool,
+    pub defect: LogDefect,
+    /// Whether the leader is to promote the node again, as it does with a founder.
+    pub mends: bool,
 }
 
 /// Decides one request. `state` must have been read after a read barrier. After `Aborted`, the node asks again.
@@ -40,6 +47,9 @@ pub fn under_way() -> Status {
 
 /// Returns the writes that begin the demotion, or none if it is complete.
 pub fn operations(state: &State, request: Request, now: Timestamp) -> Result<Vec<Operation>, Status> {
+    if planted(Fault::LogSetAsideEarly) {
+        return Ok(Vec::new());
+    }
     let node = state.node(request.node).ok_or_else(|| Status::removed(request.node))?;
     let name = &node.description.hostname;
     let has_other_shim = node.is_unattended() && node.description.instance() != request.instance;
@@ -56,13 +66,20 @@ pub fn operations(state: &State, request: Request, now: Timestamp) -> Result<Vec
         demoted.spec.desired_role = Role::Worker;
         demoted.description.update_facts(|facts| facts.was_rolled_back = true);
         operations.push(Operation::Update(demoted.into()));
+        if request.mends {
+            let former = records::get::<Mending>(state, &node.id.to_string()).unwrap_or_default();
+            let mending = Mending { node: node.id, defect: request.defect, count: former.count + 1, ..former };
+            operations.extend(records::put_admitted(state, &mending));
+        }
     }
+    let has_gone_back = request.defect == LogDefect::GoneBack;
     let loss = Some(UnconfirmedLoss::of_rolled_back_node(now));
-    for claim in records::list::<Claim>(state) {
+    for claim in records::list::<Claim>(state).filter(|_| has_gone_back) {
         if claim.node == node.id && claim.exists && !claim.is_place() && claim.blocking_loss().is_none() {
             operations.extend(records::put_admitted(state, &Claim { loss, ..claim }));
         }
     }
+    // The role changes only once the removal from Raft is committed. Until then the node's log may be needed.
     if operations.is_empty() && node.role != Role::Worker {
         return Err(under_way());
     }

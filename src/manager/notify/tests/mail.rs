@@ -165,6 +165,8 @@ fn a_greylisted_recipient_alone_gets_the_same_e_mail_later_and_is_named_only_if_
         assert!((3..20).contains(&refused.len()) && refused[1..].iter().all(|it| *it == repeat), "{refused:?}");
 
         answer(swarm, Outcome::Sent);
+        // The next leader knows what is owed, and to whom.
+        swarm.change_leader();
         swarm.run(2 * HOUR);
         assert_eq!(attempts(swarm), [repeat]);
         assert_eq!(refusals(swarm), None);

@@ -473,7 +473,9 @@ fn report(report: NodeReport) -> Rule {
         NodeReport::Statuses(_) | NodeReport::Duplicate | NodeReport::Record { .. } | NodeReport::Unattended { .. } => {
             as_node("reports")
         }
-        NodeReport::RolledBack { .. } => polled(Node, Action::new("gives up", "its role as a manager")),
+        NodeReport::RolledBack { .. } | NodeReport::Mend { .. } => {
+            polled(Node, Action::new("gives up", "its role as a manager"))
+        }
         NodeReport::Leave { .. } => does(Node, "leaves", "the swarm"),
         NodeReport::Attachment(request) => {
             let (verb, preposition) = match request.action {

@@ -48,7 +48,7 @@ pub(super) fn of_admin(order: &Admin) -> Subject {
 
 pub(super) fn of_report(report: &NodeReport) -> Subject {
     match report {
-        NodeReport::Leave { .. } | NodeReport::RolledBack { .. } => Subject::of(Kind::Node),
+        NodeReport::Leave { .. } | NodeReport::RolledBack { .. } | NodeReport::Mend { .. } => Subject::of(Kind::Node),
         NodeReport::Attachment(_) => Subject::of(Kind::Network),
         _ => routine(Kind::Node),
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::library::testing::Swarm;
 use crate::library::tests::{TIMEOUT, eventually};
 use crate::library::{End, Error, Lead, Node};
-use skep_base::types::api::QueryKind;
+use skep_base::types::api::{Admin, Call, QueryKind};
 use skep_base::types::object::{ServiceMode, ServiceSpec};
 use skep_base::types::workload::TaskFilter;
 
@@ -34,7 +34,12 @@ fn an_error_and_a_panic_pass_the_lead_round_once_and_then_the_leader_retries_in_
     let (sender, runs) = mpsc::channel();
     let threads = [0, 1, 2].map(|index| {
         let sender = sender.clone();
-        lead_with(&swarm[index], move |_, lead| {
+        let mut is_first_run = index == first;
+        lead_with(&swarm[index], move |node, lead| {
+            // The nodes learn of each other's work from their pings.
+            if std::mem::take(&mut is_first_run) {
+                node.sleep(Duration::from_secs(3));
+            }
             sender.send((index, lead.fence()))?;
             if index == first {
                 return Err("no uplink".into());
@@ -49,6 +54,27 @@ fn an_error_and_a_panic_pass_the_lead_round_once_and_then_the_leader_retries_in_
     assert!(runs[3].0 == first && runs[4] == runs[3], "{runs:?}");
     drop(swarm);
     assert_eq!(threads.map(result_of), [const { End::Stopped }; 3]);
+}
+
+#[test]
+fn the_closure_of_a_deposed_leader_wakes_and_writes_only_what_it_has_left_unfenced() {
+    let swarm = Swarm::start(3, |builder| builder).unwrap();
+    let (sender, steps) = mpsc::channel();
+    let (began, has_begun) = mpsc::channel();
+    // Only this node has work, so the lead comes to it.
+    let index = (swarm.leader().unwrap() + 1) % 3;
+    lead_with(&swarm[index], move |node, lead| {
+        began.send(lead.swarm().to_owned())?;
+        while node.sleep(HOUR) {}
+        let map = node.map("m").with_timeout(TIMEOUT);
+        node.wait_until_ready(TIMEOUT)?;
+        let of_other_thread = std::thread::scope(|threads| threads.spawn(|| map.put("k", "1")).join().unwrap());
+        Ok(sender.send([map.put("k", "2"), map.unfenced().put("k", "3"), of_other_thread].map(|it| it.map(drop)))?)
+    });
+    let mut client = swarm[index].client().unwrap();
+    assert_eq!(has_begun.recv_timeout(TIMEOUT).unwrap(), client.hello().cluster_id.to_string());
+    client.call(Call::Admin, &Admin::Transfer { to: None }, TIMEOUT).unwrap();
+    assert_eq!(steps.recv_timeout(TIMEOUT).unwrap(), [Err(Error::Deposed), Ok(()), Ok(())]);
 }
 
 #[test]

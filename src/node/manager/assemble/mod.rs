@@ -240,8 +240,7 @@ impl<'a> Starter<'a> {
             persist_number: 0,
         };
         let machine = RaftMachine::new(monotonic(), options)
-            .map_err(|error| internal(format!("raft does not accept the log: {error}")))?
-            .with_synced_commits(self.context.boots_alone);
+            .map_err(|error| internal(format!("raft does not accept the log: {error}")))?;
         let active = Active {
             leader_notices: leader.notices,
             raft_id,

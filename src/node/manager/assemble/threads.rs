@@ -281,6 +281,7 @@ impl Starter<'_> {
             net: self.net.clone(),
             stop: stopped,
             stopped: false,
+            end: self.stop.clone(),
             hello: Box::new(self.member_hello(member.raft_id, member.lineage)),
             seen: None,
             told: None,

@@ -1,6 +1,7 @@
 //! Handles events on the links to other managers: hellos, rejections, connection changes and pings.
 
 use super::*;
+use crate::manager::stale_lineage::tasks_patience;
 use skep_base::codec::envelope;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::types::ChangeId;
@@ -188,6 +189,10 @@ impl NodeHandler {
     /// Handles a rejection by a manager of a newer lineage.
     fn stale_lineage(&mut self, now: Instant, peer: Option<NodeId>, by: &str, why: String) {
         let leaderless = Duration::from_millis(self.raft.report().leaderless_ms);
+        if let Some(member) = self.member.as_ref().filter(|_| self.leadership.leader.is_none()) {
+            let profile = member.store.view(|state| Some(state.cluster()?.spec.raft.profile)).unwrap_or_default();
+            member.requests.service().workloads.stop_tasks_at(now + tasks_patience(profile).saturating_sub(leaderless));
+        }
         match self.stale_lineage.rejected(now, peer, &why, leaderless) {
             Reaction::Stop => {
                 error!("{by} rejected this node: {why}");
@@ -271,6 +276,7 @@ impl NodeHandler {
         self.follow_peers_clocks();
         let mark = ping.mark.map_or((Index(0), 0), |(index, sum)| (Index(index), sum));
         self.raft.link(raft::Event::Measured { node: peer, rtt_us, sync_us: ping.sync_us, mark });
+        self.raft.link(raft::Event::Work { node: peer, has_work: ping.has_work });
         if self.low_disks.get(&peer).copied().unwrap_or_default() != ping.disk {
             if ping.disk == DiskLevel::Ok {
                 self.low_disks.remove(&peer);

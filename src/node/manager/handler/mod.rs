@@ -611,6 +611,7 @@ impl Handler for NodeHandler {
             sync_us: self.sync.recent_median_us(),
             mark: self.raft.mark().map(|mark| (mark.index.0, mark.sum)),
             disk: self.raft.report().disk.level,
+            has_work: self.raft.lags().work.is_here,
             ..Ping::default()
         }
     }

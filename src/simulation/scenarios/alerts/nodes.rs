@@ -1,6 +1,7 @@
 //! A lost node is one alert, and a reboot is none.
 
 use super::*;
+use skep_base::types::founding::LogDefect;
 use skep_base::types::workload::backup::repository::{GoodCopy, Part};
 use skep_base::types::workload::backup::{BackupSettings, BackupState, Cause, Fault};
 use skep_base::types::workload::disk::{Disk, DiskReport};
@@ -89,7 +90,13 @@ fn the_alert_of_a_shutdown_names_the_backup_before_the_node_is_down() {
 fn a_rolled_back_node_returns_only_without_an_original_and_its_database_then_waits() {
     let mut world = swarm(2, &[pinned("db")]);
     let ask = |world: &World, is_node_heard| {
-        let request = rolled_back::Request { node: NodeId(1), instance: Some(Instance::new(7)), is_node_heard };
+        let request = rolled_back::Request {
+            node: NodeId(1),
+            instance: Some(Instance::new(7)),
+            is_node_heard,
+            defect: LogDefect::GoneBack,
+            mends: false,
+        };
         rolled_back::operations(&world.state(), request, Timestamp(world.wall_ms())).map_err(|status| status.code)
     };
     assert_eq!(ask(&world, true).err(), Some(Code::AlreadyExists));
@@ -106,6 +113,27 @@ fn a_rolled_back_node_returns_only_without_an_original_and_its_database_then_wai
     world.run_watching(7 * MINUTE, |world| assert_eq!(world.serving("db"), [].into()));
     let hints: String = all(&world).into_iter().map(|alert| alert.hint).collect();
     assert!(hints.contains("`skep node promote n1`") && hints.contains("skep volume accept data"), "{hints}");
+}
+
+#[test]
+fn the_database_of_a_founder_waits_only_if_its_disk_has_gone_back() {
+    for (defect, serves) in [(LogDefect::Damaged, 1), (LogDefect::GoneBack, 0)] {
+        let mut world = swarm(2, &[pinned("db")]);
+        world.cut(1);
+        world.run(MINUTE);
+        let request =
+            rolled_back::Request { node: NodeId(1), instance: None, is_node_heard: false, defect, mends: true };
+        world.commit(rolled_back::operations(&world.state(), request, Timestamp(world.wall_ms())).unwrap());
+        world.reboot(1);
+        world.reconnect(1);
+        world.run(7 * MINUTE);
+        assert_eq!(world.serving("db").len(), serves);
+        let summaries: String = all(&world).into_iter().map(|alert| alert.summary).collect();
+        assert!(
+            summaries.contains(&format!("founder n1 has given up its log, because {}", defect.clause())),
+            "{summaries}"
+        );
+    }
 }
 
 #[test]

@@ -26,7 +26,7 @@ use skep_base::types::object::{PortConfig, RestartCondition, Task, TaskState};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::https::certificate::Certificate;
-use skep_base::types::workload::restart::Grant;
+use skep_base::types::workload::restart::{Directions, Grant};
 use skep_base::types::workload::wire::{AssignedTask, Assignment};
 use skep_base::types::workload::wording::sentences;
 use skep_base::types::{ObjectId, Timestamp};
@@ -125,6 +125,9 @@ impl Machine {
     /// another boot, and no set of assignments has come by `resume_at`, its tasks resume.
     pub fn with_boot_memo(mut self, memo: BootMemo, boot: String, resume_at: Instant) -> Self {
         let stage = if memo.is_empty() || memo.boot == boot { Stage::Led } else { Stage::Waiting(resume_at) };
+        if memo.boot == boot {
+            self.recall_waiting_tasks(&memo);
+        }
         let silence = Silence::Open;
         self.boot = Some(Boot {
             id: boot,
@@ -136,6 +139,31 @@ impl Machine {
             is_turned_away: false,
         });
         self
+    }
+
+    /// Takes the tasks that were waiting for their first start when the last daemon of this boot ended. The shim knows the others.
+    fn recall_waiting_tasks(&mut self, memo: &BootMemo) {
+        let has_waited = |saved: &SavedTask| {
+            let first_start = saved.grant.task.as_deref().and_then(|task| Directions::of(task).first_start);
+            saved.state == TaskState::Starting && first_start.is_some()
+        };
+        if !memo.tasks.values().any(has_waited) {
+            return;
+        }
+        for record in memo.surroundings.iter().filter(|it| matches!(it, Assignment::File(_) | Assignment::Overlay(_))) {
+            self.apply(record.clone());
+        }
+        for (id, saved) in memo.tasks.iter().filter(|(_, saved)| has_waited(saved)) {
+            self.apply(Assignment::Task(AssignedTask {
+                id: *id,
+                executor: saved.executor.clone(),
+                desired_state: TaskState::Ready,
+                state: TaskState::Assigned,
+                timestamp: Timestamp::default(),
+                task: None,
+            }));
+            self.apply(Assignment::Restartable { task: *id, grant: Some(saved.grant.clone()) });
+        }
     }
 
     /// Returns the memo if it has changed. Call it after [`Self::decide`], and store the memo before anything is sent.
@@ -170,20 +198,27 @@ impl Machine {
         }
     }
 
-    /// Stops the tasks that this or an earlier daemon has resumed, if the node was turned away.
-    pub(super) fn stop_resumed_tasks(&mut self, effects: &mut Vec<Effect>) {
-        if !self.boot.as_ref().is_some_and(|boot| matches!(boot.stage, Stage::TurnedAway)) {
+    /// Says whether the node has been turned away, and without a leader, for so long that all its tasks must stop.
+    pub const fn set_ousted(&mut self, is_ousted: bool) {
+        self.outage.is_ousted = is_ousted;
+    }
+
+    /// Whether the node's tasks may have successors, so that it must start none by itself.
+    pub(super) fn is_turned_away(&self) -> bool {
+        self.outage.is_ousted || self.boot.as_ref().is_some_and(|boot| boot.is_turned_away)
+    }
+
+    /// Stops all tasks of a node that is ousted. After a boot, a refusal alone stops what this or an earlier daemon has resumed.
+    pub(super) fn stop_refused_tasks(&mut self, effects: &mut Vec<Effect>) {
+        let has_resumed = self.boot.as_ref().is_some_and(|boot| matches!(boot.stage, Stage::TurnedAway));
+        if !self.outage.is_ousted && !(has_resumed && self.synced.is_none()) {
             return;
         }
         for (id, entry) in &mut self.tasks {
-            // The leader must see these ends as those of a shutdown, which every restart policy replaces.
-            if self.synced.is_some() {
-                entry.is_told_to_stop = false;
-                continue;
-            }
             let Some(holder) = entry.holder.filter(|holder| self.executors[*holder].is_ready()) else { continue };
             // The mark also rules out the restart of a task that has crashed.
             if !std::mem::replace(&mut entry.is_told_to_stop, true) && !entry.has_ended() {
+                entry.is_stopped_for_refusal = true;
                 effects.push(Effect::Stop(holder, *id));
             }
         }
@@ -304,9 +339,10 @@ impl Machine {
         let Some(entry) = self.tasks.get_mut(&id) else { return };
         let desired_state = entry.assigned.as_ref().map(|assigned| assigned.desired_state);
         let is_wanted = matches!(desired_state, Some(TaskState::Ready | TaskState::Running));
-        if self.boot.is_some()
+        // A leader that takes the node back must see the same after a refusal, because every restart policy replaces such a task.
+        let is_unexplained = entry.is_stopped_for_refusal || (self.boot.is_some() && !entry.is_told_to_stop);
+        if is_unexplained
             && is_wanted
-            && !entry.is_told_to_stop
             && let Some(status) = entry.status.as_mut().filter(|status| status.state == TaskState::Shutdown)
         {
             status.message = sentences::STOPPED_FOR_SHUTDOWN.to_owned();
@@ -348,7 +384,7 @@ impl Machine {
     fn saved_task(&self, entry: &Entry, before: Option<&SavedTask>) -> Option<SavedTask> {
         let assigned = entry.assigned.as_ref()?;
         let grant = entry.grant_for_boot()?;
-        if !entry.is_wanted() || grant.task.as_deref().is_none_or(has_finite_disconnect_wait) {
+        if !entry.is_wanted() || grant.task.as_deref().is_none_or(|task| disconnect_wait(task).is_some()) {
             return None;
         }
         let executor = assigned.executor.clone();
@@ -396,10 +432,12 @@ impl Machine {
     }
 }
 
-/// Whoever sets such a wait expects that the task has a successor after it, and a node cannot tell how long it was off.
-fn has_finite_disconnect_wait(task: &Task) -> bool {
+/// Returns the task's `skep.disconnect.wait`, if that is set and finite. Whoever sets such a wait expects that the task has a
+/// successor after it, and a node that boots cannot tell how long it was off.
+pub(super) fn disconnect_wait(task: &Task) -> Option<Duration> {
     let labels = &task.service_annotations.labels;
-    labels.contains_key(DISCONNECT_WAIT.key) && DISCONNECT_WAIT.of(labels) != u64::MAX
+    let wait_ms = DISCONNECT_WAIT.of(labels);
+    (labels.contains_key(DISCONNECT_WAIT.key) && wait_ms != u64::MAX).then(|| Duration::from_millis(wait_ms))
 }
 
 /// systemd stops the daemon right after its tasks. A daemon that lives this much longer belongs to a machine that stays up.

@@ -4,7 +4,7 @@
 //! begins to ask for a leader. While one answers, the start is that leader's decision. If none does for [`PATIENCE`], the node
 //! starts the task, and from then on treats it as one that it has restarted in place.
 //!
-//! The shim's memo has no such task, because an outdated memo must start nothing.
+//! The shim's memo has no such task, because an outdated memo must start nothing. The next daemon finds it in the boot memo.
 
 use std::time::Duration;
 
@@ -83,7 +83,10 @@ impl Machine {
                 let start_at = wait.due_at.max(self.outage.patience_ends_at(asked_at));
                 if now < start_at {
                     Some(start_at)
-                } else if !self.executors[executor].is_ready() {
+                } else if !self.executors[executor].is_ready()
+                    || self.is_turned_away()
+                    || self.may_have_successor(id, asked_at, now)
+                {
                     None
                 } else if self.outage.paused.contains(&id) {
                     // A backup is reading the task's volumes.

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Machine};
+use super::{Effect, Entry, Machine};
 use skep_base::codec::envelope;
 use skep_base::sys::time::Instant;
 use skep_base::types::object::{Sensitive, Task, TaskState};
@@ -64,7 +64,12 @@ impl Machine {
     pub(super) fn follow_memo(&mut self, now: Instant, now_ms: u64, effects: &mut Vec<Effect>) {
         self.mark_due_restarts(now);
         while let Some(id) = self.dirty.pop_first() {
-            if self.tasks.get(&id).is_some_and(|entry| entry.assigned.is_some()) && self.memo.is_recalled {
+            if !self.has_booted_alone() {
+                effects.extend(self.follow_first_start(id, now, now_ms));
+            }
+            let is_followed =
+                |entry: &Entry| entry.assigned.is_some() && (self.memo.is_recalled || entry.was_restarted());
+            if self.tasks.get(&id).is_some_and(is_followed) {
                 effects.extend(self.resume_after_boot(id, now, now_ms));
                 effects.extend(self.follow_restart(id, now, now_ms));
                 // A task without a record would count as failed while it waits for its dependencies.

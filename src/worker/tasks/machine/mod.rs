@@ -166,6 +166,8 @@ struct Entry {
     /// Those of `status`.
     details: TaskDetails,
     is_told_to_stop: bool,
+    /// The node has stopped the task by itself, because the managers have turned the node away.
+    is_stopped_for_refusal: bool,
     /// Its executor waits for [`Effect::Permit`].
     is_prepared: bool,
     /// It was announced since the last boot, and is not known to have started. A start would have left a record.
@@ -316,7 +318,7 @@ impl Machine {
     pub fn decide(&mut self, now: Instant, now_ms: u64) -> Vec<Effect> {
         let mut effects = self.advance_shutdown(now);
         self.dirty.extend(self.followers.take_due(now));
-        self.stop_resumed_tasks(&mut effects);
+        self.stop_refused_tasks(&mut effects);
         self.advance_boot(now);
         if self.synced.is_none() {
             if self.is_alone() {

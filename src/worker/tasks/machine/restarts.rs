@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::boot::disconnect_wait;
 use super::first_starts::Wait;
 use super::{Effect, Entry, Machine};
 use crate::executor::{Launch, Restart};
@@ -38,6 +39,8 @@ pub(super) struct Outage {
     pub paused: BTreeSet<ObjectId>,
     /// The tasks that the node may start for the first time, if no leader does.
     pub waiting: BTreeMap<ObjectId, Wait>,
+    /// See [`Machine::set_ousted`].
+    pub is_ousted: bool,
 }
 
 /// The part of an entry that only a task with a grant has.
@@ -281,6 +284,8 @@ impl Machine {
         let due_at = allowed_at.max(self.outage.patience_ends_at(crashed_at));
         let look_at = if now < due_at {
             Some(due_at)
+        } else if self.may_have_successor(id, crashed_at, now) {
+            None
         } else if self.outage.paused.contains(&id) {
             Some(now + PAUSE_POLL)
         } else if self.executors[holder].is_ready() {
@@ -292,6 +297,14 @@ impl Machine {
         self.outage.withheld.insert(id, look_at);
         self.awaiting_lease.insert(id);
         None
+    }
+
+    /// Whether the node has been without a leader for the task's whole `skep.disconnect.wait`. It has asked since `asked_at`.
+    pub(super) fn may_have_successor(&self, id: ObjectId, asked_at: Instant, now: Instant) -> bool {
+        let granted = self.tasks.get(&id).and_then(Entry::granted);
+        let Some(wait) = granted.and_then(|(task, _)| disconnect_wait(task)) else { return false };
+        // A daemon that has never had assignments cannot tell when the outage began.
+        self.synced.is_none() || now.since(self.outage.since.unwrap_or(asked_at).min(asked_at)) >= wait
     }
 
     /// Returns the executor of a task that nothing keeps from being restarted.

@@ -432,6 +432,19 @@ fn a_resumed_task_stops_at_a_refusal_and_a_later_leader_hears_of_a_shutdown() {
 }
 
 #[test]
+fn an_ousted_node_stops_a_task_that_it_has_never_resumed_and_a_later_leader_hears_of_a_shutdown() {
+    let mut machine = restarting();
+    report(&mut machine, TaskState::Running, 11_001, false);
+    machine.set_turned_away(true);
+    assert!(!stops(&mut machine, 12_000));
+    machine.set_ousted(true);
+    assert!(stops(&mut machine, 40_000));
+    report(&mut machine, TaskState::Shutdown, 40_001, false);
+    assert!(!starts(&mut machine, 600_000));
+    assert_eq!(machine.tasks[&TASK].details.cause, Some(TaskCause::NodeShutdown));
+}
+
+#[test]
 fn a_refusal_stops_what_an_earlier_daemon_has_resumed() {
     let mut machine = booted_alone();
     machine.set_turned_away(true);

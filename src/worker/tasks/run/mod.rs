@@ -134,6 +134,8 @@ struct SharedState {
     must_drop_boot_memo: bool,
     /// See [`TaskManager::set_turned_away`].
     turned_away_at: Option<Instant>,
+    /// See [`TaskManager::stop_tasks_at`].
+    stops_tasks_at: Option<Instant>,
     /// See [`Machine::has_booted_alone`].
     has_booted_alone: bool,
     /// See [`Machine::resumed_tasks`].
@@ -310,8 +312,15 @@ impl TaskManager {
             return;
         }
         state.turned_away_at = is_turned_away.then(monotonic);
+        state.stops_tasks_at = None;
         drop(state);
         lock(&self.shared.entry).set_turned_away(is_turned_away);
+        self.shared.wake.wake();
+    }
+
+    /// Makes a node that is turned away stop all its tasks at this time, unless a leader has taken it back by then.
+    pub fn stop_tasks_at(&self, at: Instant) {
+        self.shared.lock().stops_tasks_at.get_or_insert(at);
         self.shared.wake.wake();
     }
 
@@ -517,7 +526,9 @@ impl Runner {
 
     fn follow_refusal(&mut self) {
         let turned_away_at = self.shared.lock().turned_away_at;
+        let is_ousted = self.shared.lock().stops_tasks_at.is_some_and(|at| at <= monotonic());
         self.machine.set_turned_away(turned_away_at.is_some());
+        self.machine.set_ousted(turned_away_at.is_some() && is_ousted);
         if turned_away_at.is_some_and(|at| monotonic().since(at) >= INHERITED_PROXY_PATIENCE) {
             lock(&self.shared.entry).stop_inherited_proxy(self.helpers());
         }

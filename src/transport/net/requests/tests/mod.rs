@@ -298,7 +298,7 @@ fn in_words(effect: &Effect) -> String {
         Effect::Read { token } => format!("read t{token}"),
         Effect::Raft { token, order } => {
             let order = match order {
-                Order::Transfer { .. } => "transfer",
+                Order::Transfer { .. } | Order::HandOver { .. } => "transfer",
                 Order::Snapshot => "snapshot",
                 Order::Join { .. } => "join",
                 Order::Leave { .. } => "leave",
