@@ -125,6 +125,46 @@ fn with_a_broken_link_or_a_full_disk_the_lead_settles() {
 }
 
 #[test]
+fn among_disks_that_are_equally_low_work_decides() {
+    check(4, |seed| {
+        let (mut world, [first, second, idle]) = boxes_and_tie_breaker(seed);
+        for id in [idle, second, first] {
+            world.find_room(id, DiskLevel::Low);
+            world.run_for(ms(2000));
+        }
+        world.order(&Order::HandOver { to: idle });
+        world.run_for(ms(6000));
+        assert!(world.leader().is_some_and(|leader| leader != idle));
+    });
+}
+
+#[test]
+fn a_box_whose_disk_hangs_does_not_keep_the_lead_on_a_full_one() {
+    check(4, |seed| {
+        let (mut world, [first, second, idle]) = boxes_and_tie_breaker(seed);
+        world.stall(second, true);
+        world.load(1);
+        world.find_room(first, DiskLevel::Low);
+        await_leader(&mut world, idle, ms(10_000));
+        world.run_for(ms(60_000));
+        assert!(world.leader() == Some(idle) && hand_overs(&world) <= 2, "{} hand-overs", hand_overs(&world));
+    });
+}
+
+#[test]
+fn a_persons_choice_ends_with_the_lead_that_it_has_given() {
+    check(10, |seed| {
+        let (mut world, [first, second, idle]) = boxes_and_tie_breaker(seed);
+        for to in [idle, first] {
+            world.order(&Order::Transfer { to: Some(to) });
+            world.run_for(ms(5000));
+        }
+        world.lose_power(first);
+        await_leader(&mut world, second, ms(5000));
+    });
+}
+
+#[test]
 fn a_transfer_by_a_person_holds_for_five_minutes() {
     check(2, |seed| {
         let (mut world, [_, _, idle]) = boxes_and_tie_breaker(seed);

@@ -38,8 +38,10 @@ impl Unfit {
 /// Returns once the node is a worker in the swarm, or with the reason for which it must stop.
 pub fn step_down(context: &NodeContext, file: &mut NodeFile, Unfit { defect, why }: &Unfit) -> Result<(), Stopped> {
     warn!("this manager must not vote any more, and asks to go on as a worker: {why}");
-    // The boot memo is as old as the log, or belongs to the machine that this one is a copy of.
-    context.tasks.set_turned_away(true);
+    if *defect == LogDefect::GoneBack {
+        // The boot memo is as old as the log, or belongs to the machine that this one is a copy of.
+        context.tasks.set_turned_away(true);
+    }
     let cannot = |cause: &str| Stopped::Fenced(format!("{why}; it cannot go on as a worker: {cause}"));
     match await_consent(context, file, *defect) {
         Ok(()) => forget_membership(context, file).map_err(|error| cannot(&error.why)),
@@ -59,6 +61,9 @@ fn await_consent(context: &NodeContext, file: &NodeFile, defect: LogDefect) -> R
     let mut refused_since = None;
     for addr in addresses.iter().cycle() {
         let Err(status) = ask(context, file, addr, defect_of_founder) else { return Ok(()) };
+        if status.is_removal() || status.code == Code::AlreadyExists {
+            context.tasks.set_turned_away(true);
+        }
         let is_refused = patience_with(&status, defect_of_founder.is_some())
             .is_some_and(|patience| monotonic().since(*refused_since.get_or_insert_with(monotonic)) >= patience);
         if is_refused || context.progress.is_cancelled() {

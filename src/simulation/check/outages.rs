@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::{Process, SimNode};
+use skep_base::types::labels::DISCONNECT_WAIT;
 use skep_base::types::object::{RestartCondition, RestartPolicy, Task, TaskState};
 use skep_base::types::workload::wire::{Assignment, StatusBatch};
 use skep_base::types::{NodeId, ObjectId};
@@ -114,7 +115,9 @@ impl Outages {
             }
             let waited_ms = now_ms - *duty.crashed_ms.get_or_insert(now_ms);
             let is_known = view.informed_ms >= duty.since_ms + DELIVERY_MS;
-            let is_owed = !is_led && is_known && !self.stopped.contains(id) && duty.allows(process);
+            let alone_ms = waited_ms.max(now_ms - view.informed_ms);
+            let is_replaceable = finite_wait_ms(&process.task).is_some_and(|wait_ms| alone_ms + SLACK_MS >= wait_ms);
+            let is_owed = !is_led && is_known && !is_replaceable && !self.stopped.contains(id) && duty.allows(process);
             let is_late = waited_ms > PATIENCE_MS.max(duty.policy.delay_ms) + SLACK_MS;
             assert!(!(is_owed && is_late), "promise 27: {} stays dead without a leader", process.task.full_name());
             is_owed
@@ -154,6 +157,12 @@ impl OwedRestart {
         let limit = self.policy.max_attempts;
         is_restarted && (limit == 0 || self.used_attempts + process.restarts < limit)
     }
+}
+
+/// Returns the time after which the swarm replaces the task of a silent node, if the service names one.
+fn finite_wait_ms(task: &Task) -> Option<u64> {
+    let labels = &task.service_annotations.labels;
+    Some(DISCONNECT_WAIT.of(labels)).filter(|wait_ms| labels.contains_key(DISCONNECT_WAIT.key) && *wait_ms != u64::MAX)
 }
 
 const PATIENCE_MS: u64 = 10_000;

@@ -190,21 +190,6 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn the_window_of_a_follower_opens_by_one_append_with_each_answer() {
-        let mut leader = Leader::after(2, 0);
-        let sent = |leader: &mut Leader| (0..10).filter(|_| !leader.propose(1).is_empty()).count();
-        let first = sent(&mut leader);
-        assert!((4..=5).contains(&first), "{first}");
-        // The first answer acknowledges entries that were not sent, so that nothing is left in flight.
-        leader.hear(2, MsgAppendResponse);
-        assert_eq!(sent(&mut leader), first + 1);
-        leader.turn([Event::Unreachable { node: NodeId(2) }]);
-        leader.propose(1);
-        leader.hear(2, MsgAppendResponse);
-        assert_eq!(sent(&mut leader), 4);
-    }
-
     /// Member 1 as leader, with instant syncs.
     struct Leader {
         machine: Machine,
@@ -229,7 +214,8 @@ mod tests {
         fn win(&mut self, voters: u64) {
             self.machine.node.raft.become_candidate();
             self.turn([]);
-            for kind in [MsgRequestVoteResponse, MsgAppendResponse] {
+            // So many answers open each window fully.
+            for kind in [MsgRequestVoteResponse].into_iter().chain([MsgAppendResponse; 32]) {
                 for from in 2..=voters {
                     self.hear(from, kind);
                 }
@@ -315,6 +301,18 @@ mod tests {
         let mut leader = Leader::after(3, 100);
         leader.propose(20_000);
         assert_eq!(leader.wait(Pace::default().lag), "2:20000", "more than raft-rs reads for one append");
+    }
+
+    #[test]
+    fn after_a_probe_a_followers_window_opens_by_one_append_with_each_answer() {
+        let mut leader = Leader::after(3, 0);
+        let sent = |leader: &mut Leader| (0..10).filter(|_| leader.propose(1).contains("2:")).count();
+        assert_eq!(sent(&mut leader), 10);
+        leader.turn([Event::Unreachable { node: NodeId(2) }]);
+        for window in [4, 5, 6] {
+            leader.hear(2, MsgAppendResponse);
+            assert_eq!(sent(&mut leader), window);
+        }
     }
 
     #[test]

@@ -19,6 +19,12 @@ pub(super) struct Ranking {
     idle_since: Option<Instant>,
     /// The voters that have been offered the lead since the work has failed. It is `None` unless the work has failed.
     offered: Option<BTreeSet<RaftId>>,
+    /// The commit index at each tick of the last election timeout, the oldest first.
+    commits: VecDeque<u64>,
+    /// The voter to which the ranking is handing over, and the rest that follows if it does not take over.
+    attempt: Option<(RaftId, Duration)>,
+    /// The voters that have not taken over when they were asked to during this lead, as with a hung disk.
+    declined: BTreeSet<RaftId>,
     /// The next hand-over waits until this time, unless this member has to stop.
     rests_until: Instant,
     /// The last rest after an attempt that a lack of work has caused.
@@ -48,6 +54,7 @@ enum Disk {
 struct Successor {
     /// Whether it can take over at once. raft-rs refuses proposals until the voter has, for up to an election timeout.
     is_current: bool,
+    has_never_declined: bool,
     rank: Rank,
     /// Whether its disk syncs quickly. That varies too much on a card to move the lead.
     is_fast: bool,
@@ -69,7 +76,10 @@ impl Ranking {
     pub fn lead_ended(&mut self) {
         self.idle_since = None;
         self.offered = None;
+        self.attempt = None;
+        self.declined.clear();
         self.idle_rest = Duration::ZERO;
+        self.suspended_until = Instant::default();
     }
 
     /// Notes that the leader hands over to this member.
@@ -84,6 +94,8 @@ impl Machine {
     fn successors(&self) -> Vec<Successor> {
         let raft = &self.node.raft;
         let longest_silence = self.tick_interval() * SILENT_HEARTBEATS;
+        let required = raft.raft_log.last_index().saturating_sub(MAX_LAG_ENTRIES);
+        let required = required.max(self.ranking.commits.front().copied().unwrap_or(0));
         let mut successors = Vec::new();
         for member in self.voters().filter(|member| member.raft_id != self.raft_id) {
             let Some(peer) = self.peers.get(&member.node_id).filter(|peer| peer.up) else { continue };
@@ -92,7 +104,8 @@ impl Machine {
             let answers = peer.heard.is_some_and(|at| self.ranking.ticked_at.since(at) <= longest_silence);
             let is_stalled = Duration::from_micros(peer.sync_us) > DISK_STALL;
             successors.push(Successor {
-                is_current: answers && progress.matched + MAX_LAG_ENTRIES >= raft.raft_log.last_index(),
+                is_current: answers && progress.matched >= required,
+                has_never_declined: !self.ranking.declined.contains(&member.raft_id),
                 rank: Rank { disk: if is_stalled { Disk::Stalled } else { peer.disk.into() }, has_work: peer.has_work },
                 is_fast: peer.sync_us <= FAST_SYNC_US,
                 matched: progress.matched,
@@ -155,7 +168,18 @@ impl Machine {
         let is_idle = self.is_leader() && !self.ranking.has_work;
         self.ranking.ticked_at = now;
         self.ranking.idle_since = is_idle.then(|| self.ranking.idle_since.unwrap_or(now));
-        if !self.is_leader() || now < self.ranking.rests_until || self.node.raft.lead_transferee.is_some() {
+        self.ranking.commits.push_back(self.node.raft.raft_log.committed);
+        if self.ranking.commits.len() > self.timing.election_ticks {
+            self.ranking.commits.pop_front();
+        }
+        if !self.is_leader() || self.node.raft.lead_transferee.is_some() {
+            return;
+        }
+        if let Some((to, rest)) = self.ranking.attempt.take() {
+            self.ranking.declined.insert(to);
+            self.ranking.rests_until = now + rest;
+        }
+        if now < self.ranking.rests_until {
             return;
         }
         let Some((to, reason)) = self.choose_successor(now) else {
@@ -183,7 +207,7 @@ impl Machine {
                 self.ranking.offered.get_or_insert_default().insert(to);
             }
         }
-        self.ranking.rests_until = now + rest;
+        self.ranking.attempt = Some((to, rest));
     }
 
     fn choose_successor(&self, now: Instant) -> Option<(RaftId, Reason)> {
@@ -193,7 +217,7 @@ impl Machine {
         let disk = if is_stalled { Disk::Stalled } else { self.disk.level.into() };
         // A program that is deposed and elected again needs a moment to notice both.
         let lacks_work = self.has_been_idle_for(WORK_PATIENCE) && now >= self.ranking.suspended_until;
-        let own = Rank { disk, has_work: !lacks_work || disk != Disk::Sound };
+        let own = Rank { disk, has_work: !lacks_work };
 
         let mut successors = self.successors();
         let half = self.voters().count() / 2;
@@ -207,8 +231,8 @@ impl Machine {
             Disk::Stalled => successors.retain(|it| it.is_fast && it.rank.disk == Disk::Sound),
             Disk::Full | Disk::Low | Disk::Sound => {}
         }
-        if let Some(best) = successors.first().filter(|best| best.is_current && best.rank > own) {
-            return Some((best.raft_id.0, if disk == Disk::Sound { Reason::NoWork } else { Reason::Disk(disk) }));
+        if let Some(best) = successors.iter().find(|it| it.is_current && it.rank > own) {
+            return Some((best.raft_id.0, if best.rank.disk > disk { Reason::Disk(disk) } else { Reason::NoWork }));
         }
 
         // All members offer the lead in one direction, so it reaches each. Otherwise two that fail could exchange it.

@@ -66,7 +66,8 @@ pub fn operations(state: &State, request: Request, now: Timestamp) -> Result<Vec
         demoted.spec.desired_role = Role::Worker;
         demoted.description.update_facts(|facts| facts.was_rolled_back = true);
         operations.push(Operation::Update(demoted.into()));
-        if request.mends {
+        // A person may have demoted the node while it was off.
+        if request.mends && node.spec.desired_role == Role::Manager {
             let former = records::get::<Mending>(state, &node.id.to_string()).unwrap_or_default();
             let mending = Mending { node: node.id, defect: request.defect, count: former.count + 1, ..former };
             operations.extend(records::put_admitted(state, &mending));

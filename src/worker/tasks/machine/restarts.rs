@@ -303,8 +303,7 @@ impl Machine {
     pub(super) fn may_have_successor(&self, id: ObjectId, asked_at: Instant, now: Instant) -> bool {
         let granted = self.tasks.get(&id).and_then(Entry::granted);
         let Some(wait) = granted.and_then(|(task, _)| disconnect_wait(task)) else { return false };
-        // A daemon that has never had assignments cannot tell when the outage began.
-        self.synced.is_none() || now.since(self.outage.since.unwrap_or(asked_at).min(asked_at)) >= wait
+        now.since(self.outage.since.unwrap_or(asked_at).min(asked_at)) >= wait
     }
 
     /// Returns the executor of a task that nothing keeps from being restarted.
