@@ -137,7 +137,7 @@ fn prepare_plan(
         lease.write(context, |client, _| Swarm { client, timeout }.adopt_volumes(&plan.storage)).map_err(repeatable)?;
     }
     let created = lease.write(context, |client, _| Ok(Swarm { client, timeout }.create_objects(&mut plan)));
-    created.map_err(repeatable)?.map_err(|(attempted, error)| repeatable(error).while_attempting(|| attempted))?;
+    created.map_err(repeatable)?.map_err(|(attempted, error)| repeatable(*error).while_attempting(|| attempted))?;
 
     let scrutiny = if options.is_detached {
         Scrutiny::None

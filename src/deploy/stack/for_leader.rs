@@ -16,7 +16,7 @@ use skep_transport::client::ClientError;
 impl Swarm<'_> {
     /// Creates the plan's networks, secrets and configs, and gives their ids to its specs. An error comes with what was
     /// attempted.
-    pub fn create_objects(&mut self, plan: &mut DeployPlan) -> Result<(), (String, ClientError)> {
+    pub fn create_objects(&mut self, plan: &mut DeployPlan) -> Result<(), (String, Box<ClientError>)> {
         let mut new_data = Vec::new();
         let mut writes = Vec::new();
         for index in 0..plan.steps.len() {
@@ -27,7 +27,7 @@ impl Swarm<'_> {
                 }
                 // Each network takes the next free subnet, so networks are created one after the other.
                 Operation::CreateNetwork(_) | Operation::Relabel { .. } => {
-                    self.apply(plan, index).map_err(|error| (plan.steps[index].failure(), error))?;
+                    self.apply(plan, index).map_err(|error| (plan.steps[index].failure(), Box::new(error)))?;
                 }
                 _ => {}
             }
@@ -36,7 +36,7 @@ impl Swarm<'_> {
         let mut created = BTreeMap::new();
         for (index, result) in new_data.into_iter().zip(self.client.write_together(writes, self.timeout)) {
             let step = &mut plan.steps[index];
-            let id = result.map_err(|error| (step.failure(), error))?.id;
+            let id = result.map_err(|error| (step.failure(), Box::new(error)))?.id;
             step.id = Some(id);
             created.insert((step.kind, step.name.clone()), id);
         }

@@ -95,6 +95,11 @@ impl FormerManagers {
         self.rejected.insert(node, (now, address.to_owned()));
     }
 
+    /// Notes that a manager of this lineage has the address now, so that nobody is told to clear its machine.
+    pub fn replaced(&mut self, address: &str) {
+        self.rejected.retain(|_, (_, former)| former != address);
+    }
+
     /// The warning for `skep status`, until the last rejection expires.
     pub fn notice(&self, now: Instant) -> Option<String> {
         let recent = self.rejected.values().filter(|(at, _)| now.since(*at) < REJECTION_TTL);
@@ -163,6 +168,8 @@ mod tests {
         assert!(former.notice(at(179)).unwrap().contains("run at b:1 and c:1;"));
         assert!(former.notice(at(180)).unwrap().contains("runs at b:1;"));
         assert_eq!(former.notice(at(280)), None);
+        former.replaced("c:1");
+        assert!(former.notice(at(179)).unwrap().contains("runs at b:1;"));
     }
 
     #[test]

@@ -15,14 +15,17 @@ use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use skep_base::types::{Code, Status};
 
+type Outcome = Result<Vec<u8>, ClientError>;
+type OnAnswer = Box<dyn FnOnce(Answer) + Send>;
+
 /// The requests of one connection that were sent ahead, and their answers. A request is known by its encoded body.
 #[derive(Default)]
 pub(super) struct Ahead {
     /// The requests without an answer, by their streams.
     unanswered: BTreeMap<u32, (Call, Vec<u8>)>,
-    answers: BTreeMap<Vec<u8>, (Call, Result<Vec<u8>, ClientError>)>,
+    answers: BTreeMap<Vec<u8>, (Call, Outcome)>,
     /// A query that nobody waits for: its stream, and what takes its answer.
-    aside: Option<(u32, Box<dyn FnOnce(Answer) + Send>)>,
+    aside: Option<(u32, OnAnswer)>,
 }
 
 /// What a client does with its reads.

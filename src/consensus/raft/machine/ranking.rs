@@ -124,7 +124,10 @@ impl Machine {
 
     /// Begins a transfer to the best voter. Returns whether there is one.
     pub(super) fn hand_over(&mut self) -> bool {
-        let Some(to) = self.best_voter().filter(|_| self.is_leader()) else { return false };
+        if !self.is_leader() {
+            return false;
+        }
+        let Some(to) = self.best_voter() else { return false };
         self.begin_transfer(to);
         true
     }

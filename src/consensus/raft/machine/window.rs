@@ -29,7 +29,10 @@ impl Windows {
 impl Machine {
     /// Sets the window of a follower that has answered an append. Call it before raft-rs sees the answer.
     pub(super) fn open_window(&mut self, follower: u64) {
-        let Some(progress) = self.node.raft.prs().get(follower).filter(|_| self.is_leader()) else { return };
+        if !self.is_leader() {
+            return;
+        }
+        let Some(progress) = self.node.raft.prs().get(follower) else { return };
         let before = self.windows.of(follower);
         let window = if progress.state == ProgressState::Replicate { before + 1 } else { FIRST_WINDOW };
         if window > self.windows.widest {

@@ -31,7 +31,7 @@ fn of_idle_lead(hostname: &str) -> Finding {
     let summary =
         format!("manager {hostname} leads without work, while a program on another manager waits for the lead");
     let hint = "the lead moves five minutes after a `skep raft transfer`, and only to a manager that keeps up and has room \
-                on its disk";
+                on its disk; `skep raft transfer NODE` moves it now";
     Finding::new(Cause::LeadWithoutWork, subject, summary, hint.to_owned())
 }
 

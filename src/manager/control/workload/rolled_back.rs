@@ -75,8 +75,8 @@ pub fn operations(state: &State, request: Request, now: Timestamp) -> Result<Vec
     }
     let has_gone_back = request.defect == LogDefect::GoneBack;
     let loss = Some(UnconfirmedLoss::of_rolled_back_node(now));
-    for claim in records::list::<Claim>(state).filter(|_| has_gone_back) {
-        if claim.node == node.id && claim.exists && !claim.is_place() && claim.blocking_loss().is_none() {
+    for claim in records::list::<Claim>(state).filter(|claim| claim.node == node.id) {
+        if has_gone_back && claim.exists && !claim.is_place() && claim.blocking_loss().is_none() {
             operations.extend(records::put_admitted(state, &Claim { loss, ..claim }));
         }
     }

@@ -189,7 +189,9 @@ impl NodeHandler {
     /// Handles a rejection by a manager of a newer lineage.
     fn stale_lineage(&mut self, now: Instant, peer: Option<NodeId>, by: &str, why: String) {
         let leaderless = Duration::from_millis(self.raft.report().leaderless_ms);
-        if let Some(member) = self.member.as_ref().filter(|_| self.leadership.leader.is_none()) {
+        if let Some(member) = &self.member
+            && self.leadership.leader.is_none()
+        {
             let profile = member.store.view(|state| Some(state.cluster()?.spec.raft.profile)).unwrap_or_default();
             member.requests.service().workloads.stop_tasks_at(now + tasks_patience(profile).saturating_sub(leaderless));
         }

@@ -444,7 +444,11 @@ impl Handler for NodeHandler {
     }
 
     fn greeted(&mut self, caller: &Caller, hello: &Hello, is_heard: bool) -> Result<(), Status> {
-        self.peer_greeted(caller, hello, is_heard)
+        self.peer_greeted(caller, hello, is_heard)?;
+        if self.member.as_ref().is_some_and(|member| member.lineage == hello.lineage) {
+            self.former_managers.get_mut().replaced(&hello.advertise);
+        }
+        Ok(())
     }
 
     fn same_history(&self, hello: &Hello) -> Result<(), Status> {
