@@ -15,6 +15,7 @@
 //! | `settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
 //! | `records` | typed state in hidden resources: the registry of kinds, and their reads, writes and delivery |
 //! | `maps` | the keys and values of programs and scripts |
+//! | `mending` | promotes a founder again that has given up its unusable log |
 //! | `lag` | stores which managers are behind |
 //! | `images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `volumes` | the claims that keep tasks with their named volumes |
