@@ -51,6 +51,7 @@ mod scheduled_jobs;
 mod shutdowns;
 mod spare_images;
 mod standby;
+mod symptoms;
 mod tools;
 mod unattended;
 mod unplaced;

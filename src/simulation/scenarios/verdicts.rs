@@ -28,7 +28,7 @@ fn of_project(name: &str) -> Spec {
 }
 
 /// Runs while each entry node that is connected reports the `result` for its own number and each backend.
-fn probe(world: &mut World, span_ms: u64, result: impl Fn(usize, ObjectId) -> ProbeResult) {
+pub(super) fn probe(world: &mut World, span_ms: u64, result: impl Fn(usize, ObjectId) -> ProbeResult) {
     world.run_watching(span_ms, |world| {
         for number in [1, 2] {
             let node = world.node(number);

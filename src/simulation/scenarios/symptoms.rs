@@ -1,0 +1,256 @@
+//! Each symptom of a service, as `why`, `status`, its alert, the verdict of a deploy and the page show it.
+//!
+//! The snapshots are in `snapshots`, and `INSTA_UPDATE=always` records them anew. A changed one is a change of behaviour.
+
+use std::fmt::Write as _;
+
+use regex_lite::Regex;
+
+use super::verdicts::probe;
+use super::visits::swarm_with_entry_nodes;
+use super::*;
+use skep_base::types::Revision;
+use skep_base::types::access::Principal;
+use skep_base::types::alert::Alert;
+use skep_base::types::finding::Judgement;
+use skep_base::types::user::{User, UserRole};
+use skep_base::types::workload::https::entry::ProbeResult;
+use skep_base::types::workload::volumes::STACK_LABEL;
+use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use skep_manager::control::scope::Scope;
+use skep_manager::control::workload::task_summary;
+use skep_manager::orchestrator::readiness;
+use skep_manager::records;
+use skep_manager::verdict::{Comparison, Goal, Rules, ServiceFacts, Services, Target, Verdict};
+
+/// What each reader says about the service `a`.
+struct Readings {
+    why: String,
+    status: String,
+    alerts: String,
+    verdict: String,
+    viewers_why: String,
+    viewers_status: String,
+    page: String,
+}
+
+impl Readings {
+    fn of(world: &mut World) -> Self {
+        let viewer = User::for_test("guest", UserRole::Viewer, &[]);
+        world.commit(records::put_admitted(&world.state(), &viewer));
+        let state = world.state();
+        let scope = Scope::of(&state, Principal::User(viewer.reference())).unwrap().unwrap();
+        let as_admin = |what| describe(world.read(&what).unwrap());
+        let as_viewer = |what| describe(scope.read(&state, world.wall_ms(), &what).unwrap());
+        let mut alerts = String::new();
+        for alert in records::list::<Alert>(&state).filter(Alert::is_open) {
+            writeln!(alerts, "{:?}: {}\n  detail: {}", alert.kind, alert.summary, alert.detail).unwrap();
+        }
+        Self {
+            why: as_admin(WorkloadRead::ExplainService("a".to_owned())),
+            status: as_admin(WorkloadRead::Findings),
+            alerts,
+            verdict: verdict(world),
+            viewers_why: as_viewer(WorkloadRead::ExplainService("a".to_owned())),
+            viewers_status: as_viewer(WorkloadRead::Findings),
+            page: as_viewer(WorkloadRead::Overview),
+        }
+    }
+
+    /// Returns all readings, without the ids, ages and counts of restarts, which depend on the simulator's timing.
+    fn text(&self) -> String {
+        let mut text = String::new();
+        for (reader, reading) in [
+            ("why", &self.why),
+            ("status", &self.status),
+            ("alerts", &self.alerts),
+            ("verdict", &self.verdict),
+            ("why, for a viewer", &self.viewers_why),
+            ("status, for a viewer", &self.viewers_status),
+            ("page", &self.page),
+        ] {
+            writeln!(text, "== {reader}\n{reading}").unwrap();
+        }
+        for (pattern, mask) in [(r"\b[0-9a-z]{25}\b", "ID"), (r"\b(\d+(ms|s|m))+\b", "AGE"), (r"\d+ times", "N times")]
+        {
+            text = Regex::new(pattern).unwrap().replace_all(&text, mask).into_owned();
+        }
+        text
+    }
+}
+
+fn describe(answer: WorkloadAnswer) -> String {
+    let mut lines = Vec::new();
+    match answer {
+        WorkloadAnswer::Explanation(why) => {
+            lines.push(why.summary);
+            lines.extend(why.reasons.iter().map(|reason| format!("  {}: {}", reason.count, reason.text)));
+        }
+        WorkloadAnswer::Findings(json) => {
+            for finding in serde_json::from_str::<Judgement>(&json).unwrap().findings {
+                lines.push(format!("{:?}, {:?}: {}", finding.cause, finding.impact, finding.summary));
+                if !finding.detail.is_empty() {
+                    lines.push(format!("  detail: {}", finding.detail));
+                }
+            }
+        }
+        WorkloadAnswer::Overview(overview) => {
+            for row in overview.services {
+                lines.push(format!("{}: {:?}, {} of {}", row.name, row.health, row.running, row.desired));
+                lines.extend(row.reasons.iter().map(|(count, text)| format!("  {count}: {text}")));
+            }
+        }
+        other => panic!("{other:?}"),
+    }
+    lines.iter().map(|line| format!("{line}\n")).collect()
+}
+
+/// Returns the verdict of a `skep up` that has written the service, if nothing changed for another minute.
+fn verdict(world: &World) -> String {
+    let state = world.state();
+    let summary = world.summary("a");
+    let readiness = readiness::of(world.wall_ms(), &state, &summary.service);
+    let tasks = world.tasks("a").iter().map(|task| task_summary(&state, task)).collect();
+    let facts = [ServiceFacts { summary, readiness, tasks }];
+    let targets = [Target { service: "a".to_owned(), goal: Goal::Update, written: Some(Revision(0)) }];
+    let mut services = Services::new(Rules::UP);
+    let mut judge = |now_ms| services.judge(now_ms, &targets, &facts, &mut Comparison::default());
+    let first = judge(0);
+    match if matches!(first, Verdict::Failed(_)) { first } else { judge(MINUTE) } {
+        Verdict::Failed(fault) => format!("failed: {}\n", fault.reason),
+        Verdict::Waiting { obstacle, .. } => format!("waits: {obstacle}\n"),
+        other => format!("{other:?}\n"),
+    }
+}
+
+/// Returns a swarm with alerts, in which the service has had the time to start on n1.
+fn swarm(spec: &Spec) -> World {
+    let mut world = World::new(1, 2);
+    world.has_alerts = true;
+    world.change_leader(0);
+    world.create(spec);
+    world.run(5000);
+    world
+}
+
+fn one_replica() -> Spec {
+    Spec::replicated("a", 1)
+}
+
+fn of_project() -> Spec {
+    one_replica().label(STACK_LABEL, "shop").label("skep.unhealthy", "keep")
+}
+
+/// Lets the alerts open, and compares what each reader says with the snapshot `name`.
+#[track_caller]
+fn check(name: &str, mut world: World) {
+    world.run(17 * MINUTE);
+    let readings = Readings::of(&mut world);
+    insta::with_settings!({ omit_expression => true, prepend_module_to_snapshot => false }, {
+        insta::assert_snapshot!(name, readings.text());
+    });
+}
+
+#[test]
+fn a_crash_loop() {
+    check("crash_loop", swarm(&one_replica().runs(CRASH)));
+}
+
+#[test]
+fn a_program_that_cannot_start() {
+    check("cannot_start", swarm(&one_replica().runs(Program::Missing)));
+}
+
+#[test]
+fn a_crash_that_is_not_restarted() {
+    check("not_restarted", swarm(&one_replica().runs(CRASH).restart(RestartCondition::None, 0, 0)));
+}
+
+#[test]
+fn a_task_that_runs_out_of_memory() {
+    let mut world = swarm(&one_replica().restart(RestartCondition::None, 0, 0));
+    let now_ms = world.now_ms;
+    world.node(1).run_out_of_memory(now_ms);
+    check("out_of_memory", world);
+}
+
+#[test]
+fn a_server_that_has_exited() {
+    let spec = one_replica().runs(Program::Exit { after_ms: 100, code: 0 }).publish(PublishMode::Ingress, 8080);
+    check("exited_server", swarm(&spec.restart(RestartCondition::OnFailure, 0, 0)));
+}
+
+#[test]
+fn a_task_that_has_become_unhealthy() {
+    check("unhealthy", swarm(&of_project().runs(Program::Degrades { after_ms: 1000 })));
+}
+
+#[test]
+fn a_task_that_was_never_healthy() {
+    check("never_healthy", swarm(&of_project().runs(Program::NeverHealthy { after_ms: 1000 })));
+}
+
+#[test]
+fn a_constraint_that_no_node_meets() {
+    check("constraint", swarm(&one_replica().constraint("node.labels.disk==ssd")));
+}
+
+#[test]
+fn replicas_that_lack_memory() {
+    check("memory", swarm(&Spec::replicated("a", 3).memory(3 * GIB)));
+}
+
+#[test]
+fn data_on_a_node_that_is_down() {
+    let mut world = swarm(&one_replica().in_container().volume("data"));
+    world.cut(1);
+    check("node_down", world);
+}
+
+#[test]
+fn data_on_a_node_that_was_shut_down() {
+    let mut world = swarm(&one_replica().in_container().volume("data"));
+    world.shut_down(1);
+    check("node_shut_down", world);
+}
+
+#[test]
+fn a_port_that_no_node_can_open() {
+    let mut world = swarm(&one_replica().publish(PublishMode::Ingress, 8080));
+    for number in [1, 2] {
+        world.change_node(number, |node| {
+            let errors = [("8080/tcp".to_owned(), "it is broken".to_owned())].into();
+            node.description.update_facts(|facts| facts.port_errors = errors);
+        });
+    }
+    check("port_closed", world);
+}
+
+#[test]
+fn an_update_that_has_failed() {
+    for (name, action) in [("update_paused", FailureAction::Pause), ("update_rolled_back", FailureAction::Rollback)] {
+        let spec = one_replica().updates(UpdateOrder::StartFirst, 1, action);
+        let mut world = swarm(&spec);
+        world.update(&spec.runs(CRASH));
+        check(name, world);
+    }
+}
+
+#[test]
+fn a_job_that_has_failed() {
+    check("job_failed", swarm(&Spec::job("a", 1, 1).runs(CRASH).restart(RestartCondition::None, 0, 0)));
+}
+
+#[test]
+fn a_new_task_that_refuses_its_route() {
+    let spec = one_replica().label("skep.route", "a.test:80").updates(UpdateOrder::StartFirst, 1, FailureAction::Pause);
+    let mut world = swarm_with_entry_nodes();
+    world.create(&spec);
+    probe(&mut world, 5000, |_, _| ProbeResult::Answered);
+    let old = world.serving("a");
+    world.update(&spec.env("V=2").label("skep.update.deadline", "1h"));
+    probe(&mut world, 20_000, |_, task| if old.contains(&task) { ProbeResult::Answered } else { ProbeResult::Refused });
+    check("route_refused", world);
+}
+
+const MINUTE: u64 = 60_000;
