@@ -1,6 +1,7 @@
 //! Compares all that `skep up` and `skep rollback` print in their commonest situations with the files beside this one.
 //! `SKEP_BLESS=1` writes those files anew.
 
+mod everyday;
 mod scripts;
 
 use std::time::Duration;
