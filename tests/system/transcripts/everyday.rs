@@ -51,6 +51,21 @@ fn a_script_gets_the_recorded_json() {
     check("everyday-json", |command| command.replacen("skep ", "skep --json ", 1));
 }
 
+#[test]
+fn progress_is_redrawn_on_a_terminal_and_is_plain_in_a_pipe_and_absent_from_json() {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.host("m");
+    host.start_node("");
+    let create = |name: &str| format!("skep service create --name {name} host sleep 1000");
+
+    let screen = host.sh(&format!("script -qec '{}' /dev/null", create("a"))).ok();
+    assert!(screen.ends_with("\r\x1b[?7la: 1 of 1 tasks running\x1b[K\r\n\x1b[J\x1b[?7h"), "{screen:?}");
+    let log = host.sh(&create("b")).stderr;
+    assert!(log.ends_with("b: 1 of 1 tasks running\n") && !log.contains(['\x1b', '\r']), "{log:?}");
+    let script = host.sh(&create("c --json"));
+    assert_eq!((script.code, script.stderr.as_str()), (Some(0), ""));
+}
+
 fn replace(mut text: String, patterns: &[(Regex, &str)]) -> String {
     for (pattern, replacement) in patterns {
         text = pattern.replace_all(&text, *replacement).into_owned();
