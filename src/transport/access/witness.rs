@@ -212,7 +212,9 @@ impl Witness {
             LocalCaller::Daemon => "skep".to_owned(),
             LocalCaller::Account { uid: None } => "unknown".to_owned(),
             LocalCaller::Account { uid: Some(uid) } => {
-                node.is_none().then(|| account_name(uid)).flatten().unwrap_or_else(|| uid.to_string())
+                // Another machine may give a uid to another account, but 0 is root everywhere.
+                let name = if node.is_none() || uid == 0 { account_name(uid) } else { None };
+                name.unwrap_or_else(|| uid.to_string())
             }
             LocalCaller::Task { task, .. } => {
                 let name = self.store.view(|state| Some(state.task(task?)?.service_annotations.name.clone()));
