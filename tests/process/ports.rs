@@ -171,7 +171,8 @@ fn a_removed_port_is_listed_as_long_as_an_old_task_holds_it() {
     assert!(request(cluster.host("m1")).is_ok());
     assert_eq!(cluster.rows("service ls")[0]["ports"], held);
 
-    cluster.run("service update --no-healthcheck web").ok();
+    // The server would crash without its port.
+    cluster.run("service update --no-healthcheck --args 'sleep 600' web").ok();
     eventually("the port is gone", || (cluster.rows("service ls")[0]["ports"] == "").then_some(()));
     assert!(request(cluster.host("m1")).is_err());
 }

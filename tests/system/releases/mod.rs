@@ -89,22 +89,19 @@ fn check(release: &str, slot_without_name: Option<&str>) {
     m1.until_eq(BTreeSet::new(), || &stack_tasks(m1, "--filter state=running") & &recorded_tasks);
     listings::compare(m1, &recorded.join("m1.json"), Scope::Lasting);
     check_write(m2);
-    if RELEASES_WITH_UNRECORDED_OVERRIDE.contains(&release) {
-        m1.sh("sh -e /srv/stacks/deploy.sh").refused_with_hint(3, &["-c compose.yaml -c compose.override.yaml"]);
-        m1.sh("echo COMPOSE_FILE=compose.yaml:compose.override.yaml >>/srv/stacks/shop/.env").ok();
-    }
-    if slot_without_name.is_none() {
-        assert_eq!(deploy_unchanged(m1), NO_TASK);
-    } else {
-        // The guard must judge a deploy that changes a mount, and needs the new level for that.
-        m1.sh("sh -e /srv/stacks/deploy.sh").refused(3, &["skep node rm --force"]);
-    }
+    // The leader runs deploys, and needs the new level for that. The stacks serve meanwhile.
+    m1.until("sh -e /srv/stacks/serves.sh");
+    m1.sh("sh -e /srv/stacks/deploy.sh").refused(3, &["skep node rm --force"]);
 
     start(m3);
     m1.until_eq(FEATURE_LEVEL, || level(m1));
     check_write(m3);
     if let Some(slot) = slot_without_name {
         m1.until_says("volume ls", slot);
+    }
+    if RELEASES_WITH_UNRECORDED_OVERRIDE.contains(&release) {
+        m1.sh("sh -e /srv/stacks/deploy.sh").refused_with_hint(3, &["-c compose.yaml -c compose.override.yaml"]);
+        m1.sh("echo COMPOSE_FILE=compose.yaml:compose.override.yaml >>/srv/stacks/shop/.env").ok();
     }
     assert_eq!(deploy_unchanged(m1), NO_TASK);
 
