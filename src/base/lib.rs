@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `logging` | the logging macros |
 //! | `sys` | the only door to time, randomness, threads, queues, metrics, and files that a simulated disk must see |
+//! | `text` | turns the bytes of a file that a person has saved into text |
 //! | `types` | the nouns: ids, revisions, the eleven object kinds, changes, requests, limits; plain serde data |
 //! | `codec` | bytes: frames, versioned envelopes with size limits, Raft messages |
 //! | `pki` | keys, certificates, tokens, sealing: pure functions of bytes, time and entropy |
@@ -33,4 +34,5 @@ pub mod outbound;
 pub mod pki;
 pub mod sys;
 pub mod template;
+pub mod text;
 pub mod types;

@@ -72,6 +72,7 @@ fn a_passphrase_opens_a_backup_however_its_file_was_saved() {
     inspect(b"blue kettle").ok();
     inspect(b"\xef\xbb\xbf\r\nblue kettle\r\n\r\n").ok();
     inspect(b"\xef\xbb\xbfred kettle").refused(3, &["passphrase"]);
+    inspect(b"blue kettle \n").refused(3, &["a space at the start or the end"]);
 
     // Version 0.1.0 sealed with the file's bytes, byte order mark included.
     let bytes = std::fs::read(&path).unwrap();

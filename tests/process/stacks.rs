@@ -176,6 +176,8 @@ fn config_needs_no_swarm_and_reads_files_as_windows_saves_them() {
     assert_eq!(config(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).json(), expected);
     let latin1 = config(b"services:\n  \xe9: {}\n");
     assert!(latin1.code == Some(3) && latin1.stderr.contains("line 2: not UTF-8"), "{latin1:?}");
+    let unmarked = config(&"services: {}\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+    assert!(unmarked.code == Some(3) && unmarked.stderr.contains("without a byte order mark"), "{unmarked:?}");
 }
 
 #[test]

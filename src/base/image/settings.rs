@@ -20,6 +20,7 @@ use crate::outbound::proxy::Proxies;
 use crate::sys::file_names::is_finder_file;
 use crate::sys::files::entries;
 use crate::sys::lookup;
+use crate::text;
 
 /// Where a node's settings and logins are.
 #[derive(Clone, Debug, Default)]
@@ -158,24 +159,39 @@ impl PullSettings {
 /// `None` for a file that is missing, empty, or closed to this user. An error quotes nothing of the file.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, PullError> {
     use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
-    match std::fs::read(path) {
-        Err(error) if matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) => Ok(None),
-        Err(error) => Err(cannot(&format!("read {}", path.display()))(error)),
-        Ok(bytes) if bytes.trim_ascii().is_empty() => Ok(None),
-        Ok(bytes) => serde_json::from_slice(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes)).map_err(|error| {
-            let line = error.line();
-            let column = error.column();
-            PullError::Local(format!("{} is malformed at line {line}, column {column}", path.display()))
-        }),
+    let bytes = match std::fs::read(path) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) => return Ok(None),
+        read => read.map_err(cannot(&format!("read {}", path.display())))?,
+    };
+    let json = text::decode(&bytes).map_err(|why| PullError::Local(format!("{}, {why}", path.display())))?;
+    if json.trim().is_empty() {
+        return Ok(None);
     }
+    serde_json::from_slice(json.as_bytes()).map_err(|error| {
+        PullError::Local(format!("{} is malformed at {}", path.display(), text::place_in_json(&json, &error)))
+    })
 }
-
-/// Editors on Windows write it.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn settings_are_read_as_editors_save_them_or_refused_with_the_cause() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let dirs = SettingsDirs { dirs: vec![dir.path().to_owned()], ..SettingsDirs::default() };
+        let insecure = |bytes: &[u8]| {
+            std::fs::write(dir.path().join("daemon.json"), bytes).unwrap();
+            PullSettings::read(&dirs).map(|settings| settings.insecure).map_err(|error| error.to_string())
+        };
+        for saved in text::as_editors_save("{\n  \"insecure-registries\": [\"r.test\"]\n}\n") {
+            assert_eq!(insecure(&saved), Ok(vec!["r.test".to_owned()]), "{saved:?}");
+        }
+        assert_eq!(insecure(b"\xef\xbb\xbf\r\n"), Ok(Vec::new()));
+        assert!(insecure(b"{\0}\0").unwrap_err().contains("daemon.json, line 1: a zero byte"));
+        assert!(insecure("{“a”: 1}".as_bytes()).unwrap_err().contains("typographic quote"));
+        Ok(())
+    }
 
     #[test]
     fn the_attributes_of_a_certificate_from_a_mac_are_no_certificate() -> io::Result<()> {

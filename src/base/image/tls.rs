@@ -15,6 +15,7 @@ use super::error::{PullError, cannot};
 use super::settings::PullSettings;
 use crate::outbound::dial::bare_host;
 use crate::outbound::tls::{Trust, provider, trusting};
+use crate::text;
 
 #[derive(Debug)]
 pub struct Tls {
@@ -65,7 +66,7 @@ impl Trust for Tls {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PullError> {
-    let found = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
+    let found = CertificateDer::pem_slice_iter(read_pem(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.ok().filter(|found| !found.is_empty());
     found.ok_or_else(|| PullError::Local(format!("{} holds no certificate in PEM", path.display())))
 }
@@ -74,7 +75,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PullError> 
 fn client_key(path: &Path) -> Result<CertifiedKey, PullError> {
     let chain = certificates(path)?;
     let key_path = path.with_extension("key");
-    let key = PrivateKeyDer::from_pem_slice(&read(&key_path)?).ok();
+    let key = PrivateKeyDer::from_pem_slice(read_pem(&key_path)?.as_bytes()).ok();
     let unusable =
         |why| PullError::Local(format!("{} holds no usable key for {}: {why}", key_path.display(), path.display()));
     let key = key.ok_or_else(|| unusable("it is not in PEM, or has a passphrase"))?;
@@ -87,10 +88,9 @@ fn client_key(path: &Path) -> Result<CertifiedKey, PullError> {
     Ok(CertifiedKey::new(chain, key))
 }
 
-fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, PullError> {
+fn read_pem(path: &Path) -> Result<Zeroizing<String>, PullError> {
     let bytes = Zeroizing::new(std::fs::read(path).map_err(cannot(&format!("read {}", path.display())))?);
-    // Editors on Windows begin a file with a byte order mark.
-    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec().into())
+    text::pem(&bytes).map_err(|why| PullError::Local(format!("{} is not in PEM: {why}", path.display())))
 }
 
 pub const KEY_TYPES: &str = "skep supports RSA from 2048 bits, P-256, P-384 and Ed25519, but not P-521 or SHA-1";

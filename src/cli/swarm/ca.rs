@@ -20,7 +20,7 @@ use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
 use skep_deploy::command::nodes::resolve_all;
 use skep_deploy::command::output::{Output, Written, table, tell};
-use skep_deploy::command::text::TextFile;
+use skep_deploy::command::text::read_as;
 use skep_transport::client::{given_root, own_root};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -82,8 +82,9 @@ fn root(args: &RotateArgs) -> Result<NewRoot, Failure> {
     if args.cert.is_none() && args.key.is_none() {
         return own_root(wall_ms(), &mut OsEntropy).map_err(|error| Failure::internal(error.to_string()));
     }
-    let read = |path: Option<&Path>| {
-        path.map_or_else(|| Ok(String::new()), |path| TextFile::read(path, MAX_PEM_BYTES).map(|file| file.pem()))
+    let read = |path: Option<&Path>| match path {
+        Some(path) => read_as(skep_base::text::pem, path, MAX_PEM_BYTES).map(|pem| pem.to_string()),
+        None => Ok(String::new()),
     };
     Ok(given_root(&read(args.cert.as_deref())?, read(args.key.as_deref())?.into_bytes(), &mut OsEntropy))
 }

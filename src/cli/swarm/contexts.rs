@@ -120,11 +120,12 @@ fn add(
         let complete = |it: &String| address::complete("the manager", it, Some(address::DEFAULT_PORT), common.json);
         let managers = managers.iter().map(complete).collect::<Result<Vec<_>, _>>()?;
         let line = unlock_key::read_unseen("context's line", MAX_LINE_BYTES)?;
-        if line.trim_ascii().is_empty() {
+        let line = skep_base::text::token(&line).map_err(|why| Failure::usage(format!("standard input, {why}")))?;
+        if line.is_empty() {
             return Err(Failure::usage("standard input is empty")
                 .with_hint("give it the line of `skep user add`, or name the managers as ssh://[USER@]HOST"));
         }
-        let given = Context::from_line(&String::from_utf8_lossy(&line))?;
+        let given = Context::from_line(&line)?;
         if managers.is_empty() { given } else { Context { managers, advertised: Vec::new(), ..given } }
     };
     context.addresses()?;

@@ -9,6 +9,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use skep_base::sys::error::describe;
+use skep_base::text;
 use skep_base::types::Code;
 use skep_base::types::object::Sensitive;
 use skep_deploy::command::exit::Failure;
@@ -94,6 +95,9 @@ impl Reader {
                 let message = format!("{name}: cannot read the file that {variable} names: {why}");
                 Failure::refused(Code::InvalidArgument, message).with_hint("give the path of a file on this machine")
             })?;
+            if let Err(why) = text::decode(&contents.0) {
+                warnings.push(format!("{name}: the file that {variable} names is passed on byte for byte: {why}"));
+            }
             credentials.files.insert(variable, contents);
         }
         if credentials == Credentials::default() {
@@ -130,8 +134,7 @@ impl Reader {
         }
         // A program would take a byte order mark or a carriage return as a part of a token. A keytab is no text, and is
         // kept as it is.
-        let Ok(file) = TextFile::decode(String::new(), &contents.0) else { return Ok(contents) };
-        let text = file.value();
+        let Ok(text) = text::value(&contents.0) else { return Ok(contents) };
         // People name /dev/null on purpose, to keep a program from reading its default file.
         if text.is_empty() && path != "/dev/null" {
             return Err("it is empty".to_owned());
@@ -198,6 +201,15 @@ mod tests {
     }
 
     #[test]
+    fn pasted_characters_are_kept_and_named() {
+        let quoted = "f, line 1: a typographic quote is part of the value; to quote it, write \" or '";
+        assert_eq!(check("A= “a”", &[]).unwrap(), ["A=“a”", quoted]);
+        let invisible = "f, line 1: a no-break or zero-width space is part of the value";
+        assert_eq!(check("A=a\u{200b}\u{a0}", &[]).unwrap(), ["A=a\u{200b}", invisible]);
+        assert!(check("export\u{a0}A=a", &[]).unwrap_err().contains("no-break"));
+    }
+
+    #[test]
     fn a_bad_line_is_refused_without_its_value() {
         for text in ["A=p$hunter2", "A=\"${hunter2}\"", "A=hunter2$$", "A hunter2", "A='hunter2", "FILE=/hunter2"] {
             let error = check(text, &[]).unwrap_err();
@@ -210,7 +222,9 @@ mod tests {
         for saved in [&b"ab"[..], b"\xef\xbb\xbfab\r\n\r\n", b"\xff\xfea\0b\0\r\0\n\0"] {
             assert_eq!(check("FILE=key", &[("key", saved)]).unwrap(), ["FILE<ab\n"]);
         }
-        assert_eq!(check("FILE=keytab", &[("keytab", b"\x05\x02\0\r\n")]).unwrap(), ["FILE<\u{5}\u{2}\0\r\n"]);
+        let binary = check("FILE=keytab", &[("keytab", b"\x05\x02\0\r\n")]).unwrap();
+        assert_eq!(binary[0], "FILE<\u{5}\u{2}\0\r\n");
+        assert!(binary[1].starts_with("f: the file that FILE names is passed on byte for byte: line 1: a zero byte"));
         assert_eq!(check("FILE=/dev/null", &[]).unwrap(), ["FILE<\n"]);
         assert!(check("FILE=key", &[("key", b" \r\n")]).unwrap_err().contains("it is empty"));
         assert!(check("FILE=key", &[("key", &[b'x'; 1024])]).unwrap_err().contains("smaller than 1 KiB"));

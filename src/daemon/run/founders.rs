@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use skep_base::text;
 use skep_base::types::object::Sensitive;
 use skep_deploy::command::address;
 use skep_deploy::command::context::read_data_with_hint;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::text::TextFile;
+use skep_deploy::command::text::{name_of, not_text};
 use skep_node::Founders;
 
 /// The founders of these flags; `None` without both flags.
@@ -42,8 +43,12 @@ pub fn check(addresses: &[String], secret: &Sensitive, json: bool) -> Result<Fou
 /// A secret is text, which an editor may have saved in any encoding, or random bytes.
 pub fn read_secret(path: &Path) -> Result<Sensitive, Failure> {
     let bytes = Sensitive(read_data_with_hint(path, LONGEST_SECRET_BYTES, SECRET_HINT)?);
-    match TextFile::decode(String::new(), &bytes.0).map(|file| file.value()) {
+    match text::value(&bytes.0) {
         Ok(text) if text.is_ascii() => Ok(Sensitive(text.as_bytes().to_vec())),
+        // These bytes are not random. They would be another secret than the same text on the other founders.
+        Err(why) if bytes.0.is_ascii() && bytes.0.iter().take(2).any(|byte| *byte == 0) => {
+            Err(not_text(&name_of(path), why))
+        }
         _ => Ok(bytes),
     }
 }
@@ -67,11 +72,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("secret");
         let text = "q3JxT0mYb7Zk1VwLp9RfAg==";
-        let utf16 = format!("\u{feff}{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for saved in [text.into(), format!("{text}\n").into_bytes(), format!("\u{feff}{text}\r\n").into_bytes(), utf16]
-        {
+        for saved in text::as_editors_save(&format!("{text}\n")) {
             std::fs::write(&path, saved).unwrap();
             assert_eq!(read_secret(&path).unwrap().0.trim_ascii(), text.as_bytes());
+        }
+        std::fs::write(&path, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+        assert!(read_secret(&path).unwrap_err().message.contains("UTF-16 without a byte order mark"));
+        for random in [&b"a\0\x80\r\n"[..], b"padded\0\0"] {
+            std::fs::write(&path, random).unwrap();
+            assert_eq!(read_secret(&path).unwrap().0, random);
         }
     }
 }

@@ -31,7 +31,6 @@ use skep_deploy::command::context::data_dir;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
 use skep_deploy::command::output::warn;
-use skep_deploy::command::text::TextFile;
 use skep_deploy::command::{address, unlock_key};
 use skep_node::Config;
 
@@ -359,9 +358,9 @@ fn read_token(path: &Path) -> Result<String, Failure> {
     // A token has 85 characters; a file that is much longer is another file.
     let data = skep_deploy::command::context::read_data(path, 4096).map(Sensitive);
     let data = data.map_err(|failure| if failure.exit == Exit::Refused { failure.with_hint(hint) } else { failure })?;
-    TextFile::decode(String::new(), &data.0)
-        .map(|file| file.value().as_str().to_owned())
-        .map_err(|_| Failure::usage(format!("{} holds no join token", path.display())).with_hint(hint))
+    skep_base::text::token(&data.0)
+        .map(|token| token.to_string())
+        .map_err(|why| Failure::usage(format!("{} holds no join token: {why}", path.display())).with_hint(hint))
 }
 
 /// The warning for a `--profile` that comes too late, or at a node that does not create the swarm.

@@ -195,7 +195,7 @@ fn flags_become_options() {
 fn a_token_comes_from_a_flag_a_file_or_the_environment_in_this_order() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
-    std::fs::write(&file, "\u{feff}\r\nfrom-file\r\n").unwrap();
+    std::fs::write(&file, "\u{feff}\r\n\u{200b}from-file\u{a0}\r\n").unwrap();
     let args = |flags: &[&str]| {
         let cli = Line::try_parse_from(["run"].iter().chain(flags)).unwrap();
         cli.args

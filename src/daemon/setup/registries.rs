@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 
 use skep_base::sys::file_names::is_finder_file;
 use skep_base::sys::files::entries;
+use skep_base::text::{decode, place_in_json};
 use skep_deploy::command::exit::Failure;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -132,8 +133,9 @@ fn merge(keys: &mut Map<String, Value>, later: Map<String, Value>) -> bool {
 }
 
 fn object(contents: &[u8]) -> Result<Map<String, Value>, String> {
-    let contents = contents.strip_prefix("\u{feff}".as_bytes()).unwrap_or(contents);
-    serde_json::from_slice(contents).map_err(|_| "it is no JSON object".to_owned())
+    let json = decode(contents).map_err(|why| why.to_string())?;
+    serde_json::from_slice(json.as_bytes())
+        .map_err(|error| format!("it is no JSON object at {}", place_in_json(&json, &error)))
 }
 
 fn text(keys: Map<String, Value>) -> Vec<u8> {

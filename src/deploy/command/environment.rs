@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::exit::Failure;
 use super::text::TextFile;
+use skep_base::text::{INVISIBLE_SPACES, TYPOGRAPHIC_QUOTES};
 use skep_base::types::Code;
 
 /// Returns the variables of `files` and then those of `flags`, each as `NAME=VALUE`. A later variable overrides an
@@ -71,7 +72,7 @@ fn parse_file(
         }
         let has_value = line.contains('=');
         let name = if has_value { name_of(line) } else { line.trim_end() };
-        if name.is_empty() || name.contains(char::is_whitespace) {
+        if name.is_empty() || name.contains(skep_base::text::is_space) {
             let why = if name.is_empty() { "the variable has no name" } else { "the name contains white space" };
             return Err(file.error(number, why).with_hint("write NAME=VALUE, without `export` or spaces before the ="));
         }
@@ -100,6 +101,10 @@ fn parse_file(
 fn dotenv_syntax(value: &str) -> Option<&'static str> {
     if ['"', '\''].iter().any(|quote| value.strip_prefix(*quote).is_some_and(|rest| rest.ends_with(*quote))) {
         Some("quotes are part of the value")
+    } else if value.starts_with(TYPOGRAPHIC_QUOTES) {
+        Some("typographic quotes are part of the value")
+    } else if value.contains(INVISIBLE_SPACES) {
+        Some("a no-break or zero-width space is part of the value")
     } else if value.contains(" #") || value.contains("\t#") {
         Some("a # and the text after it are part of the value")
     } else {
@@ -142,6 +147,19 @@ mod tests {
         let lines: Vec<_> = warnings.iter().filter_map(|warning| warning.split(':').next()).collect();
         assert_eq!(lines, ["f, line 2", "f, line 4", "f, line 5"]);
         assert!(!warnings.concat().contains("hunter2"));
+        Ok(())
+    }
+
+    #[test]
+    fn pasted_characters_are_kept_and_named() -> Result<(), Failure> {
+        let (variables, warnings) = check("A=“a”\nB=b\u{200b}\nC=it’s\n")?;
+        assert_eq!(variables, ["A=“a”", "B=b\u{200b}", "C=it’s"]);
+        let expected = [
+            "f, line 1: typographic quotes are part of the value, here and on any later line",
+            "f, line 2: a no-break or zero-width space is part of the value, here and on any later line",
+        ];
+        assert_eq!(warnings, expected);
+        assert!(check("\u{200b}A=a").is_err_and(|failure| failure.message.contains("white space")));
         Ok(())
     }
 

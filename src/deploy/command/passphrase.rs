@@ -8,7 +8,8 @@ use clap::Args;
 use zeroize::Zeroizing;
 
 use super::exit::Failure;
-use super::text::{TextFile, open_descriptor};
+use super::text::open_descriptor;
+use skep_base::text;
 use skep_base::types::Code;
 
 impl PassphraseArgs {
@@ -35,6 +36,8 @@ pub struct Passphrase {
     pub text: Zeroizing<Vec<u8>>,
     /// The file's bytes without the final line breaks. Older versions sealed backups with these.
     pub raw: Zeroizing<Vec<u8>>,
+    /// Says how the passphrase differs from what a person sees in the file, if it does.
+    pub warning: Option<String>,
 }
 
 impl Passphrase {
@@ -61,16 +64,23 @@ impl Passphrase {
     }
 
     fn decode(mut raw: Zeroizing<Vec<u8>>) -> Self {
-        let text = TextFile::decode(String::new(), &raw).ok().map(|file| file.value()).filter(|text| !text.is_empty());
+        let decoded = text::value(&raw);
+        let warning = match &decoded {
+            Err(why) => Some(format!("the passphrase is the bytes of its file, which is not text: {why}")),
+            Ok(text) if text.is_empty() => Some("the passphrase is only white space".to_owned()),
+            Ok(text) if text.trim_matches(text::is_space) != **text || text.contains(text::INVISIBLE_SPACES) => {
+                Some("a space at the start or the end, or an invisible one, is part of the passphrase".to_owned())
+            }
+            Ok(_) => None,
+        };
         while matches!(raw.last(), Some(b'\n' | b'\r')) {
             raw.pop();
         }
-        Self { text: text.map_or_else(|| raw.clone(), |text| Zeroizing::new(text.as_bytes().to_vec())), raw }
-    }
-
-    /// Whether the file looks empty in an editor: it holds only white space and byte order marks.
-    pub fn is_blank(&self) -> bool {
-        TextFile::decode(String::new(), &self.text).is_ok_and(|file| file.value().is_empty())
+        let text = match decoded {
+            Ok(text) if !text.is_empty() => Zeroizing::new(text.as_bytes().to_vec()),
+            _ => raw.clone(),
+        };
+        Self { text, raw, warning }
     }
 }
 
@@ -85,12 +95,28 @@ mod tests {
         let check = |file: &[u8], text: &[u8], raw: &[u8]| {
             let passphrase = Passphrase::decode(Zeroizing::new(file.to_vec()));
             assert_eq!((passphrase.text.as_slice(), passphrase.raw.as_slice()), (text, raw), "{file:?}");
-            assert_eq!(passphrase.is_blank(), text == b" ", "{file:?}");
         };
         check(b" a b \n", b" a b ", b" a b ");
         check(b"\xef\xbb\xbf\r\nab\r\n", b"ab", b"\xef\xbb\xbf\r\nab");
         check(b"\xfe\xff\0a\0\r\0\n", b"a", b"\xfe\xff\0a\0\r\0");
         check(b"\x80\r\x81\n", b"\x80\r\x81", b"\x80\r\x81");
         check(b" \n", b" ", b" ");
+    }
+
+    #[test]
+    fn a_passphrase_that_differs_from_what_an_editor_shows_has_a_warning() {
+        let warning = |file: &[u8]| Passphrase::decode(Zeroizing::new(file.to_vec())).warning;
+        for saved in text::as_editors_save("grün kettle\n") {
+            assert_eq!(warning(&saved), None, "{saved:?}");
+        }
+        for (file, cause) in [
+            (&b"gr\xfcn\n"[..], "not UTF-8"),
+            (b"a\0b\0", "UTF-16 without a byte order mark"),
+            (b"ab \r\n", "a space at the start or the end"),
+            ("a\u{a0}b".as_bytes(), "an invisible one"),
+            (b"\xef\xbb\xbf \n", "only white space"),
+        ] {
+            assert!(warning(file).unwrap().contains(cause), "{file:?}");
+        }
     }
 }

@@ -10,7 +10,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use zeroize::Zeroizing;
 
 use super::exit::Failure;
-use super::text::{TextFile, open_descriptor};
+use super::text::open_descriptor;
 use skep_base::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
 use skep_base::types::Code;
 
@@ -134,11 +134,10 @@ fn read(input: &mut impl Read, shown: &str) -> Result<UnlockKey, Failure> {
 
 /// Nothing of the text is in the failure: it may be a key with a typing error.
 fn parse(text: &[u8], shown: &str) -> Result<UnlockKey, Failure> {
-    let parsed = TextFile::decode(shown.to_owned(), text).ok().map(|file| file.value().trim().parse::<UnlockKey>());
-    let why = match parsed {
-        Some(Ok(key)) => return Ok(key),
-        Some(Err(error)) => error.to_string(),
-        None => "it is not text".to_owned(),
+    let why = match skep_base::text::token(text).map(|token| token.parse::<UnlockKey>()) {
+        Ok(Ok(key)) => return Ok(key),
+        Ok(Err(error)) => error.to_string(),
+        Err(not_text) => not_text.to_string(),
     };
     let message = format!("{shown} holds no unlock key: {why}");
     Err(Failure::refused(Code::InvalidArgument, message)
@@ -172,7 +171,8 @@ mod tests {
             given(&UnlockArgs { unlock_key_file: Some(path.clone()), unlock_key_fd: None })
         };
         assert_eq!(attempt(&format!("{TEXT}\n")).unwrap().unwrap().to_text().as_str(), TEXT);
-        assert_eq!(attempt(&format!("\u{feff}\r\n{TEXT} \r\n\r\n")).unwrap().unwrap().to_text().as_str(), TEXT);
+        assert_eq!(attempt(&format!("\u{feff}\r\n{TEXT}\u{200b} \r\n\r\n")).unwrap().unwrap().to_text().as_str(), TEXT);
+        assert!(attempt("S\0W\0").unwrap_err().message.contains("UTF-16 without a byte order mark"));
         let failure = attempt(&TEXT[..50]).unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
         assert!(!failure.text().contains("AAECAw") && failure.hint.contains("unlock-key show"), "{failure:?}");

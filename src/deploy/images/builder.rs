@@ -138,6 +138,10 @@ impl Builder {
             let why = "so opening a folder in Finder can change the image; add `**/.DS_Store` to .dockerignore";
             warnings.push(format!("{} has a .DS_Store, {why}", context.display()));
         }
+        if let Some(path) = build.directory().and_then(ignore_file_in_utf16) {
+            let why = "so the builder ignores no file; save it as UTF-8";
+            warnings.push(format!("{} has zero bytes, as UTF-16 has, {why}", path.display()));
+        }
         Ok(warnings)
     }
 
@@ -380,11 +384,20 @@ impl Drop for Builder {
 /// Returns whether a build context has a `.DS_Store`, and no ignore file that mentions it or excludes everything.
 fn has_unignored_finder_file(context: &Path) -> bool {
     let excludes_it = |name: &str| {
-        let patterns = std::fs::read_to_string(context.join(name)).unwrap_or_default();
+        let patterns = skep_base::text::decode_lossy(&std::fs::read(context.join(name)).unwrap_or_default());
         patterns.lines().any(|line| line.contains("DS_Store") || ["*", "**", ".*", "**/.*"].contains(&line.trim()))
     };
-    context.join(".DS_Store").exists() && !excludes_it(".dockerignore") && !excludes_it(".containerignore")
+    context.join(".DS_Store").exists() && !IGNORE_FILES.into_iter().any(excludes_it)
 }
+
+/// Returns an ignore file of a build context that is in UTF-16, as Windows PowerShell writes it. The builder compares
+/// its bytes with the names of files (`ignorefile.ReadAll` in moby/patternmatcher), so a secret could get into the image.
+fn ignore_file_in_utf16(context: &Path) -> Option<std::path::PathBuf> {
+    let mut paths = IGNORE_FILES.into_iter().map(|name| context.join(name));
+    paths.find(|path| std::fs::read(path).is_ok_and(|bytes| bytes.contains(&0)))
+}
+
+const IGNORE_FILES: [&str; 2] = [".dockerignore", ".containerignore"];
 
 /// Passes each line of the builder's `output` to `each_line`, up to the end of the output or to a read error. A very
 /// long line is passed on in pieces, and an empty line is left out.
@@ -683,8 +696,18 @@ mod tests {
         assert!(!has_unignored_finder_file(context.path()));
         std::fs::write(context.path().join(".DS_Store"), "view").unwrap();
         assert!(has_unignored_finder_file(context.path()));
-        std::fs::write(context.path().join(".dockerignore"), ".git\n**/.DS_Store\n").unwrap();
+        std::fs::write(context.path().join(".dockerignore"), b"# B\xfcro\n.git\n**/.DS_Store\n").unwrap();
         assert!(!has_unignored_finder_file(context.path()));
+    }
+
+    #[test]
+    fn an_ignore_file_in_utf16_is_noticed() {
+        let context = tempfile::tempdir().unwrap();
+        let path = context.path().join(".dockerignore");
+        std::fs::write(&path, "\u{feff}.env\r\n").unwrap();
+        assert_eq!(ignore_file_in_utf16(context.path()), None);
+        std::fs::write(&path, b"\xff\xfe*\0\r\0\n\0").unwrap();
+        assert_eq!(ignore_file_in_utf16(context.path()), Some(path));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::command::exit::Failure;
 use crate::command::text::TextFile;
 use skep_base::image::credentials::{entries_for, stored_registry_auth};
 use skep_base::image::reference::Reference;
+use skep_base::text::place_in_json;
 use skep_base::types::object::Sensitive;
 use skep_base::types::{Code, base64};
 
@@ -54,8 +55,8 @@ fn docker_directory() -> PathBuf {
 enum NoLogin {
     #[error("is empty")]
     Empty,
-    #[error("is not valid JSON at line {line}, column {column}")]
-    InvalidJson { line: usize, column: usize },
+    #[error("is not valid JSON at {place}")]
+    InvalidJson { place: String },
     #[error("has an `auth` for {registry} that is not USER:PASSWORD in base64")]
     MalformedAuth { registry: String },
     #[error("leaves the credentials for {registry} to a credential helper")]
@@ -69,7 +70,7 @@ fn read(text: &str, image: &str) -> Result<Sensitive, NoLogin> {
     let config: Value = match serde_json::from_slice(text.as_bytes()) {
         Ok(config) => config,
         Err(_) if text.trim().is_empty() => return Err(NoLogin::Empty),
-        Err(error) => return Err(NoLogin::InvalidJson { line: error.line(), column: error.column() }),
+        Err(error) => return Err(NoLogin::InvalidJson { place: place_in_json(text, &error) }),
     };
 
     let registry = registry_of(image);

@@ -13,7 +13,7 @@ use super::merge::text;
 use super::node::{Map, Misreading, Node, Value, Warnings};
 use super::short_forms::{port_list, refuse_split_short_form, short_volume, split_words};
 use super::variables::Variables;
-use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
+use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES, warn_of_typographic_quote};
 use super::{Dialect, check_service_count};
 use skep_base::sys::order::Order as _;
 use skep_base::types::Status;
@@ -287,6 +287,10 @@ impl Expander<'_, '_> {
             return Ok(node.clone());
         }
         let (words, operator) = node.parse(|text| split_words(text, self.dialect))?;
+        // The parser of the file has already looked at the first word.
+        for word in words.iter().skip(1) {
+            warn_of_typographic_quote(word, &node.location, self.warnings);
+        }
         let list = node.with(Value::List(words.into_iter().map(|word| node.with_text(word)).collect()));
         let Some(operator) = operator else { return Ok(list) };
 

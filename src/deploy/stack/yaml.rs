@@ -9,6 +9,7 @@ use serde_json::json;
 use super::Source;
 use super::budget::Budget;
 use super::node::{self, Location, Map, Node, Number, Value, Warnings};
+use skep_base::text::{INVISIBLE_SPACES, TYPOGRAPHIC_QUOTES};
 use skep_base::types::Status;
 
 /// A parsed file.
@@ -51,6 +52,7 @@ pub fn parse(source: &Source, budget: &Budget, warnings: &mut Warnings) -> Resul
         events: Parser::new_from_str_with_options(text, options),
         location: Location::in_file(file, 1),
         budget,
+        warnings,
         anchors: BTreeMap::new(),
         values: 0,
         bytes: 0,
@@ -83,10 +85,17 @@ fn warn_of_pasted_text(file: &str, text: &str, warnings: &mut Warnings) {
     }
 }
 
+/// Warns if a value without quotes begins with a typographic quote, which its author has probably meant as a quote.
+pub(super) fn warn_of_typographic_quote(unquoted: &str, at: &Location, warnings: &mut Warnings) {
+    if unquoted.starts_with(TYPOGRAPHIC_QUOTES) {
+        warnings.add(at, "a typographic quote is part of the value; to quote it, write \" or '");
+    }
+}
+
 /// Returns whether `line` has a no-break or zero-width space. A line that is only a comment does not count.
 fn has_invisible_space(line: &str) -> bool {
     let is_comment = line.trim_start().starts_with('#');
-    !is_comment && line.contains(['\u{a0}', '\u{202f}', '\u{200b}'])
+    !is_comment && line.contains(INVISIBLE_SPACES)
 }
 
 /// Builds nodes from the events of the YAML parser.
@@ -96,6 +105,7 @@ struct Reader<'a> {
     /// The location of the last event.
     location: Location,
     budget: &'a Budget,
+    warnings: &'a mut Warnings,
     /// The nodes that have an anchor, by the parser's id for the anchor.
     anchors: BTreeMap<usize, Node>,
     /// The number of values so far, including the copies that aliases make.
@@ -163,6 +173,10 @@ impl<'a> Reader<'a> {
             Some(tag) if tag.core_suffix().is_none() => Some(merge_tag(tag, &location)?),
             _ => None,
         };
+
+        if let Event::Scalar { value, style: ScalarStyle::Plain { .. }, .. } = &event {
+            warn_of_typographic_quote(value, &location, self.warnings);
+        }
 
         let value = match event {
             Event::Scalar { value, style, tag, .. } => scalar(value.into_owned(), style, tag.as_deref()),

@@ -13,6 +13,7 @@ use crate::executor::health::HealthCheck;
 use crate::executor::{Launch, NodeInfo};
 use crate::shim::Reservation;
 use skep_base::image::config::ImageConfig;
+use skep_base::text::decode_lossy;
 use skep_base::types::object::{Apparmor, ContainerSpec, Privileges, Seccomp, Task};
 use skep_base::types::workload::devices::{Device, HostAccess};
 use skep_base::types::workload::host_ports::protocol_name;
@@ -174,10 +175,10 @@ fn security_options(privileges: &Privileges, seccomp_file: Option<&Path>) -> Vec
     }
     match &privileges.seccomp {
         Some(Seccomp::Unconfined) => options.push("seccomp=unconfined".to_owned()),
-        Some(Seccomp::Custom(profile)) => {
-            let value = seccomp_file.map_or_else(|| String::from_utf8_lossy(profile), Path::to_string_lossy);
-            options.push(format!("seccomp={value}"));
-        }
+        Some(Seccomp::Custom(profile)) => options.push(match seccomp_file {
+            Some(file) => format!("seccomp={}", file.display()),
+            None => format!("seccomp={}", *decode_lossy(profile)),
+        }),
         Some(Seccomp::Default) | None => {}
     }
     options.extend((privileges.apparmor == Some(Apparmor::Disabled)).then(|| "apparmor=unconfined".to_owned()));

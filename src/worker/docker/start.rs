@@ -23,6 +23,7 @@ use crate::executor::{Launch, NodeInfo, given_volumes, read_only_socket};
 use crate::shim::{self, Answer, ApiTarget, Call, Needs, Reservation};
 use skep_base::http::encode_path;
 use skep_base::sys::error::describe;
+use skep_base::text::decode_lossy;
 use skep_base::types::labels::{DNS_SELF, DRAIN, KEEPS_UNHEALTHY};
 use skep_base::types::object::{
     self, ContainerSpec, Driver, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
@@ -166,7 +167,7 @@ impl Task {
         self.record.volume_dirs = volumes::check_not_emptied(step, &launch.task, spec)?;
         let seccomp_file = match spec.privileges.as_ref().and_then(|privileges| privileges.seccomp.as_ref()) {
             Some(Seccomp::Custom(profile)) if step.engine.is_podman => {
-                Some(step.shared.records.save_seccomp(self.id, profile).map_err(unwritable)?)
+                Some(step.shared.records.save_seccomp(self.id, decode_lossy(profile).as_bytes()).map_err(unwritable)?)
             }
             _ => None,
         };

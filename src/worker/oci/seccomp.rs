@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::syscalls::{BY_CAPABILITY, ORDINARY};
 use crate::linux::procfs::version;
+use skep_base::text;
 
 /// Read in Docker's format, and written in the runtime's, which lacks the conditions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -110,9 +111,9 @@ impl Profile {
 
     /// Keeps the rules whose conditions hold for this container on the `kernel` with that version.
     pub fn custom(json: &[u8], capabilities: &BTreeSet<String>, kernel: (u32, u32)) -> Result<Self, String> {
-        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-        let mut profile: Self =
-            serde_json::from_slice(json).map_err(|error| format!("the seccomp profile is invalid: {error}"))?;
+        let json = text::decode_lossy(json);
+        let mut profile: Self = serde_json::from_slice(json.as_bytes())
+            .map_err(|error| format!("the seccomp profile is invalid: {error}"))?;
         let (name, architectures) = own_architecture();
         let is_own = |it: &Architecture| it.architecture.strip_prefix("SCMP_ARCH_") == architectures.first().copied();
         if let Some(own) = profile.arch_map.take().into_iter().flatten().find(is_own) {
@@ -183,6 +184,9 @@ mod tests {
             {"names": ["excluded"], "action": "SCMP_ACT_ALLOW", "excludes": {"caps": ["CAP_BPF", "CAP_KILL"]}}]}"#;
         let profile = Profile::custom(json, &["CAP_KILL".to_owned()].into(), (6, 2)).unwrap();
         assert_eq!(allowed(&profile), ["capable", "old"].into());
+        for saved in text::as_editors_save("{\n\"defaultAction\": \"SCMP_ACT_LOG\"}\n") {
+            assert_eq!(Profile::custom(&saved, &[].into(), (6, 2)).unwrap().default_action, "SCMP_ACT_LOG");
+        }
         assert!(Profile::custom(b"{}", &[].into(), (6, 2)).unwrap_err().contains("defaultAction"));
     }
 }

@@ -21,7 +21,7 @@ use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::output::{tell, warn};
 use skep_deploy::command::parse;
 use skep_deploy::command::several::at_name;
-use skep_deploy::command::text::TextFile;
+use skep_deploy::command::text::read_as;
 use skep_manager::notify::endpoint::{Endpoint, MAX_URL_BYTES};
 use skep_manager::notify::rules::{MAX_ROOTS_BYTES, check_name, check_receiver};
 
@@ -65,7 +65,7 @@ impl AddArgs {
         let url = if self.url.0 == b"-" { read_url()? } else { self.url.clone() };
         let guessed = Endpoint::parse(&url).map_err(usage)?.guess_format();
         let roots = match &self.ca {
-            Some(path) => Some(TextFile::read(path, MAX_ROOTS_BYTES)?.pem()),
+            Some(path) => Some(read_as(skep_base::text::pem, path, MAX_ROOTS_BYTES)?.to_string()),
             None => None,
         };
         let receiver = Receiver {

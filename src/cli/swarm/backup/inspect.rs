@@ -58,7 +58,10 @@ pub fn open(file: &Path, args: &PassphraseArgs) -> Result<Opened, Failure> {
     {
         opened = read(Some(&passphrase.raw));
     }
-    opened.map_err(failed)
+    opened.map_err(|error| match (&error, passphrase.and_then(|passphrase| passphrase.warning)) {
+        (BackupError::WrongPassphrase, Some(warning)) => failed(error).with_hint(warning),
+        _ => failed(error),
+    })
 }
 
 /// The number of bytes that are kept for a second attempt. It is more than the preamble of a backup, which identifies

@@ -34,8 +34,8 @@ pub fn run(common: &Common, args: &SaveArgs, out: Output) -> Ended {
 
 fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
     let passphrase = Passphrase::read(&args.passphrase)?;
-    if passphrase.as_ref().is_some_and(Passphrase::is_blank) {
-        warn(out.json, "the passphrase is only white space");
+    if let Some(Passphrase { warning: Some(warning), .. }) = &passphrase {
+        warn(out.json, warning);
     }
     if is_stream(&args.file) && io::stdout().is_terminal() {
         return Err(Failure::refused(Code::InvalidArgument, "standard output is a terminal")

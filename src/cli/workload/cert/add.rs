@@ -1,38 +1,35 @@
 //! `skep cert add`: stores a certificate that the user has got elsewhere.
 
 use std::io::{IsTerminal as _, stdin};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use zeroize::Zeroizing;
 
 use super::changes::{self, Changes, Usage};
 use skep_base::pki::site::{Assembled, Parts, subject_of};
 use skep_base::sys::time::wall_ms;
-use skep_base::types::Timestamp;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::https::certificate::{Certificate, Source};
+use skep_base::types::{Code, Timestamp};
 use skep_deploy::command::context::{CommandContext, read_data};
 use skep_deploy::command::exit::{Ended, Failure};
 use skep_deploy::command::output::{tell, warn};
 use skep_deploy::command::question;
-use skep_deploy::command::text::TextFile;
+use skep_deploy::command::text::name_of;
 
 /// Assembles a certificate from the files, and warns if its chain may be incomplete or it is not valid yet.
 pub fn read(files: &[PathBuf], is_json: bool) -> Result<Certificate, Failure> {
     let mut parts = Parts::default();
     let now = Timestamp(wall_ms());
     for path in files {
-        let name = if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() };
+        let name = name_of(path);
         let bytes = Zeroizing::new(read_data(path, MAX_FILE_BYTES)?);
         if Parts::is_der(&bytes) {
             parts.read_der(&name, &bytes)?;
             continue;
         }
-        // A file with an invalid encoding is still read, because only its PEM blocks matter and those are ASCII.
-        let text = Zeroizing::new(match TextFile::decode(name.clone(), &bytes) {
-            Ok(file) => file.text(),
-            Err(_) => String::from_utf8_lossy(&bytes).into_owned(),
-        });
+        let text = skep_base::text::pem(&bytes)
+            .map_err(|why| Failure::refused(Code::InvalidArgument, format!("{name} is neither PEM nor DER: {why}")))?;
         parts.read_text(&name, &text)?;
     }
     let Assembled { certificate, absent_issuer } = parts.assemble(now)?;

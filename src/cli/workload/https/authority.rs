@@ -18,7 +18,7 @@ use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::output::warn;
 use skep_deploy::command::question;
-use skep_deploy::command::text::TextFile;
+use skep_deploy::command::text::read_as;
 
 #[derive(Clone, Debug, Args)]
 pub struct BindingArgs {
@@ -34,7 +34,7 @@ impl BindingArgs {
     /// Returns the external account that the flags describe, for the authority of the settings.
     pub fn read(&self, settings: &HttpsSettings) -> Result<Option<ExternalAccount>, Failure> {
         let (Some(key_id), Some(path)) = (&self.eab_kid, &self.eab_key_file) else { return Ok(None) };
-        let key = TextFile::read(path, MAX_KEY_BYTES)?.value();
+        let key = read_as(skep_base::text::token, path, MAX_KEY_BYTES)?;
         Ok(Some(ExternalAccount {
             acme_url: settings.directory_url().to_owned(),
             key_id: key_id.clone(),

@@ -22,7 +22,7 @@ use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::output::{tell, warn};
 use skep_deploy::command::port_warnings::warn_of_closed_entry;
 use skep_deploy::command::steps::milliseconds;
-use skep_deploy::command::text::TextFile;
+use skep_deploy::command::text::read_as;
 use skep_deploy::command::{parse, question};
 
 #[derive(Clone, Debug, Args)]
@@ -165,8 +165,8 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
 /// Applies the flags to the stored settings, and writes the result. The settings are written even if they are
 /// unchanged, because each write makes the entry nodes send a new report.
 fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSettings, Failure> {
-    let acme_ca_file = match &args.acme_ca {
-        Some(path) => Some(TextFile::read(path, MAX_CA_BYTES)?),
+    let acme_ca = match &args.acme_ca {
+        Some(path) => Some(read_as(skep_base::text::pem, path, MAX_CA_BYTES)?.to_string()),
         None => None,
     };
     let stored = context.client.record::<HttpsSettings>(HttpsSettings::KEY, false, context.timeout)?;
@@ -183,7 +183,7 @@ fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSetting
         super::vacancy::check(address)?;
     }
 
-    let mut settings = args.apply(old_settings.clone(), acme_ca_file.map(|file| file.pem()))?;
+    let mut settings = args.apply(old_settings.clone(), acme_ca)?;
     limit_headers(&old_settings, &mut settings);
     let binding = args.binding.read(&settings)?;
     confirm_distrust(context, &old_settings, &settings, args.yes)?;

@@ -41,7 +41,8 @@ pub fn admit(further: &[Source]) -> Result<Vec<String>, Failure> {
     if before.members.is_none() && further.is_empty() {
         return Ok(Vec::new());
     }
-    let text = fs::read_to_string(OPTIONS_FILE).unwrap_or_default();
+    // systemd accepts a comment in any encoding. The flags beside it must not be lost, because they name the ports.
+    let text = String::from_utf8_lossy(&fs::read(OPTIONS_FILE).unwrap_or_default()).into_owned();
     let flags = options::read(&text).map_err(|why| Failure::internal(format!("{OPTIONS_FILE}: {why}")))?;
     let Some(plan) = FirewallChange::follow(&before, &flags, further)? else { return Ok(Vec::new()) };
     // The new rules are recorded as skep's first, and as done last. So `uninstall` finds the rules of an interrupted run,

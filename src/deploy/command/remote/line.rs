@@ -57,7 +57,7 @@ impl Context {
 
     /// White space is ignored anywhere, because terminals and mail programs wrap long lines.
     pub fn from_line(line: &str) -> Result<Self, Failure> {
-        let word = Zeroizing::new(line.trim_start_matches('\u{feff}').split_whitespace().collect::<String>());
+        let word = Zeroizing::new(line.replace(skep_base::text::is_space, ""));
         let refuse = |why: &str| {
             Failure::usage(why).with_hint("copy the whole line that `skep user add` has printed, without quotes")
         };
@@ -78,7 +78,7 @@ impl Context {
 
 /// Whether writing `context` in place of `line` would lose nothing, such as a field of a newer version.
 pub(super) fn is_all_of(context: &Context, line: &str) -> bool {
-    let word = Zeroizing::new(line.trim_start_matches('\u{feff}').split_whitespace().collect::<String>());
+    let word = Zeroizing::new(line.replace(skep_base::text::is_space, ""));
     let json = word.split_once('_').and_then(|(_, text)| unpack(text));
     let stored = json.and_then(|json| serde_json::from_slice::<serde_json::Value>(&json).ok());
     stored.is_some() && stored == serde_json::to_value(context).ok()
@@ -153,7 +153,7 @@ pub(super) mod tests {
         let line = context().to_line();
         assert!(line.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it)), "{}", *line);
         assert_eq!(Context::from_line(&format!(" {}\r\n{}\n", &line[..40], &line[40..])), Ok(context()));
-        assert_eq!(Context::from_line(&format!("\u{feff}{}\r\n", *line)), Ok(context()));
+        assert_eq!(Context::from_line(&format!("\u{feff}{}\u{200b}\r\n", *line)), Ok(context()));
         assert!(!format!("{:?}", context()).contains("PLANTED"));
         assert_eq!(without_lines(&format!("unexpected '{}' found", *line)), "unexpected '(a context's line)' found");
     }

@@ -50,7 +50,7 @@ impl SavedContexts {
 
     pub fn read(&self, name: &str) -> Result<Context, Failure> {
         let path = self.existing(name)?;
-        let line = Zeroizing::new(std::fs::read_to_string(&path).map_err(cannot("read", &path))?);
+        let line = read_text(&path)?;
         Context::from_line(&line).map_err(|it| it.while_attempting(|| format!("cannot read {}", path.display())))
     }
 
@@ -67,10 +67,10 @@ impl SavedContexts {
     pub fn update(&self, name: &str, old: &Context, new: &Context) -> Result<(), Failure> {
         let path = self.path(name)?;
         let _lock = lock_directory_of(&path);
-        let line = match std::fs::read_to_string(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            line => Zeroizing::new(line.map_err(cannot("read", &path))?),
-        };
+        if !path.exists() {
+            return Ok(());
+        }
+        let line = read_text(&path)?;
         if Context::from_line(&line).ok().as_ref() != Some(old) {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl SavedContexts {
         if !path.exists() {
             return Ok(LOCAL.to_owned());
         }
-        let name = std::fs::read_to_string(&path).map_err(cannot("read", &path))?.trim().to_owned();
+        let name = read_text(&path)?.to_string();
         if !is_name(&name) {
             return Err(Failure::usage(format!("{} does not hold the name of a context", path.display()))
                 .with_hint("choose one with `skep context use`"));
@@ -176,6 +176,12 @@ fn lock_directory_of(path: &Path) -> Option<File> {
     let dir = File::open(path.parent()?).ok()?;
     rustix::io::retry_on_intr(|| flock(&dir, FlockOperation::LockExclusive)).ok()?;
     Some(dir)
+}
+
+/// Reads a file without the white space around its text. A person may have written it.
+fn read_text(path: &Path) -> Result<Zeroizing<String>, Failure> {
+    let bytes = Zeroizing::new(std::fs::read(path).map_err(cannot("read", path))?);
+    skep_base::text::token(&bytes).map_err(|why| Failure::usage(format!("{}, {why}", path.display())))
 }
 
 fn cannot<'a>(verb: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Failure + 'a {

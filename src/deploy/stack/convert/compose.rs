@@ -225,6 +225,8 @@ impl Converter<'_> {
     fn read_seccomp_profile(&self, at: &Node, path: &str) -> Result<Option<Seccomp>, Status> {
         let Some(files) = self.files else { return Ok(None) };
         let profile = files.data(Path::new(path), MAX_PROFILE_BYTES).map_err(|status| at.error(status.message))?;
+        // The spec keeps the file's own bytes, because other bytes would replace the tasks of an unchanged service.
+        skep_base::text::decode(&profile).map_err(|why| at.error(format!("{path}, {why}")))?;
         Ok(Some(Seccomp::Custom(profile)))
     }
 

@@ -235,6 +235,8 @@ fn a_value_without_effect_is_reported_at_its_line() {
     for (keys, start) in [
         ("environment: [A = hunter2]", "4: environment: the white space in \"A \" is part of the name"),
         ("environment:\n- A=hunter2\n- A=2", "6: environment: A is given more than once"),
+        ("environment: {A: “hunter2”}", "4: a typographic quote is part of the value"),
+        ("command: sh -c ‘echo hunter2’", "4: command: a typographic quote is part of the value"),
         ("environment: [UNSET]", "4: environment: UNSET has no value"),
         ("environment: [A hunter2]", "4: environment: a variable has no value"),
         ("user: ${UNSET:-}", "4: user: is empty, so the default applies"),

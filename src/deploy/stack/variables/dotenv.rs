@@ -5,7 +5,9 @@ use std::rc::Rc;
 
 use super::Variables;
 use crate::stack::node::{Location, Warnings};
+use crate::stack::yaml::warn_of_typographic_quote;
 use crate::stack::{Dialect, Source};
+use skep_base::text::INVISIBLE_SPACES;
 use skep_base::types::Status;
 
 impl Variables {
@@ -57,11 +59,18 @@ impl Variables {
     ) -> Result<Assignment<'a>, Status> {
         let is_compose = self.dialect == Dialect::Compose;
         let Some((name, written_value)) = split_assignment(line, is_compose) else {
+            if line.contains(INVISIBLE_SPACES) {
+                return Err(at.error("expected NAME=VALUE; the line has a no-break or zero-width space"));
+            }
             return Err(at.error("expected NAME=VALUE").with_hint("begin a comment with #"));
         };
         // The template is the value without its quotes, before its variables are substituted.
         let template = dotenv_value(written_value, further_lines, is_compose).map_err(|why| at.error(why))?;
         self.check_literal_value(written_value, &template, at)?;
+        warn_of_typographic_quote(written_value.trim_start(), at, warnings);
+        if template.contains(INVISIBLE_SPACES) {
+            warnings.add(at, "a no-break or zero-width space is part of the value");
+        }
         let value = self.substitute(&template, at, warnings)?;
         Ok(Assignment { name, value, may_refer_to_variables: template.contains('$') })
     }
