@@ -57,6 +57,8 @@ mod tests;
 pub use common::exposure::PortNotes;
 pub use common::founders::Founders;
 pub use common::links::{LinkAddress, addresses, link_addresses};
+#[doc(hidden)]
+pub use common::operations;
 pub use common::sockets::{SocketName, bind_private_socket};
 pub use common::stop::Stopped;
 pub use common::{Config, Options, StartError, StartFailure};

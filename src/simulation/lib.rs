@@ -7,7 +7,7 @@
 //!
 //! `check` holds the promises that the manual states, `scenarios` has table tests, and `explore` random runs. `SKEP_SIM_SEEDS`
 //! sets how many of those there are; a failure names its seed, and `SKEP_SIM_SEED` runs that one alone. `released` compares
-//! what this build stores and sends with the bytes of the releases.
+//! what this build stores and sends with the bytes of the releases. `rules` records who may make each request.
 
 #![cfg(test)]
 #![cfg(node)]
@@ -16,6 +16,7 @@ mod check;
 mod explore;
 mod node;
 mod released;
+mod rules;
 mod scenarios;
 mod spec;
 mod world;

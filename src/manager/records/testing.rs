@@ -1,4 +1,4 @@
-//! A kind of record that exists only in tests, and uses every rule.
+//! A kind of record that exists only in tests, and uses every rule. Tests also get the list of all kinds here.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,11 @@ use skep_base::types::record::Record;
 use skep_base::types::workload::volumes::Claim;
 use skep_base::types::{Code, NodeId, Status};
 use skep_consensus::store::State;
+
+/// Returns each kind of the product, with the feature level from which it may be written.
+pub fn kinds_with_levels() -> impl Iterator<Item = (&'static str, u32)> {
+    super::kinds::KINDS.iter().filter(|entry| entry.kind != Note::KIND).map(|entry| (entry.kind, entry.level))
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -17,6 +17,8 @@ use skep_base::types::workload::https::Cidr;
 pub struct Inventor {
     shape: Shape,
     number: u8,
+    /// Each value begins with the first number.
+    counts_anew: bool,
     flag: bool,
     /// The next string is parsed as a network.
     wants_network: bool,
@@ -40,11 +42,19 @@ impl Inventor {
         Self { shape, ..Self::default() }
     }
 
+    /// Makes the numbers in a value independent of the values before it, so that a new variant changes no other.
+    pub fn counting_anew(self) -> Self {
+        Self { counts_anew: true, ..self }
+    }
+
     /// At least one value. Together with the earlier values they have every variant of every enum in `T`.
     pub fn values<T: DeserializeOwned>(&mut self) -> Vec<T> {
         let mut values = Vec::new();
         while values.is_empty() || self.enums.values().any(|(uses, variants)| uses < variants) {
             let before = self.variants_used();
+            if self.counts_anew {
+                self.number = 0;
+            }
             let value = T::deserialize(&mut *self).unwrap();
             if values.is_empty() || self.variants_used() > before {
                 values.push(value);

@@ -5,7 +5,7 @@
 
 mod extensible;
 mod history;
-mod invent;
+pub mod invent;
 mod maps;
 mod reports;
 mod repositories;

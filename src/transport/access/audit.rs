@@ -28,7 +28,7 @@ pub struct Action {
     detail: String,
     /// Follows `detail` in the log alone.
     aside: String,
-    logged: Logged,
+    pub logged: Logged,
     subject: Option<Box<Subject>>,
 }
 
