@@ -13,13 +13,12 @@ pub mod tls;
 use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
 use std::time::Duration;
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc2822;
 use ureq::http::Uri;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _};
 use ureq::{Agent, Error, Proxy};
 
 use crate::sys::error::describe;
+use crate::types::date::parse_http_date_ms;
 
 /// A request fails if the server is silent for `stall_timeout`.
 pub fn agent(trust: impl tls::Trust, stall_timeout: Duration) -> Agent {
@@ -107,14 +106,8 @@ pub fn retry_after_ms(header: &str, date: Option<&str>, now_ms: u64) -> Option<u
     if let Ok(seconds) = header.trim().parse::<u64>() {
         return Some(seconds.saturating_mul(1000));
     }
-    let server_now_ms = date.and_then(parse_date_ms).unwrap_or(now_ms);
-    Some(parse_date_ms(header)?.saturating_sub(server_now_ms))
-}
-
-fn parse_date_ms(text: &str) -> Option<u64> {
-    let date = OffsetDateTime::parse(text.trim(), &Rfc2822).ok()?;
-    let seconds = u64::try_from(date.unix_timestamp()).ok()?;
-    Some(seconds * 1000)
+    let server_now_ms = date.and_then(parse_http_date_ms).unwrap_or(now_ms);
+    Some(parse_http_date_ms(header)?.saturating_sub(server_now_ms))
 }
 
 const MAX_QUOTED_CHARS: usize = 300;

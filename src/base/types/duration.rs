@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use fundu::{CustomDurationParser, CustomTimeUnit, SaturatingInto, TimeUnit};
+use jiff::fmt::friendly::{Designator, SpanPrinter};
 
 /// `0`, or numbers with units. One that is too long for a [`Duration`] gives the longest.
 pub fn any_duration(text: &str) -> Option<Duration> {
@@ -29,6 +30,20 @@ pub fn short_duration(ms: u64) -> String {
         seconds @ ..7200 => format!("{}m", seconds / 60),
         seconds @ ..172_800 => format!("{}h", seconds / 3600),
         seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
+/// A duration in all of its units, such as `2days 1h 30m`.
+pub fn exact_duration(duration: Duration) -> String {
+    // The largest unit of jiff's durations is the hour.
+    let days = duration.as_secs() / 86_400;
+    let rest = duration - Duration::from_secs(days * 86_400);
+    let rest_text = SpanPrinter::new().designator(Designator::HumanTime).unsigned_duration_to_string(&rest);
+    let unit = if days == 1 { "day" } else { "days" };
+    match days {
+        0 => rest_text,
+        _ if rest.is_zero() => format!("{days}{unit}"),
+        _ => format!("{days}{unit} {rest_text}"),
     }
 }
 
@@ -64,5 +79,13 @@ mod tests {
             assert_eq!(any_duration(text), Some(Duration::from_millis(ms)));
         }
         assert_eq!(short_duration(179_999), "2m");
+    }
+
+    #[test]
+    fn an_exact_duration_has_every_unit_that_is_not_zero() {
+        for text in ["0s", "1s 500ms", "1m 30s", "4h", "1day", "1day 1s", "30days", "2days 3h 4m 5s 6ms 7us 8ns"] {
+            assert_eq!(exact_duration(any_duration(&text.replace(' ', "")).unwrap()), text);
+        }
+        assert_eq!(exact_duration(Duration::MAX), "213503982334601days 7h 15s 999ms 999us 999ns");
     }
 }

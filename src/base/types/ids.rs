@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::date;
+
 /// Characters of a printed id. 36^25 > 2^128.
 pub const ID_LENGTH: usize = 25;
 
@@ -215,14 +217,12 @@ pub struct Timestamp(pub u64);
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `time` ends with the year 9999, and the calendar repeats every 400 years.
+        // jiff ends with the year 9999, and the calendar repeats every 400 years.
         const ERA_MS: u64 = 146_097 * 86_400_000;
-        let time = time::UtcDateTime::UNIX_EPOCH + std::time::Duration::from_millis(self.0 % ERA_MS);
+        let time = date::in_utc(self.0 % ERA_MS).expect("the first era ends in 2370");
         let year = self.0 / ERA_MS * 400 + u64::from(time.year().unsigned_abs());
-        let month = u8::from(time.month());
-        let day = time.day();
-        let (hour, minute, second, millis) = time.as_hms_milli();
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
+        write!(f, "{year:04}-{:02}-{:02}T", time.month(), time.day())?;
+        write!(f, "{:02}:{:02}:{:02}.{:03}Z", time.hour(), time.minute(), time.second(), time.millisecond())
     }
 }
 
@@ -241,9 +241,9 @@ impl Serialize for Timestamp {
 impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            let time =
-                humantime::parse_rfc3339(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)?;
-            return Ok(Self(time.duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)));
+            let time_ns = date::parse_rfc3339_ns(&String::deserialize(deserializer)?);
+            let time_ms = time_ns.and_then(|time_ns| u64::try_from(time_ns.div_euclid(1_000_000)).ok());
+            return time_ms.map(Self).ok_or_else(|| serde::de::Error::custom("expected a time since 1970 in RFC 3339"));
         }
         u64::deserialize(deserializer).map(Self)
     }
@@ -300,8 +300,21 @@ mod tests {
             (0, "1970-01-01T00:00:00.000Z"),
             (951_782_400_000, "2000-02-29T00:00:00.000Z"),
             (1_795_452_689_123, "2026-11-23T16:51:29.123Z"),
+            (253_402_300_799_999, "9999-12-31T23:59:59.999Z"),
         ] {
             assert_eq!(Timestamp(millis).to_string(), text);
+            assert_eq!(serde_json::from_value::<Timestamp>(text.into()).unwrap(), Timestamp(millis));
         }
+    }
+
+    #[test]
+    fn a_timestamp_after_the_year_9999_is_printed_too() {
+        assert_eq!(Timestamp(253_402_300_800_000).to_string(), "10000-01-01T00:00:00.000Z");
+        assert_eq!(Timestamp(u64::MAX).to_string(), "584556019-04-03T14:25:51.615Z");
+    }
+
+    #[test]
+    fn a_timestamp_before_1970_is_refused() {
+        assert!(serde_json::from_value::<Timestamp>("1969-12-31T23:59:59.9999Z".into()).is_err());
     }
 }

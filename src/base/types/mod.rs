@@ -12,6 +12,7 @@ pub mod alert;
 pub mod api;
 pub mod base64;
 pub mod change;
+pub mod date;
 pub mod duration;
 pub mod error;
 pub mod event;

@@ -2,10 +2,8 @@
 
 use std::net::IpAddr;
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-
 use skep_base::sys::time::wall_ms;
+use skep_base::types::date::parse_rfc3339_ns;
 use skep_base::types::object::{
     CredentialSpec, FailureAction, FileTarget, GenericResource, Isolation, ResolutionMode, RestartCondition,
     ServiceMode, Ulimit, UpdateOrder,
@@ -26,13 +24,11 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
 
 /// A time in nanoseconds since 1970, from seconds since then, from RFC 3339, or from a duration before the present.
 pub fn time_ns(text: &str) -> Result<u64, String> {
-    let time = ["", "Z", ":00Z", "T00:00:00Z"]
-        .iter()
-        .find_map(|rest| OffsetDateTime::parse(&format!("{text}{rest}"), &Rfc3339).ok());
+    let time = ["", "Z", ":00Z", "T00:00:00Z"].iter().find_map(|rest| parse_rfc3339_ns(&format!("{text}{rest}")));
     let time_ns = if let Some(time_ns) = scaled(text, BILLION) {
         time_ns
     } else if let Some(time) = time {
-        time.unix_timestamp_nanos().try_into().unwrap_or(0)
+        time.try_into().unwrap_or(0)
     } else if let Ok(ago_ms) = duration_ms(text) {
         u128::from(wall_ms().saturating_sub(ago_ms)) * 1_000_000
     } else {

@@ -1,12 +1,9 @@
 //! Reads the settings in an SMTP URL, and composes an e-mail. No error quotes the URL.
 
-use std::time::Duration;
-
 use email_address::{EmailAddress as Address, Options};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc2822;
 
 use super::endpoint::{Endpoint, MAIL_HINT};
+use skep_base::types::date::mail_date;
 use skep_base::types::{Code, Status, Timestamp, base64};
 
 /// The settings in an SMTP URL: how to reach the mail server, and whom to write to.
@@ -76,11 +73,10 @@ impl Account {
     /// The text is encoded in Base64, so no line is too long for SMTP, and none begins with a dot.
     pub fn compose(&self, headers: &[(&str, String)], text: &str, now: Timestamp, id: u64) -> String {
         let recipients: Vec<String> = self.to.iter().map(Address::to_string).collect();
-        let date = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(now.0);
         let mut lines = vec![
             format!("From: skep <{}>", self.from),
             format!("To: {}", recipients.join(",\r\n ")),
-            format!("Date: {}", date.format(&Rfc2822).unwrap_or_default()),
+            format!("Date: {}", mail_date(now.0).unwrap_or_default()),
             format!("Message-ID: <skep.{id:016x}@{}>", self.from.domain()),
             // This header tells mail programs not to send out-of-office replies (RFC 3834).
             "Auto-Submitted: auto-generated".to_owned(),

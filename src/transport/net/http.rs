@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use time::OffsetDateTime;
-use time::macros::format_description;
 
 use skep_base::sys::queue::Sender;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
+use skep_base::types::date::http_date;
 
 /// The maximum size of a request head, in bytes.
 const HEAD: usize = 8 << 10;
@@ -215,10 +214,7 @@ fn path_of(target: &str) -> &str {
 
 /// The `Date` line (RFC 9110 section 6.6.1).
 fn date_header(now_ms: u64) -> Option<String> {
-    let format =
-        format_description!("Date: [weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT");
-    let line = OffsetDateTime::from_unix_timestamp(i64::try_from(now_ms / 1000).ok()?).ok()?.format(format).ok()?;
-    Some(line + "\r\n")
+    Some(format!("Date: {}\r\n", http_date(now_ms)?))
 }
 
 /// The reason phrase of a status.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::restic::{Contents, Marker, Snapshot};
 use skep_base::types::Timestamp;
+use skep_base::types::date::in_utc;
 use skep_base::types::workload::backup::{Retention, loss};
 
 /// The ids of the snapshots to remove. The markers are removed first, so that an interruption leaves no marker without
@@ -161,9 +162,9 @@ type Period = fn(u64) -> u64;
 
 /// Returns the number of the month that a time lies in, counted from the year 0.
 fn month(ms: u64) -> u64 {
-    let Ok(time) = time::UtcDateTime::from_unix_timestamp((ms / 1000).cast_signed()) else { return 0 };
+    let Some(time) = in_utc(ms) else { return 0 };
     let year = u64::from(time.year().unsigned_abs());
-    let months_since_january = u64::from(u8::from(time.month())) - 1;
+    let months_since_january = u64::from(time.month().unsigned_abs()) - 1;
     year * 12 + months_since_january
 }
 

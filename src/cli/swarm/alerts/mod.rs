@@ -13,6 +13,7 @@ use self::receivers::AddArgs;
 use self::silence::ScopeArgs;
 use skep_base::types::Expect;
 use skep_base::types::alert::AlertSettings;
+use skep_base::types::duration::exact_duration;
 use skep_base::types::record::Record;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
@@ -113,14 +114,14 @@ fn update(
     let mut lines = Vec::new();
     if let Some(after) = after {
         settings.after_ms = after.as_millis() as u64;
-        lines.push(format!("a failure is reported after {}", humantime::format_duration(after)));
+        lines.push(format!("a failure is reported after {}", exact_duration(after)));
     }
     if repeat == Some(Duration::ZERO) {
         settings.repeat_ms = None;
         lines.push("an open alert is not repeated".to_owned());
     } else if let Some(repeat) = repeat {
         settings.repeat_ms = Some(repeat.as_millis() as u64);
-        lines.push(format!("an open alert is repeated every {}", humantime::format_duration(repeat)));
+        lines.push(format!("an open alert is repeated every {}", exact_duration(repeat)));
     }
     if checks_images == Some(true) {
         settings.checks_images = true;

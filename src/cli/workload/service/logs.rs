@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _, stderr, stdout};
 
 use serde_json::json;
-use time::UtcDateTime;
-use time::macros::format_description;
 
 use super::args::LogArgs;
 use super::past;
 use skep_base::types::ObjectId;
+use skep_base::types::date::rfc3339_nanos;
 use skep_base::types::workload::{LogLine, LogStream, TaskFilter};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
@@ -78,7 +77,7 @@ impl LogPrinter<'_> {
         line: &LogLine,
     ) -> Result<Written, Failure> {
         if out.json {
-            let time = timestamp(line.time_ns);
+            let time = rfc3339_nanos(line.time_ns);
             let text = String::from_utf8_lossy(&line.text);
             let mut record =
                 json!({ "time": time, "task": task, "name": name, "node": node, "stream": line.stream, "text": text });
@@ -95,7 +94,7 @@ impl LogPrinter<'_> {
         // If another task has left its line unfinished, a line break comes first.
         let mut head = if in_line.is_some_and(|other| other != task) { "\n".to_owned() } else { String::new() };
         if self.args.timestamps && in_line != Some(task) {
-            head += &(timestamp(line.time_ns) + " ");
+            head += &(rfc3339_nanos(line.time_ns) + " ");
         }
         if !self.args.raw {
             head += &sanitize(format!("{name}.{}@{node} | ", &task.to_string()[..SHORT_ID]).as_bytes());
@@ -116,13 +115,6 @@ impl LogPrinter<'_> {
     }
 }
 
-/// Formats a time as RFC 3339 with nanoseconds. The width is fixed, so that lines can be sorted by it.
-fn timestamp(time_ns: u64) -> String {
-    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
-    let time = UtcDateTime::from_unix_timestamp_nanos(time_ns.into()).expect("64 bits of nanoseconds end in 2554");
-    time.format(format).expect("a UTC time has every part of the format")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,10 +123,10 @@ mod tests {
     #[test]
     fn since_takes_times_and_durations() {
         for text in ["86400", "86400.0", "1970-01-02", "1970-01-02T00:00", "1970-01-02T01:00:00+01:00"] {
-            assert_eq!(since_ns(text).map(timestamp).as_deref(), Ok("1970-01-02T00:00:00.000000000Z"), "{text}");
+            assert_eq!(since_ns(text).map(rfc3339_nanos).as_deref(), Ok("1970-01-02T00:00:00.000000000Z"), "{text}");
         }
         assert!(since_ns("2h").is_ok_and(|earlier| Ok(earlier) < since_ns("1h") && earlier > 0));
-        for text in ["", "yesterday", "1970-13-01", "1700000000000"] {
+        for text in ["", "yesterday", "1970-13-01", "1970-01-02T00", "9999-12-31", "1700000000000"] {
             assert!(since_ns(text).is_err(), "{text}");
         }
     }

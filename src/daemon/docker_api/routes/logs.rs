@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use time::OffsetDateTime;
-use time::macros::format_description;
-
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::{builtin, remote, services, tasks};
 use crate::docker_model::error::{ApiError, Result};
 use skep_base::http::{Frame, MAX_FRAME_BYTES, Stream};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::ObjectId;
+use skep_base::types::date::rfc3339_nanos;
 use skep_base::types::object::TaskSpec;
 use skep_base::types::workload::{LogLine, LogPosition, LogStream, TaskFilter};
 use skep_transport::client::{Client, LogEvent, LogOptions, Logs};
@@ -211,7 +209,7 @@ impl Format {
             LogStream::Stderr if self.stderr => Stream::Stderr,
             _ => return,
         };
-        let timestamp = if self.timestamps { timestamp(line.time_ns).unwrap_or_default() } else { String::new() };
+        let timestamp = if self.timestamps { rfc3339_nanos(line.time_ns) + " " } else { String::new() };
         let bytes = [timestamp.as_bytes(), details.as_bytes(), &line.text, line.line_break()].concat();
         if self.details && !self.is_raw {
             // The docker command expects the details in each frame, so a line that needs several frames repeats them.
@@ -227,12 +225,6 @@ impl Format {
     fn frame(&self, stream: Stream, payload: Vec<u8>, out: &mut Vec<u8>) {
         if self.is_raw { out.extend(payload) } else { Frame { stream, payload }.encode(out) }
     }
-}
-
-/// RFC 3339 with nine digits of fraction, and a space.
-fn timestamp(time_ns: u64) -> Option<String> {
-    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z ");
-    OffsetDateTime::from_unix_timestamp_nanos(time_ns.into()).ok()?.format(format).ok()
 }
 
 #[cfg(test)]

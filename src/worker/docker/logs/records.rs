@@ -3,12 +3,10 @@
 use std::collections::VecDeque;
 use std::io::{BufRead as _, Read as _};
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-
 use super::Log;
 use crate::docker::engine::{EngineError, PING_TIMEOUT, Stream};
 use skep_base::http::{self, Frame, Query, Request};
+use skep_base::types::date::parse_rfc3339_ns;
 use skep_base::types::workload::{LogLine, LogStream};
 
 /// One answer of the engine. It ends with the record that was the last when it was asked for.
@@ -115,8 +113,8 @@ impl Records {
 
 fn split_time(record: &[u8]) -> Option<(u64, &[u8])> {
     let mut parts = record.splitn(2, |byte| *byte == b' ');
-    let time = OffsetDateTime::parse(str::from_utf8(parts.next()?).ok()?, &Rfc3339).ok()?;
-    Some((time.unix_timestamp_nanos().try_into().ok()?, parts.next().unwrap_or_default()))
+    let time_ns = parse_rfc3339_ns(str::from_utf8(parts.next()?).ok()?)?;
+    Some((time_ns.try_into().ok()?, parts.next().unwrap_or_default()))
 }
 
 const SECOND_NS: u64 = 1_000_000_000;

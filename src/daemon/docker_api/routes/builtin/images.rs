@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::super::super::exchange::{Call, Reply};
 use super::view;
@@ -14,6 +12,7 @@ use skep_base::image::error::PullError;
 use skep_base::image::reference::Reference;
 use skep_base::image::source;
 use skep_base::sys::order::Order as _;
+use skep_base::types::date::parse_rfc3339_ns;
 use skep_base::types::object::Sensitive;
 use skep_worker::container::ContainerView;
 use skep_worker::image::Image;
@@ -28,7 +27,7 @@ pub fn list(call: &mut Call<'_>) -> Result<Reply> {
             && filters.allows("dangling", |value| image.names.is_empty() != matches!(value, "0" | "false"))
     });
     let listed = images.iter().map(|image| {
-        let created = OffsetDateTime::parse(&image.created, &Rfc3339).map(OffsetDateTime::unix_timestamp);
+        let created = parse_rfc3339_ns(&image.created).map(|time_ns| time_ns.div_euclid(1_000_000_000) as i64);
         let (digests, tags) = names(image);
         json!({
             "Id": image.id,

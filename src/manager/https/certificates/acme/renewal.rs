@@ -5,8 +5,6 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use ureq::http::Method;
 use x509_parser::extensions::ParsedExtension;
 
@@ -14,6 +12,7 @@ use super::{AcmeClient, Answer, Session, encode, other};
 use crate::https::certificates::jobs::{JobFailure, RenewalWindow};
 use skep_base::outbound::printable;
 use skep_base::types::Timestamp;
+use skep_base::types::date::parse_rfc3339_ns;
 use skep_base::types::workload::https::certificate::OrderCause;
 
 impl AcmeClient {
@@ -85,8 +84,7 @@ fn window_of(answer: &Answer) -> Result<RenewalWindow, JobFailure> {
 }
 
 fn parse_time(text: &str) -> Option<Timestamp> {
-    let nanos = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos();
-    u64::try_from(nanos / 1_000_000).ok().map(Timestamp)
+    u64::try_from(parse_rfc3339_ns(text)? / 1_000_000).ok().map(Timestamp)
 }
 
 /// Returns the identifier of the chain's first certificate, or `None` if that does not name its issuer's key.
