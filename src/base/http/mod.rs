@@ -8,6 +8,9 @@
 //! [`Body::read_all`] names the limit of a body. Malformed input is an error of kind `InvalidData`, input past a limit
 //! `FileTooLarge`, and a message that ends early `UnexpectedEof`. After any error the connection must be closed.
 //!
+//! httparse reads the heads and the chunk sizes. ureq-proto would not shorten the rest: it has none of these limits in bytes,
+//! leaves buffering to its caller, and offers its decoder of chunks only inside two state machines, one for each end.
+//!
 //! Not here: sockets, timeouts, TLS, routing, and content encodings.
 
 mod body;

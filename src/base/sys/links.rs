@@ -1,13 +1,22 @@
 //! Lists the links of the calling thread's namespace over rtnetlink(7), so that a periodic check starts no program.
+//!
+//! Only the needed attributes of an answer are read. netlink-packet-route's parser of a whole message fails if it cannot read
+//! any one attribute, such as an alias that is not UTF-8, and the link would then be missing from the list.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net};
+use netlink_packet_core::{NlasIterator, Parseable as _};
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressHeader, AddressMessage};
+use netlink_packet_route::link::{LinkFlags, LinkHeader};
+use netlink_packet_route::neighbour_table::{NeighbourTableAttribute, NeighbourTableHeader};
+use netlink_packet_route::route::{RouteHeader, RouteType};
 
 use crate::sys::error::describe;
-use crate::sys::netlink::{Netlink, array, attribute, text, text_attribute, value};
+use crate::sys::netlink::{Netlink, array, encode, text, text_attribute, value};
 
 /// The label of the swarm's floating address, if that is an IPv4 address.
 pub const FLOATING_LABEL: &str = "skep:floating";
@@ -36,6 +45,15 @@ impl Link {
     }
 }
 
+/// The use of the kernel's neighbour table for IPv4, which all network namespaces of the machine share.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NeighbourTable {
+    pub entries: u32,
+    pub limit: u32,
+    /// How many entries it has refused since the boot.
+    pub refusals: u64,
+}
+
 pub fn list() -> Result<Vec<Link>, String> {
     dump().map_err(|error| format!("cannot list the network links: {}", describe(&error)))
 }
@@ -60,9 +78,9 @@ pub fn named_addresses() -> io::Result<Vec<(String, IpNet)>> {
 /// Lists the destinations of the IPv4 routes in all tables, each with the name of its link. A VPN may have a table of its
 /// own. A route with several paths has no link.
 pub fn routes() -> io::Result<Vec<(String, Ipv4Net)>> {
-    let mut request = [0; ROUTE_HEADER_BYTES];
-    request[0] = libc::AF_INET as u8;
-    let routes = Netlink::route()?.dump(libc::RTM_GETROUTE, &request, route)?;
+    let mut request = RouteHeader::default();
+    request.address_family = AddressFamily::Inet;
+    let routes = Netlink::route()?.dump(libc::RTM_GETROUTE, &encode(&request)?, route)?;
     let socket = std::os::unix::net::UnixDatagram::unbound()?;
     let mut names = BTreeMap::new();
     let mut named = Vec::new();
@@ -73,13 +91,25 @@ pub fn routes() -> io::Result<Vec<(String, Ipv4Net)>> {
     Ok(named)
 }
 
+/// Unlike the table's sysctls, this works in every namespace.
+pub fn neighbour_table() -> io::Result<Option<NeighbourTable>> {
+    let mut request = NeighbourTableHeader::default();
+    request.family = AddressFamily::Inet;
+    Ok(Netlink::route()?.dump(libc::RTM_GETNEIGHTBL, &encode(&request)?, table)?.pop())
+}
+
 pub fn remove_address(link: u32, address: IpNet) -> io::Result<()> {
-    let (family, ip) = match address.addr() {
-        IpAddr::V4(ip) => (libc::AF_INET, ip.octets().to_vec()),
-        IpAddr::V6(ip) => (libc::AF_INET6, ip.octets().to_vec()),
-    };
-    let header = [[family as u8, address.prefix_len(), 0, 0], link.to_ne_bytes()].concat();
-    Netlink::route()?.change(libc::RTM_DELADDR, &[header, attribute(libc::IFA_LOCAL, &ip)].concat())
+    Netlink::route()?.change(libc::RTM_DELADDR, &encode(&address_message(link, address))?)
+}
+
+/// Returns the message that names an address of a link.
+pub fn address_message(link: u32, address: IpNet) -> AddressMessage {
+    let mut message = AddressMessage::default();
+    message.header.family = if address.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    message.header.prefix_len = address.prefix_len();
+    message.header.index = link;
+    message.attributes.push(AddressAttribute::Local(address.addr()));
+    message
 }
 
 /// Whether the kernel can make WireGuard links. The question needs no privilege, and makes the kernel load the module
@@ -92,21 +122,20 @@ pub fn has_wireguard() -> bool {
 
 fn dump_addresses(is_wanted: impl Fn(&[u8]) -> bool) -> io::Result<Vec<(u32, IpNet)>> {
     let read = |body: &[u8]| if is_wanted(body) { address(body) } else { None };
-    Netlink::route()?.dump(libc::RTM_GETADDR, &[0; ADDRESS_HEADER_BYTES], read)
+    Netlink::route()?.dump(libc::RTM_GETADDR, &encode(&AddressHeader::default())?, read)
 }
 
 /// By the marks that `https::floating` has keepalived set, which every process can read. IPv6 has no labels.
 fn is_floating(body: &[u8]) -> bool {
-    let Some((&[_, prefix_len, ..], attributes)) = body.split_first_chunk::<ADDRESS_HEADER_BYTES>() else {
-        return false;
-    };
-    let flags = array(attributes, &[IFA_FLAGS]).map_or(0, u32::from_ne_bytes);
-    text(attributes, &[libc::IFA_LABEL]) == FLOATING_LABEL
-        || prefix_len == 128 && flags & FLOATING_FLAGS == FLOATING_FLAGS
+    let Ok(header) = AddressHeader::parse(body) else { return false };
+    let attributes = &body[ADDRESS_HEADER_BYTES..];
+    let flags = AddressFlags::from_bits_retain(array(attributes, &[libc::IFA_FLAGS]).map_or(0, u32::from_ne_bytes));
+    let marks = AddressFlags::NoDad | AddressFlags::Deprecated | AddressFlags::NoPrefixRoute;
+    text(attributes, &[libc::IFA_LABEL]) == FLOATING_LABEL || header.prefix_len == 128 && flags.contains(marks)
 }
 
 fn dump() -> io::Result<Vec<Link>> {
-    let found = Netlink::route()?.dump(libc::RTM_GETLINK, &[0; LINK_HEADER_BYTES], link)?;
+    let found = Netlink::route()?.dump(libc::RTM_GETLINK, &encode(&LinkHeader::default())?, link)?;
     let names: BTreeMap<_, _> = found.iter().map(|(link, _)| (link.ifindex, link.ifname.clone())).collect();
     let with_master = |(link, master): (Link, u32)| {
         (link.ifindex, Link { master: names.get(&master).cloned().unwrap_or_default(), ..link })
@@ -120,18 +149,18 @@ fn dump() -> io::Result<Vec<Link>> {
 
 /// With the index of its master.
 fn link(body: &[u8]) -> Option<(Link, u32)> {
-    let (header, attributes) = body.split_first_chunk::<LINK_HEADER_BYTES>()?;
+    let header = LinkHeader::parse(body).ok()?;
+    let attributes = &body[LINK_HEADER_BYTES..];
     let number = |kind| array(attributes, &[kind]).map_or(0, u32::from_ne_bytes);
-    let flags = i32::from_ne_bytes(*header[8..].first_chunk()?);
     let link = Link {
-        ifindex: u32::from_ne_bytes(*header[4..].first_chunk()?),
+        ifindex: header.index,
         link_index: number(libc::IFLA_LINK),
         ifname: text(attributes, &[libc::IFLA_IFNAME]),
         ifalias: text(attributes, &[libc::IFLA_IFALIAS]),
         mtu: number(libc::IFLA_MTU),
         kind: text(attributes, &[libc::IFLA_LINKINFO, libc::IFLA_INFO_KIND]),
-        is_up: flags & libc::IFF_UP != 0,
-        has_carrier: flags & libc::IFF_LOWER_UP != 0,
+        is_up: header.flags.contains(LinkFlags::Up),
+        has_carrier: header.flags.contains(LinkFlags::LowerUp),
         ..Link::default()
     };
     Some((link, number(libc::IFLA_MASTER)))
@@ -139,22 +168,38 @@ fn link(body: &[u8]) -> Option<(Link, u32)> {
 
 /// Parses an address message into the link index and the address.
 fn address(body: &[u8]) -> Option<(u32, IpNet)> {
-    let (&[_, prefix_len, _, _, link @ ..], attributes) = body.split_first_chunk::<ADDRESS_HEADER_BYTES>()?;
+    let header = AddressHeader::parse(body).ok()?;
+    let attributes = &body[ADDRESS_HEADER_BYTES..];
     // On a point-to-point link, `IFA_ADDRESS` is the other end.
     let value = value(attributes, &[libc::IFA_LOCAL]).or_else(|| value(attributes, &[libc::IFA_ADDRESS]))?;
     let ip = <[u8; 4]>::try_from(value).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from));
-    Some((u32::from_ne_bytes(link), IpNet::new(ip.ok()?, prefix_len).ok()?))
+    Some((header.index, IpNet::new(ip.ok()?, header.prefix_len).ok()?))
 }
 
 /// Parses the message of a unicast route into the link index and the destination. A default route has no destination.
 fn route(body: &[u8]) -> Option<(u32, Ipv4Net)> {
-    let (&[_, prefix_len, _, _, _, _, _, kind, ..], attributes) = body.split_first_chunk::<ROUTE_HEADER_BYTES>()?;
-    if kind != libc::RTN_UNICAST {
+    let header = RouteHeader::parse(body).ok()?;
+    if header.kind != RouteType::Unicast {
         return None;
     }
+    let attributes = &body[ROUTE_HEADER_BYTES..];
     let destination = array::<4>(attributes, &[libc::RTA_DST])?;
     let link = array(attributes, &[libc::RTA_OIF]).map_or(0, u32::from_ne_bytes);
-    Some((link, Ipv4Net::new(destination.into(), prefix_len).ok()?))
+    Some((link, Ipv4Net::new(destination.into(), header.destination_prefix_length).ok()?))
+}
+
+/// Parses the message about a whole neighbour table. Those about single links have no limit.
+fn table(body: &[u8]) -> Option<NeighbourTable> {
+    let mut table = NeighbourTable::default();
+    for attribute in NlasIterator::new(body.get(TABLE_HEADER_BYTES..)?).ok()? {
+        match NeighbourTableAttribute::parse(&attribute) {
+            Ok(NeighbourTableAttribute::Threshold3(limit)) => table.limit = limit,
+            Ok(NeighbourTableAttribute::Config(config)) => table.entries = config.entries,
+            Ok(NeighbourTableAttribute::Stats(statistics)) => table.refusals = statistics.table_fulls,
+            _ => {}
+        }
+    }
+    (table.limit > 0).then_some(table)
 }
 
 /// `rtmsg`.
@@ -163,13 +208,41 @@ const ROUTE_HEADER_BYTES: usize = 12;
 const LINK_HEADER_BYTES: usize = 16;
 /// `ifaddrmsg`.
 const ADDRESS_HEADER_BYTES: usize = 8;
-const IFA_FLAGS: u16 = 8;
-/// `IFA_F_NODAD`, `IFA_F_DEPRECATED` and `IFA_F_NOPREFIXROUTE`.
-const FLOATING_FLAGS: u32 = 0x2 | 0x20 | 0x200;
+/// `ndtmsg`.
+const TABLE_HEADER_BYTES: usize = 4;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sys::netlink::{attribute, nested};
+
+    #[test]
+    fn a_link_is_listed_whatever_else_the_kernel_says_about_it() {
+        let mut header = LinkHeader::default();
+        header.index = 7;
+        header.flags = LinkFlags::Up;
+        let info = [text_attribute(libc::IFLA_INFO_KIND, "bridge"), attribute(libc::IFLA_INFO_DATA, b"?")];
+        let body = [
+            encode(&header).unwrap(),
+            attribute(1000, b"unknown"),
+            attribute(libc::IFLA_STATS64, b"short"),
+            attribute(libc::IFLA_IFALIAS, b"caf\xe9\0"),
+            nested(libc::IFLA_LINKINFO, &info),
+            text_attribute(libc::IFLA_IFNAME, "br0"),
+        ];
+        let (link, _) = link(&body.concat()).unwrap();
+        assert_eq!((link.ifindex, link.is_up, link.has_carrier), (7, true, false));
+        assert_eq!([link.ifname, link.kind, link.ifalias], ["br0", "bridge", "caf\u{fffd}"]);
+    }
+
+    #[test]
+    fn the_kernel_reports_the_limit_of_its_neighbour_table() {
+        let table = neighbour_table().unwrap().unwrap();
+        // Only the machine's first namespace has the sysctl.
+        if let Ok(limit) = std::fs::read_to_string("/proc/sys/net/ipv4/neigh/default/gc_thresh3") {
+            assert_eq!(table.limit.to_string(), limit.trim());
+        }
+    }
 
     #[test]
     fn the_own_end_of_a_point_to_point_link_is_read() {
@@ -186,7 +259,7 @@ mod tests {
             is_floating(&[&[0, prefix_len, 0, 0, 0, 0, 0, 0][..], &attribute(kind, value)].concat())
         };
         assert!(check(32, libc::IFA_LABEL, b"skep:floating\0") && !check(32, libc::IFA_LABEL, b"eth0\0"));
-        let flagged = |prefix_len, flags: u32| check(prefix_len, IFA_FLAGS, &flags.to_ne_bytes());
+        let flagged = |prefix_len, flags: u32| check(prefix_len, libc::IFA_FLAGS, &flags.to_ne_bytes());
         assert!(flagged(128, 0x2a2) && !flagged(64, 0x2a2) && !flagged(128, 0x2a0) && !flagged(128, 0x282));
     }
 }

@@ -1,12 +1,16 @@
 //! Kernel requests and change notifications over netlink(7). A socket belongs to the network namespace in which it was
 //! opened.
 //!
+//! netlink-packet-route has the types of most messages of rtnetlink, and [`encode`] makes the body of a request from one.
+//! [`attribute`] serves the other families.
+//!
 //! Not here: what the messages of each family mean.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
+use netlink_packet_core::{Emitable, NLM_F_DUMP_INTR, NetlinkBuffer};
 use rustix::io::Errno;
 use rustix::net::netlink::{GENERIC, NETFILTER, SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::sockopt::{Timeout, set_socket_send_buffer_size_force, set_socket_timeout};
@@ -122,18 +126,18 @@ impl Netlink {
             let (length, _) =
                 rustix::io::retry_on_intr(|| rustix::net::recv(&self.0, &mut buffer[..], RecvFlags::empty()))?;
             let mut rest = &buffer[..length];
-            while let Some(&[a, b, c, d, e, f, g, h]) = rest.first_chunk() {
-                let length = u32::from_ne_bytes([a, b, c, d]) as usize;
-                let body = rest.get(HEADER_BYTES..length).ok_or(io::ErrorKind::InvalidData)?;
-                is_consistent &= i32::from(u16::from_ne_bytes([g, h])) & libc::NLM_F_DUMP_INTR == 0;
-                if matches!(i32::from(u16::from_ne_bytes([e, f])), libc::NLMSG_DONE | libc::NLMSG_ERROR) {
+            while !rest.is_empty() {
+                let answer = NetlinkBuffer::new(rest).map_err(|_| io::ErrorKind::InvalidData)?;
+                let body = answer.payload();
+                is_consistent &= answer.flags() & NLM_F_DUMP_INTR == 0;
+                if matches!(i32::from(answer.message_type()), libc::NLMSG_DONE | libc::NLMSG_ERROR) {
                     return match body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code)) {
                         code @ -4095..0 => Err(Errno::from_raw_os_error(-code).into()),
                         _ => Ok(is_consistent),
                     };
                 }
                 on_answer(body);
-                rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+                rest = rest.get(answer.length().next_multiple_of(4) as usize..).unwrap_or_default();
             }
         }
     }
@@ -149,6 +153,13 @@ fn message(kind: u16, flags: i32, body: &[u8]) -> Vec<u8> {
     let length = (HEADER_BYTES + body.len()) as u32;
     let flags = (libc::NLM_F_REQUEST | flags) as u16;
     [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], body].concat()
+}
+
+/// Encodes the body of a request. Fails if an attribute exceeds 64 KiB.
+pub fn encode(message: &impl Emitable) -> io::Result<Vec<u8>> {
+    let mut body = Vec::new();
+    message.emit(&mut body).map_err(|_| io::ErrorKind::InvalidInput)?;
+    Ok(body)
 }
 
 /// The value of a nested attribute. `path` lists the attribute types from the outermost to the innermost.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::reboot::RebootNeed;
-use skep_base::sys::netlink::{Netlink, array, value};
+use skep_base::sys::links;
 use skep_worker::network::driver::NetworksClient;
 use skep_worker::network::state::NetworkState;
 use skep_worker::shim::layout::Layout;
@@ -29,16 +29,14 @@ pub struct Table {
 
 impl KernelFacts {
     pub fn collect(dir: &Path) -> Self {
-        // The sysctls of this table exist only in the machine's first namespace.
-        let tables = Netlink::route().and_then(|it| it.dump(libc::RTM_GETNEIGHTBL, &IPV4_HEADER, neighbour_table));
-        let (neighbours, refusals) = tables.unwrap_or_default().pop().unzip();
+        let neighbours = links::neighbour_table().unwrap_or_default();
         let read = |name: &str| {
             std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?.trim().parse().ok()
         };
         let connections = read("count").zip(read("max")).map(|(entries, limit)| Table { entries, limit });
         Self {
-            neighbours,
-            has_refused_neighbours: refusals > Some(0),
+            neighbours: neighbours.map(|table| Table { entries: table.entries.into(), limit: table.limit.into() }),
+            has_refused_neighbours: neighbours.is_some_and(|table| table.refusals > 0),
             neighbours_of_containers: neighbours_of(&NetworksClient::new(Layout::of(dir).network()).saved_state()),
             connections: connections.filter(|table| table.limit > 0),
             reboot: RebootNeed::find(Path::new("/"), &rustix::system::uname().release().to_string_lossy()),
@@ -55,18 +53,3 @@ fn neighbours_of(state: &NetworkState) -> u64 {
     }
     (entries + 2 * state.sandboxes.len()) as u64
 }
-
-/// With the number of refused entries. The messages for single links have no limit.
-fn neighbour_table(body: &[u8]) -> Option<(Table, u64)> {
-    let attributes = body.get(IPV4_HEADER.len()..)?;
-    let limit = u32::from_ne_bytes(array(attributes, &[NDTA_THRESH3])?).into();
-    let entries = u32::from_ne_bytes(*value(attributes, &[NDTA_CONFIG])?.get(4..)?.first_chunk()?).into();
-    let refusals = u64::from_ne_bytes(*value(attributes, &[NDTA_STATS])?.get(80..)?.first_chunk()?);
-    Some((Table { entries, limit }, refusals))
-}
-
-/// `ndtmsg`, and the attributes of `neighbour.h`.
-const IPV4_HEADER: [u8; 4] = [libc::AF_INET as u8, 0, 0, 0];
-const NDTA_THRESH3: u16 = 4;
-const NDTA_CONFIG: u16 = 5;
-const NDTA_STATS: u16 = 7;

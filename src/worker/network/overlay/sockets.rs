@@ -5,6 +5,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState};
 use rustix::net::netdevice::name_to_index;
 
 use super::balancer::Slots;
@@ -12,7 +14,7 @@ use super::names::Names;
 use super::plan::{BRIDGE, mac_bytes};
 use crate::linux::net::in_namespace;
 use skep_base::sys::error::describe;
-use skep_base::sys::netlink::{Netlink, attribute};
+use skep_base::sys::netlink::{Netlink, encode};
 
 #[derive(Debug)]
 pub struct Sockets {
@@ -54,17 +56,15 @@ impl Sockets {
         let Ok(vxlan) = name_to_index(&self.route, &names.vxlan()) else { return };
         let Ok(bridge) = name_to_index(&self.route, BRIDGE) else { return };
         for (address, peer) in nodes {
-            let mac = attribute(libc::NDA_LLADDR, &mac_bytes(*address));
-            let peer = match peer {
-                IpAddr::V4(peer) => attribute(libc::NDA_DST, &peer.octets()),
-                IpAddr::V6(peer) => attribute(libc::NDA_DST, &peer.octets()),
-            };
-            let forwarding = [header(libc::AF_BRIDGE, vxlan, libc::NUD_REACHABLE, libc::NTF_SELF), mac.clone(), peer];
-            let address = attribute(libc::NDA_DST, &address.octets());
-            let neighbour = [header(libc::AF_INET, bridge, libc::NUD_STALE, 0), mac, address];
+            let mut forwarding = Entry::OfDevice.message(vxlan, *address);
+            forwarding.header.state = NeighbourState::Reachable;
+            forwarding.attributes.push(NeighbourAttribute::Destination((*peer).into()));
+            let mut neighbour = Entry::Neighbour.message(bridge, *address);
+            neighbour.header.state = NeighbourState::Stale;
+            neighbour.attributes.push(NeighbourAttribute::LinkLayerAddress(mac_bytes(*address).to_vec()));
             for entry in [forwarding, neighbour] {
                 // The entry may exist. If it cannot be added, ARP finds the node.
-                let _ = self.route.create_new(libc::RTM_NEWNEIGH, &entry.concat());
+                let _ = encode(&entry).and_then(|body| self.route.create_new(libc::RTM_NEWNEIGH, &body));
             }
         }
     }
@@ -79,23 +79,30 @@ enum Entry {
     Neighbour,
 }
 
+impl Entry {
+    /// Returns the message that names the entry for an address of the overlay.
+    fn message(self, link: u32, address: Ipv4Addr) -> NeighbourMessage {
+        let mac = NeighbourAttribute::LinkLayerAddress(mac_bytes(address).to_vec());
+        let ip = NeighbourAttribute::Destination(address.into());
+        let (family, flags, key) = match self {
+            Self::OfDevice => (AddressFamily::Bridge, NeighbourFlags::Own, mac),
+            Self::OfBridge => (AddressFamily::Bridge, NeighbourFlags::Controller, mac),
+            Self::Neighbour => (AddressFamily::Inet, NeighbourFlags::empty(), ip),
+        };
+        let mut message = NeighbourMessage::default();
+        message.header.family = family;
+        message.header.ifindex = link;
+        message.header.flags = flags;
+        message.attributes.push(key);
+        message
+    }
+}
+
 fn delete(socket: &Netlink, link: &str, entry: Entry, addresses: &[Ipv4Addr]) {
     // The next check builds a missing link again, without entries.
     let Ok(index) = name_to_index(socket, link) else { return };
     for address in addresses {
-        let mac = attribute(libc::NDA_LLADDR, &mac_bytes(*address));
-        let (family, flags, key) = match entry {
-            Entry::OfDevice => (libc::AF_BRIDGE, libc::NTF_SELF, mac),
-            Entry::OfBridge => (libc::AF_BRIDGE, libc::NTF_MASTER, mac),
-            Entry::Neighbour => (libc::AF_INET, 0, attribute(libc::NDA_DST, &address.octets())),
-        };
         // Most of these fail, because there is no entry.
-        let _ = socket.change(libc::RTM_DELNEIGH, &[header(family, index, 0, flags), key].concat());
+        let _ = encode(&entry.message(index, *address)).and_then(|body| socket.change(libc::RTM_DELNEIGH, &body));
     }
-}
-
-/// Encodes `ndmsg` of `neighbour.h`.
-fn header(family: i32, link: u32, state: u16, flags: u8) -> Vec<u8> {
-    let [first, second] = state.to_ne_bytes();
-    [[family as u8, 0, 0, 0], link.to_ne_bytes(), [first, second, flags, 0]].concat()
 }

@@ -9,6 +9,7 @@
 //! | to the container | IPv4 that the table or `offload` has marked, or that the host sends from its address on the link |
 //!
 //! The filters are classic BPF, and are loaded over netlink, because many hosts lack the program `tc`.
+//! The messages are built here, because netlink-packet-route has no attributes for classic BPF.
 
 use std::io;
 use std::net::Ipv4Addr;

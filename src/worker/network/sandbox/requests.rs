@@ -9,13 +9,19 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
 use ipnet::Ipv4Net;
+use netlink_packet_core::DefaultNla;
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::address::AddressAttribute;
+use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
+use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_bind_recursive, mount_change};
 
 use crate::linux::net::NAMESPACE_DIR;
 use crate::linux::spawn;
-use skep_base::sys::netlink::{Netlink, attribute, text_attribute};
+use skep_base::sys::links::address_message;
+use skep_base::sys::netlink::{Netlink, attribute, encode, text_attribute};
 
 /// Requests to the namespace in which it was opened. An address or a route that exists is no error.
 pub struct Requests(Netlink);
@@ -49,62 +55,66 @@ impl Requests {
         if index_of(outer.name).is_ok() {
             return Err(Errno::EXIST.into());
         }
-        let peer = [inner.encode(), attribute(libc::IFLA_NET_NS_FD, &namespace.as_raw_fd().to_ne_bytes())].concat();
-        let data = attribute(libc::IFLA_INFO_DATA, &attribute(VETH_INFO_PEER, &peer));
-        let kind = attribute(libc::IFLA_LINKINFO, &[text_attribute(libc::IFLA_INFO_KIND, "veth"), data].concat());
-        self.0.create(libc::RTM_NEWLINK, &[outer.encode(), kind].concat())
+        let mut peer = inner.message();
+        peer.attributes.push(LinkAttribute::NetNsFd(namespace.as_raw_fd()));
+        // The crate's type for this attribute would add the settings of every kind of link to the binary.
+        let data = attribute(libc::IFLA_INFO_DATA, &attribute(VETH_INFO_PEER, &encode(&peer)?));
+        let info = [text_attribute(libc::IFLA_INFO_KIND, "veth"), data].concat();
+        let mut message = outer.message();
+        message.attributes.push(LinkAttribute::Other(DefaultNla::new(libc::IFLA_LINKINFO, info)));
+        self.0.create(libc::RTM_NEWLINK, &encode(&message)?)
     }
 
     /// Sets a link up, as a port of the bridge with that index or of none.
     pub fn set_up(&self, link: u32, bridge: Option<u32>) -> io::Result<()> {
-        let master = attribute(libc::IFLA_MASTER, &bridge.unwrap_or(0).to_ne_bytes());
-        self.0.change(libc::RTM_SETLINK, &[link_header(link, libc::IFF_UP as u32), master].concat())
+        let mut message = link_message(link, vec![LinkAttribute::Controller(bridge.unwrap_or(0))]);
+        message.header.flags = LinkFlags::Up;
+        message.header.change_mask = LinkFlags::Up;
+        self.0.change(libc::RTM_SETLINK, &encode(&message)?)
     }
 
     pub fn set_alias(&self, link: u32, alias: &str) -> io::Result<()> {
-        let alias = attribute(libc::IFLA_IFALIAS, alias.as_bytes());
-        self.0.change(libc::RTM_SETLINK, &[link_header(link, 0), alias].concat())
+        let message = link_message(link, vec![LinkAttribute::IfAlias(alias.to_owned())]);
+        self.0.change(libc::RTM_SETLINK, &encode(&message)?)
     }
 
     /// The other end of a pair goes with it.
     pub fn delete(&self, link: u32) -> io::Result<()> {
-        self.0.change(libc::RTM_DELLINK, &link_header(link, 0))
+        self.0.change(libc::RTM_DELLINK, &encode(&link_message(link, Vec::new()))?)
     }
 
     pub fn add_address(&self, link: u32, address: Ipv4Net) -> io::Result<()> {
-        let mut body = [[libc::AF_INET as u8, address.prefix_len(), 0, 0], link.to_ne_bytes()].concat();
-        body.extend(attribute(libc::IFA_LOCAL, &address.addr().octets()));
+        let mut message = address_message(link, address.into());
         if address.prefix_len() <= 30 {
-            body.extend(attribute(libc::IFA_BROADCAST, &address.broadcast().octets()));
+            message.attributes.push(AddressAttribute::Broadcast(address.broadcast()));
         }
-        self.add(libc::RTM_NEWADDR, &body)
+        self.add(libc::RTM_NEWADDR, &encode(&message)?)
     }
 
     /// It goes before other routes to that destination.
     pub fn add_route(&self, destination: Ipv4Net, hop: Hop) -> io::Result<()> {
-        let number = |kind, value: u32| attribute(kind, &value.to_ne_bytes());
-        let address = |kind, value: Ipv4Addr| attribute(kind, &value.octets());
-        let (scope, kind, attributes) = match hop {
+        let mut route = RouteMessage::default();
+        route.header.address_family = AddressFamily::Inet;
+        route.header.destination_prefix_length = destination.prefix_len();
+        route.header.table = RouteHeader::RT_TABLE_MAIN;
+        route.header.protocol = RouteProtocol::Boot;
+        route.header.kind = RouteType::Unicast;
+        route.attributes.push(RouteAttribute::Destination(destination.network().into()));
+        match hop {
             Hop::Link(link, source) => {
-                let source = source.map(|it| address(libc::RTA_PREFSRC, it)).unwrap_or_default();
-                (libc::RT_SCOPE_LINK, libc::RTN_UNICAST, [number(libc::RTA_OIF, link), source].concat())
+                route.header.scope = RouteScope::Link;
+                route.attributes.push(RouteAttribute::Oif(link));
+                route.attributes.extend(source.map(|source| RouteAttribute::PrefSource(source.into())));
             }
             Hop::Router(link, router) => {
-                let attributes = [number(libc::RTA_OIF, link), address(libc::RTA_GATEWAY, router)];
-                (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNICAST, attributes.concat())
+                route.attributes.extend([RouteAttribute::Oif(link), RouteAttribute::Gateway(router.into())]);
             }
-            Hop::Unreachable => (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNREACHABLE, number(libc::RTA_PRIORITY, 9999)),
-        };
-        // `rtmsg`.
-        let header = [
-            [libc::AF_INET as u8, destination.prefix_len(), 0, 0],
-            [libc::RT_TABLE_MAIN, libc::RTPROT_BOOT, scope, kind],
-            [0; 4],
-        ];
-        self.add(
-            libc::RTM_NEWROUTE,
-            &[header.concat(), address(libc::RTA_DST, destination.network()), attributes].concat(),
-        )
+            Hop::Unreachable => {
+                route.header.kind = RouteType::Unreachable;
+                route.attributes.push(RouteAttribute::Priority(9999));
+            }
+        }
+        self.add(libc::RTM_NEWROUTE, &encode(&route)?)
     }
 
     fn add(&self, kind: u16, body: &[u8]) -> io::Result<()> {
@@ -116,12 +126,11 @@ impl Requests {
 }
 
 impl End<'_> {
-    fn encode(&self) -> Vec<u8> {
-        let bytes = |mac: &str| mac.split(':').filter_map(|byte| u8::from_str_radix(byte, 16).ok()).collect::<Vec<_>>();
-        let address = self.mac.as_deref().map(|mac| attribute(libc::IFLA_ADDRESS, &bytes(mac)));
-        let name = text_attribute(libc::IFLA_IFNAME, self.name);
-        let mtu = attribute(libc::IFLA_MTU, &self.mtu.to_ne_bytes());
-        [link_header(0, 0), name, mtu, address.unwrap_or_default()].concat()
+    fn message(&self) -> LinkMessage {
+        let bytes = |mac: &str| mac.split(':').filter_map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
+        let mut attributes = vec![LinkAttribute::IfName(self.name.to_owned()), LinkAttribute::Mtu(self.mtu)];
+        attributes.extend(self.mac.as_deref().map(|mac| LinkAttribute::Address(bytes(mac))));
+        link_message(0, attributes)
     }
 }
 
@@ -158,9 +167,12 @@ fn share_directory() -> io::Result<()> {
     Ok(())
 }
 
-/// `ifinfomsg`, which sets the `flags` and leaves the others.
-fn link_header(link: u32, flags: u32) -> Vec<u8> {
-    [0, link, flags, flags].map(u32::to_ne_bytes).concat()
+/// A new link has the index 0.
+fn link_message(link: u32, attributes: Vec<LinkAttribute>) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    message.header.index = link;
+    message.attributes = attributes;
+    message
 }
 
 /// From `veth.h`.
