@@ -1,5 +1,6 @@
 //! Where others reach this manager, when nobody said.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -186,93 +187,16 @@ fn interfaces_by(deadline: Instant, first: &str) -> Vec<IpAddr> {
 /// For so long after its start a machine's network may not be complete.
 const STARTING_S: std::ffi::c_long = 180;
 
-/// The global addresses of this machine's interfaces, as the kernel's routing tables list them, without the swarm's floating address.
+/// The addresses at which other machines may reach this one, in ascending order.
 pub fn interfaces() -> Vec<IpAddr> {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let mut found = ipv4_addresses(&read("/proc/self/net/fib_trie"));
-    found.extend(ipv6_addresses(&read("/proc/self/net/if_inet6")));
-    let floating = links::floating_addresses().unwrap_or_default();
-    found.retain(|ip| floating.iter().all(|(_, it)| it.addr() != *ip));
-    found
-}
-
-/// Addresses that `/proc/net/fib_trie` marks as this host's own:
-///
-/// ```text
-///            |-- 10.0.0.7
-///               /32 host LOCAL
-/// ```
-fn ipv4_addresses(trie: &str) -> Vec<IpAddr> {
-    let mut found: Vec<Ipv4Addr> = Vec::new();
-    let mut leaf: Option<Ipv4Addr> = None;
-    for line in trie.lines() {
-        let line = line.trim();
-        if let Some(address) = line.strip_prefix("|-- ") {
-            leaf = address.parse().ok();
-        } else if line == "/32 host LOCAL" {
-            found.extend(leaf);
-        }
-    }
-    // The trie is printed once for every table that it belongs to.
-    found.sort();
-    found.dedup();
-    found.retain(|ip| !ip.is_loopback() && !ip.is_link_local() && !ip.is_unspecified());
-    found.into_iter().map(IpAddr::V4).collect()
-}
-
-/// Lines of `/proc/net/if_inet6`: address, interface index, prefix length, scope (00 is global), flags, name; in hex.
-fn ipv6_addresses(table: &str) -> Vec<IpAddr> {
-    let mut found = Vec::new();
-    for line in table.lines() {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        if let [address, _, _, "00", flags, _] = fields.as_slice() {
-            let flags = u32::from_str_radix(flags, 16).unwrap_or(u32::MAX);
-            // IFA_F_TEMPORARY: changes every day.
-            if let (Ok(bits), 0) = (u128::from_str_radix(address, 16), flags & 1) {
-                found.push(IpAddr::V6(Ipv6Addr::from_bits(bits)));
-            }
-        }
-    }
-    found
+    let addresses = links::global_addresses().unwrap_or_default();
+    let unique: BTreeSet<IpAddr> = addresses.iter().map(|(_, address)| address.addr()).collect();
+    unique.into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const TRIE: &str = "\
-Main:
-  +-- 0.0.0.0/0 3 0 5
-     |-- 0.0.0.0
-        /0 universe UNICAST
-     +-- 10.0.0.0/24 2 0 2
-        |-- 10.0.0.0
-           /24 link UNICAST
-        |-- 10.0.0.7
-           /32 host LOCAL
-        |-- 10.0.0.255
-           /32 link BROADCAST
-     |-- 127.0.0.1
-        /32 host LOCAL
-     |-- 169.254.3.4
-        /32 host LOCAL
-Local:
-        |-- 10.0.0.7
-           /32 host LOCAL
-";
-
-    #[test]
-    fn own_addresses_are_read_from_the_kernels_tables() {
-        assert_eq!(ipv4_addresses(TRIE), ["10.0.0.7".parse::<IpAddr>().unwrap()]);
-        let table = "\
-00000000000000000000000000000001 01 80 10 80 lo
-fe800000000000000000000000000001 02 40 20 80 eth0
-fd000000000000000000000000000007 02 40 00 80 eth0
-fd00000000000000000000000000beef 02 40 00 01 eth0
-";
-        assert_eq!(ipv6_addresses(table), ["fd00::7".parse::<IpAddr>().unwrap()]);
-        assert!(ipv4_addresses("nonsense\n|-- x\n/32 host LOCAL").is_empty());
-    }
 
     #[test]
     fn the_advertised_address() {

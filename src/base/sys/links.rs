@@ -10,7 +10,9 @@ use std::net::IpAddr;
 use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_core::{NlasIterator, Parseable as _};
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressHeader, AddressMessage};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressFlags, AddressHeader, AddressHeaderFlags, AddressMessage, AddressScope,
+};
 use netlink_packet_route::link::{LinkFlags, LinkHeader};
 use netlink_packet_route::neighbour_table::{NeighbourTableAttribute, NeighbourTableHeader};
 use netlink_packet_route::route::{RouteHeader, RouteType};
@@ -66,6 +68,11 @@ pub fn addresses() -> io::Result<Vec<(u32, IpNet)>> {
 /// Those that [`addresses`] leaves out.
 pub fn floating_addresses() -> io::Result<Vec<(u32, IpNet)>> {
     dump_addresses(is_floating)
+}
+
+/// As [`addresses`], without those that only this machine or its link can reach, and without temporary ones.
+pub fn global_addresses() -> io::Result<Vec<(u32, IpNet)>> {
+    dump_addresses(|body| is_global(body) && !is_floating(body))
 }
 
 /// As [`addresses`], with the names of the links.
@@ -132,6 +139,15 @@ fn is_floating(body: &[u8]) -> bool {
     let flags = AddressFlags::from_bits_retain(array(attributes, &[libc::IFA_FLAGS]).map_or(0, u32::from_ne_bytes));
     let marks = AddressFlags::NoDad | AddressFlags::Deprecated | AddressFlags::NoPrefixRoute;
     text(attributes, &[libc::IFA_LABEL]) == FLOATING_LABEL || header.prefix_len == 128 && flags.contains(marks)
+}
+
+fn is_global(body: &[u8]) -> bool {
+    let Ok(header) = AddressHeader::parse(body) else { return false };
+    match address(body) {
+        Some((_, IpNet::V4(network))) => !network.addr().is_loopback() && !network.addr().is_link_local(),
+        // For IPv6, the flag `Secondary` marks a temporary address, which changes every day.
+        _ => header.scope == AddressScope::Universe && !header.flags.contains(AddressHeaderFlags::Secondary),
+    }
 }
 
 fn dump() -> io::Result<Vec<Link>> {
@@ -251,6 +267,23 @@ mod tests {
         let body = [&[2, 30, 0, 0][..], &7_u32.to_ne_bytes(), &peer, &own].concat();
         assert_eq!(address(&body), Some((7, "10.8.0.2/30".parse().unwrap())));
         assert_eq!(address(&body[..10]), None);
+    }
+
+    #[test]
+    fn a_local_or_temporary_address_is_not_global() {
+        let check = |address: &str, scope, flags| {
+            let mut message = address_message(2, address.parse().unwrap());
+            message.header.scope = scope;
+            message.header.flags = flags;
+            is_global(&encode(&message).unwrap())
+        };
+        assert!(check("10.0.0.7/24", AddressScope::Universe, AddressHeaderFlags::Secondary));
+        assert!(!check("127.0.0.1/8", AddressScope::Host, AddressHeaderFlags::Permanent));
+        assert!(!check("169.254.3.4/16", AddressScope::Universe, AddressHeaderFlags::Permanent));
+        assert!(check("fd00::7/64", AddressScope::Universe, AddressHeaderFlags::Permanent));
+        assert!(!check("::1/128", AddressScope::Host, AddressHeaderFlags::Permanent));
+        assert!(!check("fe80::1/64", AddressScope::Link, AddressHeaderFlags::Permanent));
+        assert!(!check("fd00::beef/64", AddressScope::Universe, AddressHeaderFlags::Secondary));
     }
 
     #[test]
