@@ -255,6 +255,17 @@ fn only_tests_turn_on_the_helpers_for_tests() {
     }
 }
 
+/// The lock file lists every crate that an embedder can get from skep, on any system.
+#[test]
+fn an_embedder_builds_no_async_runtime() {
+    let lock = fs::read_to_string(src().join("../Cargo.lock")).unwrap();
+    let names: Vec<&str> = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"')).collect();
+    assert!(names.contains(&"skep-embed"));
+    for runtime in ["tokio", "async-std", "async-executor", "async-io", "smol", "futures-executor"] {
+        assert!(!names.contains(&runtime), "`cargo tree --invert {runtime}` shows which crate needs this runtime");
+    }
+}
+
 /// The client must compile without a node's code, on a system where no node runs.
 #[test]
 fn the_client_names_nothing_of_a_node() {

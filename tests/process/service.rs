@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::swarm::Swarm;
+use super::workloads::Cluster;
 
 fn receive(socket: &UnixDatagram) -> String {
     let mut bytes = [0; 4096];
@@ -44,6 +45,49 @@ fn the_service_manager_is_told_ready_without_a_majority_and_all_is_well_while_it
     let stopping = std::iter::repeat_with(|| receive(&socket)).find(|said| said != "WATCHDOG=1\n").unwrap();
     assert!(stopping.contains("STOPPING=1\n"), "{stopping}");
     assert_eq!(swarm.managers[0].ended(), Some(0));
+}
+
+#[test]
+fn a_socket_that_is_bound_anew_gets_messages_but_none_for_the_watchdog_of_another_process() {
+    let mut swarm = Swarm::empty();
+    let path = swarm.path().join("notify");
+    let first = UnixDatagram::bind(&path).unwrap();
+    first.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    swarm.join(|manager| {
+        manager.environment = vec![
+            ("NOTIFY_SOCKET".to_owned(), path.display().to_string()),
+            ("WATCHDOG_USEC".to_owned(), "3".to_owned()),
+            ("WATCHDOG_PID".to_owned(), "1".to_owned()),
+        ];
+    });
+    assert!(receive(&first).starts_with("READY=1\n"));
+    std::fs::remove_file(&path).unwrap();
+    let second = UnixDatagram::bind(&path).unwrap();
+    second.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+
+    swarm.managers[0].stop();
+    assert_eq!(receive(&second), "STOPPING=1\nSTATUS=stopping\n");
+    first.set_nonblocking(true).unwrap();
+    assert!(first.recv(&mut [0; 64]).is_err());
+}
+
+#[test]
+fn a_manager_runs_without_the_socket_and_its_tasks_do_not_inherit_the_variables() {
+    let mut cluster = Cluster::start(1, 0);
+    let path = cluster.swarm.path().join("missing");
+    let manager = &mut cluster.swarm.managers[0];
+    manager.stop();
+    manager.stop_tasks();
+    manager.environment.push(("NOTIFY_SOCKET".to_owned(), path.display().to_string()));
+    manager.environment.push(("WATCHDOG_USEC".to_owned(), "30000000".to_owned()));
+    manager.start();
+    cluster.await_nodes();
+
+    cluster
+        .run("service create --name web host sh -c 'echo inherited:$NOTIFY_SOCKET$WATCHDOG_USEC:; exec sleep 1000'")
+        .ok();
+    cluster.await_logs("web", "| inherited::", 1);
+    assert!(cluster.manager().log_since(0).contains("cannot send READY=1 to the service manager"));
 }
 
 /// A manager whose standard input is `device`, after a SIGHUP.
