@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -153,10 +153,10 @@ fn the_end_of_a_grace_is_announced_and_a_refused_node_is_not_called_dead() {
     clock.set_ahead(440);
     status_says(cluster.manager(), "node w1 will be refused from");
     // The manager must have renewed its own certificate before that one's grace ends too.
-    let present = SystemTime::now() + Duration::from_secs(440 * 86_400);
+    let present = jiff::Timestamp::now() + Duration::from_secs(440 * 86_400);
     eventually("the manager has renewed", || {
         let expires_at = cluster.manager().status()?["certificate"]["expires_at"].as_str()?.to_owned();
-        (humantime::parse_rfc3339(&expires_at).unwrap() > present).then_some(())
+        (expires_at.parse::<jiff::Timestamp>().unwrap() > present).then_some(())
     });
     clock.set_ahead(460);
     cluster.node_mut("w1").spawn();

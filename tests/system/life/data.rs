@@ -1,6 +1,6 @@
 //! The steps that save, lose and restore data, and the last judge, which wipes all machines.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -98,8 +98,8 @@ impl Life<'_> {
         let patience = Duration::from_secs((oldest_s + BACKUP_INTERVAL_S).saturating_sub(now_s())) + RECOVERY;
         within(patience, "backups follow their schedule", || {
             let part = self.listed_part(name);
-            let made = part["last_good"]["time"].as_str().and_then(|time| humantime::parse_rfc3339(time).ok());
-            match made.map(|made| made.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs()) {
+            let made = part["last_good"]["time"].as_str().and_then(|time| time.parse::<jiff::Timestamp>().ok());
+            match made.map(|made| u64::try_from(made.as_second()).unwrap()) {
                 Some(made_s) if made_s >= oldest_s => Ok(made_s),
                 _ => Err(format!("{name} has none since {}: {part}", time(oldest_s))),
             }

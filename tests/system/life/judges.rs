@@ -1,7 +1,7 @@
 //! The judges compare the model with what a visitor sees. None of them asks skep whether all is well.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use super::model::now_s;
 use super::play::Life;
@@ -122,7 +122,7 @@ fn follows_schedule(began_s: u64, runs_s: &[u64]) -> bool {
 }
 
 pub fn time(since_1970_s: u64) -> String {
-    humantime::format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(since_1970_s)).to_string()
+    (jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(since_1970_s)).to_string()
 }
 
 /// How long the site may lag behind a command that has ended.

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use super::project;
 use super::steps::{Actor, Role};
@@ -196,7 +196,7 @@ impl World {
 
     /// Adds a text to the transcript, with the time in the format of the nodes' logs.
     pub fn note(&self, text: &str) {
-        writeln!(&self.transcript, "{} {text}", humantime::format_rfc3339_millis(SystemTime::now())).unwrap();
+        writeln!(&self.transcript, "{:.3} {text}", jiff::Timestamp::now()).unwrap();
     }
 
     pub fn commands(&self) -> Vec<String> {
