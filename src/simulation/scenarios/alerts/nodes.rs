@@ -119,6 +119,7 @@ fn a_rolled_back_node_returns_only_without_an_original_and_its_database_then_wai
 fn the_database_of_a_founder_waits_only_if_its_disk_has_gone_back() {
     for (defect, serves) in [(LogDefect::Damaged, 1), (LogDefect::GoneBack, 0)] {
         let mut world = swarm(2, &[pinned("db")]);
+        world.change_node(1, |node| node.spec.desired_role = skep_base::types::Role::Manager);
         world.cut(1);
         world.run(MINUTE);
         let request =
