@@ -51,7 +51,7 @@ pub struct Finding {
     pub problems: BTreeSet<String>,
     /// The services that wait for the node, if the subject is a lost node.
     pub held_up: Vec<Subject>,
-    /// The services that run on the node, if the subject is a node with a fault.
+    /// The services that run on the node, if the subject is a node with a fault. For a lost majority, the absent managers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub affects: Vec<Subject>,
     /// The id of the finding's open alert. It is `None` until the failure has lasted for the wait.

@@ -72,8 +72,8 @@ pub use backup::Backup;
 pub use http::http;
 pub use query::query;
 pub use report::{
-    certificate_warning, certificate_warnings, clock_skew_ms, clock_words, even_managers, joining_status,
-    locked_status, no_majority, root_warning, unset_clock_warning,
+    absent_voters, certificate_warning, certificate_warnings, clock_skew_ms, clock_words, even_managers,
+    joining_status, locked_status, no_majority, root_warning, unset_clock_warning,
 };
 pub use skep_base::types::workload::wording::reports::OUTLIVED;
 pub use watch::Watch;

@@ -146,7 +146,7 @@ pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
         }
         None => format!("no leader has been known for {age}"),
     };
-    let lost = list_voters(state, context, |member| !is_reachable(context, member));
+    let lost = absent_voters(state, context);
     let mut message = format!(
         "the swarm has no leader: {reachable} of {all} managers can be reached from here, and {majority} are needed; {last}"
     );
@@ -173,6 +173,11 @@ pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
     Some(Status { hopeless: true, ..Status::new(Code::Unavailable, message).with_hint(hint) })
 }
 
+/// Names the voters that this manager cannot reach, with their addresses. The text is empty if it reaches all.
+pub fn absent_voters(state: &State, context: &Context) -> String {
+    list_voters(state, context, |member| !is_reachable(context, member))
+}
+
 fn blocked_by_full_disk(state: &State, context: &Context) -> Option<Status> {
     let is_short = |member: &Member| context.full_disks.contains(&member.node_id);
     let with_room = voters(context).filter(|member| is_reachable(context, member) && !is_short(member)).count();
@@ -180,7 +185,7 @@ fn blocked_by_full_disk(state: &State, context: &Context) -> Option<Status> {
     if with_room > voters(context).count() / 2 || short.is_empty() {
         return None;
     }
-    let lost = list_voters(state, context, |member| !is_reachable(context, member));
+    let lost = absent_voters(state, context);
     let message = format!(
         "this manager was elected but cannot lead: the disk of {short} is full, and without it there is no majority"
     );

@@ -60,4 +60,4 @@ mod text;
 
 pub use machine::Notifier;
 pub use run::{DeliveryRunner, OUTAGE_FILE, OutageWatch, Peers, THREAD_NAME};
-pub use shown::{judgement, open_alerts};
+pub use shown::{judgement, open_alerts, site_counts};

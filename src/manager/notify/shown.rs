@@ -1,13 +1,15 @@
 //! Reads the findings and alerts that commands and the status page show, including the alerts that cannot be stored.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::outage;
 use skep_base::sys::time::wall_ms;
-use skep_base::types::Timestamp;
-use skep_base::types::alert::{self, Alert, AlertKind, AlertSettings};
-use skep_base::types::api::StatusReport;
-use skep_base::types::finding::{Cause, Judgement};
+use skep_base::types::alert::{self, Alert, AlertKind, AlertSettings, Subject};
+use skep_base::types::api::{Answer, MemberReport, QueryKind, StatusReport};
+use skep_base::types::finding::{Cause, Finding, Judgement, SiteState};
+use skep_base::types::names::name_list;
+use skep_base::types::{MemberRole, Timestamp};
 use skep_transport::client::{Client, ClientError};
 
 /// Returns the open alerts that the connected manager knows: the stored alerts, and those that cannot be stored.
@@ -31,10 +33,39 @@ pub fn open_alerts(client: &mut Client, status: &StatusReport, timeout: Duration
 pub fn judgement(client: &mut Client, status: &StatusReport, timeout: Duration) -> Result<Judgement, ClientError> {
     let mut judgement = client.findings(timeout)?;
     if status.leader.is_none() && status.leaderless_ms >= outage::ELECTION_MS {
-        let lost = outage::alert(&status.name, status.leaderless_ms, Timestamp(wall_ms()));
-        judgement.findings.insert(0, lost.into());
+        let mut lost = Finding::from(outage::alert(&status.name, status.leaderless_ms, Timestamp(wall_ms())));
+        if let Answer::Members(members) = client.query(QueryKind::Members, true, timeout)? {
+            name_absent_voters(&mut lost, &members);
+        }
+        judgement.findings.insert(0, lost);
     }
     Ok(judgement)
+}
+
+/// Counts the sites by state, such as `1 down, 2 up`. Returns `None` if there are no sites.
+pub fn site_counts(judgement: &Judgement) -> Option<String> {
+    let mut counts = BTreeMap::<SiteState, usize>::new();
+    for site in &judgement.sites {
+        *counts.entry(site.state).or_default() += 1;
+    }
+    let mut parts: Vec<String> = counts.iter().map(|(state, count)| format!("{count} {}", state.name())).collect();
+    if judgement.omitted_sites > 0 {
+        parts.push(format!("{} more", judgement.omitted_sites));
+    }
+    (!counts.is_empty()).then(|| parts.join(", "))
+}
+
+/// The subject of a lost majority is the manager that reports it. Those that it misses are added to `affects`.
+fn name_absent_voters(finding: &mut Finding, members: &[MemberReport]) {
+    let absent = members.iter().filter(|member| member.role == MemberRole::Voter && !member.reachable);
+    let mut names: Vec<&String> = absent.map(|member| &member.name).collect();
+    if names.is_empty() {
+        return;
+    }
+    names.sort();
+    finding.summary += &format!("; it cannot reach {}", name_list(&names));
+    finding.affects =
+        names.into_iter().map(|name| Subject { node: Some(name.clone()), ..Subject::default() }).collect();
 }
 
 /// Updates a copy of the stored alerts from the present findings.
@@ -66,7 +97,6 @@ fn refresh(alerts: &mut Vec<Alert>, judgement: Judgement) {
 mod tests {
     use super::*;
     use skep_base::types::ObjectId;
-    use skep_base::types::finding::Finding;
 
     fn alert(id: u128, cause: Cause, detail: &str) -> Alert {
         Alert { id: ObjectId(id), kind: cause.kind(), cause, detail: detail.to_owned(), ..Alert::default() }

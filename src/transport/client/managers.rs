@@ -21,6 +21,7 @@ use skep_base::sys::queue::{Received, Receiver, bounded};
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::{Hello, QueryKind};
+use skep_base::types::names::name_list;
 use skep_base::types::user::{User, UserRole};
 use skep_base::types::{ClusterId, Code, Kind, Lineage, Status};
 
@@ -348,7 +349,20 @@ impl Managers {
             Some(status) => format!("{}: {}", self.name(index), status.message),
             None => format!("{} did not answer in time", self.name(index)),
         };
-        let reasons: Vec<_> = (0..self.targets.len()).map(reason).collect();
+        // The words of a manager that has answered say more than the system's errors for those that have not.
+        let has_answer = errors.iter().any(|(_, error)| matches!(error, ClientError::Refused(_)));
+        let is_silent = |index: &usize| match errors.iter().find(|(other, _)| other == index) {
+            Some((_, ClientError::Unreachable(status))) => {
+                status.code == Code::Unavailable && status.hint != CHECK_ADDRESSES
+            }
+            Some(_) => false,
+            None => true,
+        };
+        let (silent, others): (Vec<_>, Vec<_>) = (0..self.targets.len()).partition(|it| has_answer && is_silent(it));
+        let mut reasons: Vec<_> = others.into_iter().map(reason).collect();
+        if !silent.is_empty() {
+            reasons.push(format!("no answer from {}", name_list(silent.into_iter().map(|index| self.name(index)))));
+        }
         let is_lasting = |index| {
             status_of(index).is_some_and(|it| matches!(it.code, Code::Unauthenticated | Code::FailedPrecondition))
         };

@@ -30,6 +30,20 @@ impl NodeHandler {
         self.move_if_needed(now, out);
     }
 
+    /// Adds the absent managers to the refusal that a valid key gets for lack of a leader. That user can read no status.
+    pub(super) fn with_absent_voters(&self, mut refusal: Status) -> Status {
+        if let Some(member) = &self.member
+            && member.users.attendance.refusal(monotonic()).as_ref() == Some(&refusal)
+        {
+            let context = &member.requests.service().control.context;
+            let absent = member.store.view(|state| control::absent_voters(state, context));
+            if !absent.is_empty() {
+                refusal.message += &format!(", and cannot reach {absent}");
+            }
+        }
+        refusal
+    }
+
     /// The number of changes applied to the store since the last call, if there were any and the leader is another
     /// manager on the same host.
     pub(super) fn take_nearby_changes(&mut self) -> Option<usize> {

@@ -468,7 +468,8 @@ impl Handler for NodeHandler {
         let users = &self.member.as_ref().ok_or_else(serves_no_user)?.users;
         // Without a leader the store may lack a user who was added lately.
         let is_doubtful = |status: &Status| status.code == Code::Unauthenticated && self.leadership.leader.is_none();
-        users.identify(claim).map_err(|status| if is_doubtful(&status) { serves_no_user() } else { status })
+        let refusal = |status| if is_doubtful(&status) { serves_no_user() } else { self.with_absent_voters(status) };
+        users.identify(claim).map_err(refusal)
     }
 
     fn check_user(&self, user: &UserRef) -> Result<(), Status> {
