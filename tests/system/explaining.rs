@@ -50,7 +50,7 @@ fn a_site_is_explained_from_enabling_to_disabling() {
     m.until(&format!("curl -s {HTTP}/metrics | grep -Fx '{errors}'"));
     m.sh(&format!("curl -s {HTTP}/metrics | grep '^skep_certificate_expiry_timestamp_seconds.host=.shop.lan'")).ok();
     m.sh(&format!("curl -s {HTTP}/ui/routes.json | grep -F shop.lan")).ok();
-    m.until(&format!("curl -s {HTTP}/ui/judgement.json | grep -F '1 of 1 site up'"));
+    m.until(&format!("curl -s {HTTP}/ui/judgement.json | grep -F 'Sites: 1 up'"));
     m.until(&format!("curl -s {HTTP}/ui/machines.json | grep -F total_bytes"));
 
     m.skep("service scale -q shop=0").ok();

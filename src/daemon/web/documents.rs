@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::access::{Access, Audience, Part};
 use super::cache::{Cache, Document};
 use super::connections::Connections;
-use super::glance::{read_alerts, read_events, read_machines, read_stacks};
+use super::glance::{read_events, read_machines, read_stacks};
 use super::judgement;
 use super::ring::Sampler;
 use super::routes::RouteSampler;
@@ -27,7 +27,6 @@ pub(super) struct Documents {
     swarm: Cache,
     usage: Cache,
     routes: Cache,
-    alerts: Cache,
     stacks: Cache,
 }
 
@@ -52,7 +51,6 @@ impl Documents {
             Access::read(client, audience)?.require(Part::Figures)?;
             traffic.sample(client, OVERVIEW_TIMEOUT, USAGE_LIFETIME)
         });
-        let alerts = source(connections.clone(), move |client| read_alerts(client, audience, OVERVIEW_TIMEOUT));
         let stacks = source(connections.clone(), move |client| read_stacks(client, audience, OVERVIEW_TIMEOUT));
         let events = source(connections.clone(), move |client| read_events(client, audience, USAGE_LIFETIME));
         let machines = source(connections.clone(), move |client| {
@@ -70,7 +68,6 @@ impl Documents {
             judgement: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), judged),
             events: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), events),
             machines: Cache::new(|cost| (cost * REST_FACTOR).clamp(MACHINES_LIFETIME, OVERVIEW_TIMEOUT), machines),
-            alerts: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), alerts),
             stacks: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), stacks),
             routes: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), routes),
             usage: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), usage),
@@ -92,7 +89,6 @@ impl Documents {
             "/ui/swarm.json" => &self.swarm,
             "/ui/usage.json" => &self.usage,
             "/ui/routes.json" => &self.routes,
-            "/ui/alerts.json" => &self.alerts,
             "/ui/stacks.json" => &self.stacks,
             _ => return Reply::text(404, "not found\n"),
         };
@@ -142,7 +138,7 @@ pub(super) fn document<T: Serialize>(read: Result<T, ClientError>) -> Document {
         Ok(value) => (200, serde_json::to_vec(&value)),
         Err(ClientError::Refused(status)) => {
             let is_key_refused = status.code == Code::Unauthenticated;
-            let is_missing = status.code == Code::NotFound;
+            let is_missing = matches!(status.code, Code::NotFound | Code::PermissionDenied);
             (503, serde_json::to_vec(&Problem { error: &status.message, is_key_refused, is_missing, is_silent: false }))
         }
         // These messages name the socket's path.
@@ -169,10 +165,10 @@ fn source<T: Serialize>(
 #[derive(Serialize)]
 struct Problem<'a> {
     error: &'a str,
-    /// The key has expired or was revoked. The page then stops asking.
+    /// The key has expired or was revoked. The page then clears itself, and stops asking.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_key_refused: bool,
-    /// Whether the subject does not exist, so that the page must forget what it has shown of it.
+    /// Whether the subject does not exist for this reader, so that the page must forget what it has shown of it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_missing: bool,
     /// Whether the node has given no answer at all.

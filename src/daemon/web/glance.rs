@@ -1,4 +1,4 @@
-//! The documents with the open alerts, the stacks and their backups, the last events, and the memory and disk of each node.
+//! The documents with the stacks and their backups, the last events, and the memory and disk of each node.
 //!
 //! Each row names its fields, so that nothing reaches the page because a record has gained it.
 
@@ -14,43 +14,35 @@ use super::judgement::{self, Impacts};
 use super::public;
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
-use skep_base::types::alert::Alert;
 use skep_base::types::api::Filter;
 use skep_base::types::event::{Event, Item, Query};
-use skep_base::types::finding::Finding;
+use skep_base::types::workload::ServiceSummary;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
-use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::revision::{DeployOutcome, StackHistory};
 use skep_base::types::workload::volumes::{STACK_LABEL, path_of};
-use skep_base::types::workload::{Convergence, ServiceSummary};
-use skep_manager::notify::open_alerts;
 use skep_transport::client::{Client, ClientError};
 
-pub(super) fn read_alerts(client: &mut Client, audience: Audience, timeout: Duration) -> Result<Value, ClientError> {
-    let status = judgement::read_status(client, timeout)?;
-    Ok(alerts(&open_alerts(client, &status, timeout)?, audience, wall_ms()))
-}
-
 pub(super) fn read_stacks(client: &mut Client, audience: Audience, timeout: Duration) -> Result<Value, ClientError> {
-    let routes = client.http_routes(&Filter::default(), true, timeout)?;
     let services = client.services(&Filter::default(), true, timeout)?;
     let reads_backups = Access::read(client, audience)?.has(Part::Backups);
     let status = if reads_backups { client.backup_status(true, timeout)? } else { BackupStatus::default() };
     let histories = client.records::<StackHistory>("", true, timeout)?;
-    let mut stacks = group(&services, &routes, &status);
+    let mut stacks = group(&services, &status);
     for history in &histories {
         if let Some(stack) = stacks.get_mut(history.value.stack.as_str()) {
             stack.deploy = last_deploy(&history.value, audience, wall_ms());
         }
     }
     let judgement = judgement::read(client, timeout)?;
-    let stacks = stack_table(stacks, audience, &Impacts::of(&judgement));
+    let impacts = Impacts::of(&judgement);
+    let stacks = stack_table(stacks, audience, &impacts);
     let mut document = json!({ "stacks": stacks, "backups": backups(&status, audience) });
     if audience == Audience::User {
         let has_no_stack =
             |summary: &&ServiceSummary| !summary.service.spec.annotations.labels.contains_key(STACK_LABEL);
         let others: Vec<_> = services.iter().filter(has_no_stack).collect();
-        document["without_stack"] = json!({ "services": others.len(), "service_rows": service_rows(&others) });
+        document["without_stack"] =
+            json!({ "services": others.len(), "service_rows": service_rows(&others, &impacts) });
     }
     Ok(document)
 }
@@ -92,49 +84,20 @@ pub(super) fn events(stored: &[Event], audience: Audience, now_ms: u64) -> Value
     stored.iter().rev().filter_map(row).take(limit).collect()
 }
 
-/// Without `detail`, which may quote a task, an engine or a registry.
-pub(super) fn alerts(open: &[Alert], audience: Audience, now_ms: u64) -> Value {
-    let row = |it: &Alert| {
-        let age_ms = now_ms.saturating_sub(it.since.0);
-        if audience == Audience::User {
-            return json!({ "key": it.key, "kind": it.kind, "summary": it.summary, "hint": it.hint, "age_ms": age_ms });
-        }
-        let finding = Finding::from(it.clone());
-        json!({
-            "key": public::key(&finding),
-            "kind": it.kind,
-            "summary": public::summary(&finding),
-            "hint": public::hint(&finding),
-            "age_ms": age_ms,
-        })
-    };
-    open.iter().map(row).collect()
-}
-
 #[derive(Default)]
 struct Stack<'a> {
     services: Vec<&'a ServiceSummary>,
-    routes: Vec<&'a RouteStatus>,
     parts: Vec<&'a PartStatus>,
     deploy: Option<Value>,
 }
 
-fn group<'a>(
-    services: &'a [ServiceSummary],
-    routes: &'a [RouteStatus],
-    backups: &'a BackupStatus,
-) -> BTreeMap<&'a str, Stack<'a>> {
+fn group<'a>(services: &'a [ServiceSummary], backups: &'a BackupStatus) -> BTreeMap<&'a str, Stack<'a>> {
     let mut stacks = BTreeMap::<&str, Stack<'_>>::new();
     let mut owners = BTreeMap::new();
     for summary @ ServiceSummary { service, .. } in services {
         let Some(name) = service.spec.annotations.labels.get(STACK_LABEL) else { continue };
         stacks.entry(name).or_default().services.push(summary);
         owners.insert(service.spec.annotations.name.as_str(), name.as_str());
-    }
-    for route in routes {
-        if let Some(name) = owners.get(route.service.as_str()) {
-            stacks.entry(*name).or_default().routes.push(route);
-        }
     }
     for part in backups.saved().chain(backups.unsaved().map(|(part, _)| part)) {
         for name in part.services.iter().filter_map(|service| owners.get(service.as_str())) {
@@ -152,24 +115,24 @@ fn stack_table(stacks: BTreeMap<&str, Stack<'_>>, audience: Audience, impacts: &
         let mut row = json!({
             "name": format!("{name:.MAX_NAME_CHARS$}"),
             "services": stack.services.len(),
-            "converged": stack.services.iter().filter(|summary| is_converged(summary)).count(),
             "deploy": stack.deploy,
             "backup": last_backup(&stack.parts),
-            "route_count": stack.routes.len(),
-            "routes": stack.routes.iter().take(MAX_URLS).copied().map(link).collect::<Value>(),
         });
         if audience == Audience::User {
-            row["service_rows"] = service_rows(&stack.services);
+            row["service_rows"] = service_rows(&stack.services, impacts);
         }
         row
     };
     json!({ "count": stacks.len(), "rows": stacks.iter().take(MAX_ROWS).map(row).collect::<Value>() })
 }
 
-/// Lists a few services, and prefers those that have not converged.
-fn service_rows(services: &[&ServiceSummary]) -> Value {
+/// Lists a few services, and prefers those with the gravest findings.
+fn service_rows(services: &[&ServiceSummary], impacts: &Impacts<'_>) -> Value {
     let mut services = services.to_vec();
-    services.order_by_key(|summary| (is_converged(summary), &summary.service.spec.annotations.name));
+    services.order_by_key(|summary| {
+        let name = &summary.service.spec.annotations.name;
+        (Reverse(impacts.services.get(name.as_str()).copied()), name)
+    });
     services.into_iter().take(MAX_SERVICES_OF_STACK).map(service_row).collect()
 }
 
@@ -182,10 +145,6 @@ pub(super) fn service_row(summary: &ServiceSummary) -> Value {
         "desired": summary.desired,
         "completed": if summary.is_done() { summary.desired } else { summary.completed },
     })
-}
-
-pub(super) fn is_converged(summary: &ServiceSummary) -> bool {
-    summary.tasks == Convergence::Converged && summary.update == Convergence::Converged
 }
 
 pub(super) fn last_deploy(history: &StackHistory, audience: Audience, now_ms: u64) -> Option<Value> {
@@ -215,11 +174,6 @@ pub(super) fn last_backup(parts: &[&PartStatus]) -> Option<Value> {
         backup["problem"] = json!(problem.kind);
     }
     Some(backup)
-}
-
-/// The managers have parsed the route, so its URL is a host and a path. A wildcard leads nowhere.
-pub(super) fn link(route: &RouteStatus) -> Value {
-    json!({ "address": route.address, "url": (!route.address.starts_with('*')).then_some(&route.url) })
 }
 
 /// Those in trouble come first, and then the oldest. Only a user gets the text of a problem, which may quote restic.
@@ -256,7 +210,6 @@ pub(super) fn backups(status: &BackupStatus, audience: Audience) -> Value {
 }
 
 const MAX_ROWS: usize = 200;
-const MAX_URLS: usize = 8;
 const MAX_NAME_CHARS: usize = 240;
 const MAX_SERVICES_OF_STACK: usize = 12;
 const MAX_PUBLIC_EVENTS: usize = 20;

@@ -1,4 +1,4 @@
-//! `ui/judgement.json`: the sites and the findings of `notify::judgement`, with the headline and the colours that follow from them.
+//! `ui/judgement.json`: the sites and the findings that `skep status` prints, and an index of them by stack, service and node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::access::Audience;
 use super::public;
-use skep_base::types::api::{Answer, QueryKind, StatusReport};
+use skep_base::types::api::{Answer, QueryKind};
 use skep_base::types::finding::{Cause, Finding, Impact, Judgement, Site, SiteState};
 use skep_manager::notify;
 use skep_transport::client::{Client, ClientError};
@@ -18,11 +18,14 @@ use skep_transport::stream::unexpected;
 #[derive(Default, Serialize)]
 pub(super) struct Impacts<'a> {
     pub stacks: BTreeMap<&'a str, Impact>,
-    services: BTreeMap<&'a str, Impact>,
+    pub services: BTreeMap<&'a str, Impact>,
     nodes: BTreeMap<&'a str, Impact>,
-    /// The keys of the findings of the nodes that do not answer. Nobody knows the state of their tasks.
+    /// The keys of the findings of the nodes that are down. Nobody knows the state of their tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lost_nodes: Vec<&'a str>,
+    /// The names of the managers that a manager without a majority cannot reach.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    absent_managers: Vec<&'a str>,
 }
 
 impl<'a> Impacts<'a> {
@@ -30,16 +33,24 @@ impl<'a> Impacts<'a> {
         let mut impacts = Self::default();
         for finding in &judgement.findings {
             let Finding { subject, impact, cause, .. } = finding;
-            if *cause == Cause::NodeDown {
-                impacts.lost_nodes.push(&finding.key);
-            }
             for affected in finding.subjects() {
                 raise(&mut impacts.stacks, affected.stack.as_deref(), *impact);
                 raise(&mut impacts.services, affected.service.as_deref(), *impact);
             }
-            // A backup names its node only as the place of the data.
-            if !matches!(cause, Cause::Backup | Cause::SlowBackup | Cause::UntriedBackup | Cause::UnusedRecipe) {
-                raise(&mut impacts.nodes, subject.node.as_deref(), *impact);
+            match cause {
+                // A backup names its node only as the place of the data.
+                Cause::Backup | Cause::SlowBackup | Cause::UntriedBackup | Cause::UnusedRecipe => {}
+                // The subject is the manager that is left to report it.
+                Cause::MajorityLost => {
+                    for name in finding.affects.iter().filter_map(|absent| absent.node.as_deref()) {
+                        raise(&mut impacts.nodes, Some(name), *impact);
+                        impacts.absent_managers.push(name);
+                    }
+                }
+                _ => raise(&mut impacts.nodes, subject.node.as_deref(), *impact),
+            }
+            if *cause == Cause::NodeDown {
+                impacts.lost_nodes.push(&finding.key);
             }
         }
         for site in &judgement.sites {
@@ -53,15 +64,10 @@ impl<'a> Impacts<'a> {
 }
 
 pub(super) fn read(client: &mut Client, timeout: Duration) -> Result<Judgement, ClientError> {
-    let status = read_status(client, timeout)?;
+    let Answer::Status(status) = client.query(QueryKind::Status, true, timeout)? else {
+        return Err(ClientError::Refused(unexpected()));
+    };
     notify::judgement(client, &status, timeout)
-}
-
-pub(super) fn read_status(client: &mut Client, timeout: Duration) -> Result<Box<StatusReport>, ClientError> {
-    match client.query(QueryKind::Status, true, timeout)? {
-        Answer::Status(status) => Ok(status),
-        _ => Err(ClientError::Refused(unexpected())),
-    }
 }
 
 /// The page calls the document out of date once it is older than `valid_for`.
@@ -76,40 +82,28 @@ pub(super) fn document(judgement: &Judgement, audience: Audience, now_ms: u64, v
         "headline": headline,
         "sites": sites,
         "site_count": judgement.sites.len() + judgement.omitted_sites,
-        "up_count": count(judgement, SiteState::Up),
+        "site_counts": notify::site_counts(judgement),
         "findings": findings,
         "finding_count": judgement.findings.len() + judgement.omitted_findings,
         "impacts": Impacts::of(judgement),
     })
 }
 
-/// Returns the name of an impact or of a site's state, which selects the colour, and the words.
+/// Returns the gravest impact or state of a site, which selects the colour, and the count of the sites or the findings.
 fn headline(judgement: &Judgement) -> (&'static str, String) {
-    let site_count = judgement.sites.len() + judgement.omitted_sites;
-    let noun = if site_count == 1 { "site" } else { "sites" };
-    let of_sites = |state: SiteState| {
-        (state.name(), format!("{} of {site_count} {noun} {}", count(judgement, state), state.name()))
-    };
-    let has = |state: SiteState| count(judgement, state) > 0;
+    let has_site = |tone: &&str| judgement.sites.iter().any(|site| site.state.name() == *tone);
     let of_findings = judgement.findings.iter().map(|finding| finding.impact);
-    let Some(worst) = of_findings.chain(judgement.sites.iter().filter_map(impact_of)).max() else {
-        let states = [SiteState::Unknown, SiteState::Starting, SiteState::Up, SiteState::Off];
-        let state = states.into_iter().find(|state| has(*state));
-        return state.map_or_else(|| (SiteState::Up.name(), "No findings".to_owned()), of_sites);
+    let gravest = of_findings.chain(judgement.sites.iter().filter_map(impact_of)).max();
+    let mut milder =
+        [SiteState::Unknown, SiteState::Starting, SiteState::Up, SiteState::Off].map(SiteState::name).into_iter();
+    let tone = gravest.map(Impact::name).or_else(|| milder.find(has_site)).unwrap_or(SiteState::Up.name());
+    let words = match (notify::site_counts(judgement), judgement.findings.len() + judgement.omitted_findings) {
+        (Some(counts), _) if has_site(&tone) => format!("Sites: {counts}"),
+        (_, 0) => "No findings".to_owned(),
+        (_, 1) => "1 finding".to_owned(),
+        (_, count) => format!("{count} findings"),
     };
-    match (worst, judgement.findings.len() + judgement.omitted_findings) {
-        (Impact::Down, _) if has(SiteState::Down) => of_sites(SiteState::Down),
-        (Impact::Degraded, _) if has(SiteState::Degraded) => of_sites(SiteState::Degraded),
-        (_, 1) => (worst.name(), "1 finding".to_owned()),
-        (_, findings) => (worst.name(), format!("{findings} findings")),
-    }
-}
-
-/// The worst sites are listed first, so the omitted ones are up if the last listed one is.
-fn count(judgement: &Judgement, state: SiteState) -> usize {
-    let listed = judgement.sites.iter().filter(|site| site.state == state).count();
-    let has_the_rest = state == SiteState::Up && judgement.sites.last().is_some_and(|site| site.state == state);
-    if has_the_rest { listed + judgement.omitted_sites } else { listed }
+    (tone, words)
 }
 
 const fn impact_of(site: &Site) -> Option<Impact> {
@@ -127,22 +121,22 @@ fn raise<'a>(impacts: &mut BTreeMap<&'a str, Impact>, name: Option<&'a str>, imp
     }
 }
 
-fn finding_row(finding: &Finding, audience: Audience, now_ms: u64) -> Value {
-    let Finding { impact, summary, hint, detail, .. } = finding;
+pub(super) fn finding_row(finding: &Finding, audience: Audience, now_ms: u64) -> Value {
     let age_ms = finding.since.map(|since| now_ms.saturating_sub(since.0));
-    if audience == Audience::Anonymous {
-        let summary = public::summary(finding);
-        return json!({ "impact": impact, "summary": summary, "hint": public::hint(finding), "age_ms": age_ms });
+    let mut row = json!({ "cause": finding.cause, "impact": finding.impact, "age_ms": age_ms });
+    match audience {
+        Audience::Anonymous => {
+            row["cause"] = json!(public::cause(finding));
+            row["summary"] = json!(public::summary(finding));
+            row["hint"] = json!(public::hint(finding));
+        }
+        Audience::User => {
+            row["summary"] = json!(finding.summary);
+            row["hint"] = json!(finding.hint);
+            row["detail"] = json!(finding.detail);
+        }
     }
-    json!({
-        "impact": impact,
-        "summary": summary,
-        "hint": hint,
-        "detail": detail,
-        "age_ms": age_ms,
-        "stacks": finding.subjects().filter_map(|it| it.stack.as_deref()).collect::<Value>(),
-        "services": finding.subjects().filter_map(|it| it.service.as_deref()).collect::<Value>(),
-    })
+    row
 }
 
 fn site_row(site: &Site) -> Value {

@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::access::Audience;
 use super::connections::Connections;
 use super::documents::{Documents, Reply, document, head};
-use super::service;
+use super::log::{self, LogRequest};
+use super::plots;
 use super::stack::{self, Selection};
 use skep_base::http::Request;
 use skep_base::pki::token::same_secret;
@@ -69,17 +70,21 @@ impl LoopbackServer {
             Ok("/ui/stack.json") => {
                 Reply::json(document(self.connections.read(|client| stack::read(client, selection))))
             }
-            Ok("/ui/tasks.json") => Reply::json(document(self.connections.read(|client| service::tasks(client, name)))),
             Ok("/ui/plots.json") => {
-                Reply::json(document(self.connections.read(|client| service::plots(client, name, query.get("site")))))
+                Reply::json(document(self.connections.read(|client| plots::read(client, name, query.get("site")))))
             }
-            Ok("/ui/log") => match self.connections.read(|client| service::open_log(client, selection)) {
-                Ok(log) => {
-                    head(200, "application/x-ndjson").write(&mut socket)?;
-                    return service::send_log(log, socket);
+            Ok("/ui/log") => {
+                let search = query.get("search").unwrap_or_default();
+                let wanted =
+                    LogRequest { selection, search, since_ms: query.get("since_ms").and_then(|it| it.parse().ok()) };
+                match self.connections.read(|client| log::open(client, &wanted)) {
+                    Ok(lines) => {
+                        head(200, "application/x-ndjson").write(&mut socket)?;
+                        return log::send(lines, &wanted, socket);
+                    }
+                    Err(error) => Reply::json(document::<()>(Err(error))),
                 }
-                Err(error) => Reply::json(document::<()>(Err(error))),
-            },
+            }
             Ok(path) => self.documents.get(path),
         };
         socket.write_all(&reply.encode(true)?)

@@ -3,7 +3,7 @@
 //! The page polls JSON documents, which are read from a manager. Two servers offer it, and both answer each request on a
 //! thread of its own, up to a limit. A node's `server` gets its sockets from the `net` thread, and has no login.
 //! The `loopback` server of `skep ui` needs a token and has its user's role, so it hides no names, and adds the documents
-//! of `stack` and `service`.
+//! of `stack`, `plots` and `log`.
 //!
 //! | file | job |
 //! |---|---|
@@ -12,14 +12,15 @@
 //! | `documents` | paths and headers |
 //! | `connections` | the way to the manager |
 //! | `access` | `ui/access.json`: the reader's role, and the parts of the page that it gets |
-//! | `stack` | `ui/stack.json`: the services, tasks, revisions, variables' names and backups of one stack |
-//! | `service` | the tasks and plots of one service, and the log |
+//! | `stack` | `ui/stack.json`: the findings, services, tasks, revisions, variables' names and backups of one stack |
+//! | `plots` | `ui/plots.json`: the figures of one service and site, and the deploys |
+//! | `log` | `ui/log`: follows and searches the log of a stack or a service |
 //! | `visitors` | refuses the swarm's containers |
 //! | `cache` | shares one document among all browsers |
 //! | `ring` | `ui/raft.json`: every manager's view of Raft |
-//! | `routes` | `ui/routes.json`: the state and the requests of each route |
-//! | `judgement` | `ui/judgement.json`: the headline, the sites and the findings |
-//! | `glance` | `ui/alerts.json`, `ui/stacks.json`, `ui/events.json` and `ui/machines.json` |
+//! | `routes` | `ui/routes.json`: the requests of each route |
+//! | `judgement` | `ui/judgement.json`: the sites and the findings of `skep status` |
+//! | `glance` | `ui/stacks.json`, `ui/events.json` and `ui/machines.json` |
 //! | `public` | takes paths and private names out of findings and events, for the listener without a login |
 //! | `page/` | the HTML, CSS and JavaScript, embedded as they are |
 //!
@@ -36,13 +37,14 @@ mod connections;
 mod documents;
 mod glance;
 mod judgement;
+mod log;
 mod loopback;
+mod plots;
 mod public;
 mod ring;
 mod routes;
 #[cfg(node)]
 mod server;
-mod service;
 mod stack;
 #[cfg(test)]
 mod tests;

@@ -36,12 +36,9 @@ pub(super) fn hint(finding: &Finding) -> &str {
     &finding.hint
 }
 
-/// The key of a directory's backup has the words of its path, so the id of the alert takes their place.
-pub(super) fn key(finding: &Finding) -> String {
-    if directory(finding).is_none() {
-        return finding.key.clone();
-    }
-    format!("{}/{}", finding.cause.kind().name(), finding.alert.unwrap_or_default())
+/// The page does not tell a visitor that a site can be entered without its login.
+pub(super) fn cause(finding: &Finding) -> Cause {
+    if finding.cause == Cause::LoginOpen { Cause::Other } else { finding.cause }
 }
 
 /// Returns `None` for an event that the page leaves out.

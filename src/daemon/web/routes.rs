@@ -1,6 +1,4 @@
-//! `ui/routes.json`: each route's state, and its requests on all entry nodes since the reading before.
-//!
-//! A state is the name of a cause. The text of a problem may quote a program or an authority, so it stays out.
+//! `ui/routes.json`: each route's requests on all entry nodes since the reading before.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +10,7 @@ use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::NodeId;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::https::entry::{LATENCY_BOUNDS_MS, RouteTraffic, Traffic};
-use skep_base::types::workload::https::status::{RouteStatus, Severity, state};
+use skep_base::types::workload::https::status::{RouteStatus, Severity};
 use skep_transport::client::{Client, ClientError};
 
 #[derive(Default)]
@@ -31,8 +29,8 @@ pub(super) struct RouteTable {
 #[derive(Serialize)]
 struct Row {
     address: String,
-    service: String,
-    state: String,
+    /// Routes with a problem are listed first.
+    #[serde(skip)]
     severity: Option<Severity>,
     /// `None` at the first reading.
     rates: Option<Rates>,
@@ -67,10 +65,8 @@ impl RouteSampler {
         let before = self.before.take().filter(|(at, _)| began.since(*at) < LONGEST_GAP && !now.is_empty());
         let row = |route: RouteStatus| Row {
             rates: before.as_ref().map(|(at, before)| rates(&route.address, before, &now, began.since(*at))),
-            state: state(&route.problems),
             severity: route.problems.first().map(|problem| problem.severity),
             address: route.address,
-            service: route.service,
         };
         let route_count = routes.len();
         let mut rows: Vec<_> = routes.into_iter().map(row).collect();

@@ -1,23 +1,25 @@
-//! `ui/stack.json`: the services, tasks, revisions, variables' names and backups of one stack. Only `skep ui` serves it.
+//! `ui/stack.json`: the findings, services, tasks, revisions, variables' names and backups of one stack. Only `skep ui` serves it.
 //!
 //! Each row names its fields, so that no value of a variable reaches the browser.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::access::{Access, Audience, Part};
-use super::{glance, service};
+use super::{glance, judgement};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::api::Filter;
+use skep_base::types::finding::{Finding, FindingKey, Judgement};
 use skep_base::types::preview::Preview;
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{StackHistory, StackLease, StackRevision};
 use skep_base::types::workload::variables::StackVariables;
 use skep_base::types::workload::volumes::STACK_LABEL;
-use skep_base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
+use skep_base::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
 use skep_base::types::{Code, Status};
 use skep_transport::client::{Client, ClientError};
 
@@ -59,8 +61,11 @@ impl Selection<'_> {
 pub(super) fn read(client: &mut Client, selection: Selection<'_>) -> Result<Value, ClientError> {
     let access = Access::read(client, Audience::User)?;
     let services = selection.services(client)?;
+    let judgement = judgement::read(client, TIMEOUT)?;
+    let listed = &services[..services.len().min(MAX_SERVICES)];
     let mut document = json!({ "service_count": services.len() });
-    document["services"] = service_rows(client, selection, &services[..services.len().min(MAX_SERVICES)])?;
+    document["findings"] = finding_rows(&judgement, selection, listed);
+    document["services"] = service_rows(client, selection, listed, &judgement)?;
     if access.has(Part::Backups) {
         let mut status = client.backup_status(true, TIMEOUT)?;
         let is_own = |name: &String| services.iter().any(|summary| summary.service.spec.annotations.name == *name);
@@ -81,23 +86,39 @@ pub(super) fn read(client: &mut Client, selection: Selection<'_>) -> Result<Valu
     Ok(document)
 }
 
+/// Returns the findings of the stack itself, and those that `skep service why` prints for any of the services.
+fn finding_rows(judgement: &Judgement, selection: Selection<'_>, services: &[ServiceSummary]) -> Value {
+    let of_services = services.iter().flat_map(|summary| judgement.of_service(&summary.service.spec.annotations.name));
+    let keys: BTreeSet<&String> = of_services.map(|finding| &finding.key).collect();
+    let is_of_stack = |finding: &Finding| match selection {
+        Selection::Stack(name) => finding.subjects().any(|subject| subject.stack.as_deref() == Some(name)),
+        Selection::Service(_) => false,
+    };
+    let findings = judgement.findings.iter().filter(|finding| keys.contains(&finding.key) || is_of_stack(finding));
+    findings.map(|finding| judgement::finding_row(finding, Audience::User, wall_ms())).collect()
+}
+
 fn service_rows(
     client: &mut Client,
     selection: Selection<'_>,
     services: &[ServiceSummary],
+    judgement: &Judgement,
 ) -> Result<Value, ClientError> {
     let mut tasks_by_service = BTreeMap::<_, Vec<TaskSummary>>::new();
     for summary in client.tasks(&selection.task_filter(), true, TIMEOUT)? {
         tasks_by_service.entry(summary.task.service_id).or_default().push(summary);
     }
+    let impacts = judgement::Impacts::of(judgement);
     let mut explained_count = 0;
     let mut rows = Vec::new();
     for summary in services {
         let tasks = tasks_by_service.remove(&Some(summary.service.id)).unwrap_or_default();
         let mut row = glance::service_row(summary);
         row["task_count"] = json!(tasks.len());
-        row["tasks"] = service::task_rows(tasks);
-        if !glance::is_converged(summary) && explained_count < MAX_EXPLAINED {
+        row["tasks"] = task_rows(tasks);
+        let has_finding = impacts.services.contains_key(summary.service.spec.annotations.name.as_str());
+        let is_changing = summary.tasks != Convergence::Converged || summary.update != Convergence::Converged;
+        if (has_finding || is_changing || services.len() == 1) && explained_count < MAX_EXPLAINED {
             explained_count += 1;
             // The service may have been removed since it was listed.
             row["why"] = json!(client.explain_service(&summary.service.id.to_string(), true, TIMEOUT).ok());
@@ -105,6 +126,23 @@ fn service_rows(
         rows.push(row);
     }
     Ok(Value::Array(rows))
+}
+
+/// Live tasks come first, and then the newest.
+fn task_rows(mut tasks: Vec<TaskSummary>) -> Value {
+    tasks.order_by_key(|summary| (summary.task.status.state.is_terminal(), Reverse(summary.task.status.timestamp)));
+    let row = |TaskSummary { task, name, node_name, .. }: &TaskSummary| {
+        json!({
+            "name": name,
+            "node": node_name,
+            "node_key": task.node_id.map(|node| FindingKey::Node(node).to_string()),
+            "state": task.status.state,
+            "has_ended": task.status.state.is_terminal(),
+            "age_ms": wall_ms().saturating_sub(task.status.timestamp.0),
+            "error": task.status.error,
+        })
+    };
+    tasks.iter().take(MAX_TASKS).map(row).collect()
 }
 
 /// Returns the names of the variables that the swarm keeps for a stack, each with the stack or the pattern that has it.
@@ -159,5 +197,6 @@ fn stack_labels(name: &str) -> BTreeMap<String, Option<String>> {
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_SERVICES: usize = 200;
+const MAX_TASKS: usize = 20;
 /// Each explanation may scan every task of the swarm.
 const MAX_EXPLAINED: usize = 10;

@@ -9,13 +9,12 @@ use super::documents::FILES;
 use super::ring::with_names;
 use super::routes::{Rates, rates};
 use super::{glance, judgement, public, stack};
-use skep_base::types::alert::{Alert, Subject};
+use skep_base::types::alert::Subject;
 use skep_base::types::api::MemberReport;
 use skep_base::types::event::{Event, Kind};
 use skep_base::types::finding::{Cause, Finding, Judgement, Site, SiteState};
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus, Problem, ProblemKind};
 use skep_base::types::workload::https::entry::{RouteTraffic, Traffic};
-use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::inputs::DeployInputs;
 use skep_base::types::workload::revision::{DeployOutcome, StackHistory, StackRevision};
 use skep_base::types::{MemberRole, NodeId, RaftId, Timestamp};
@@ -97,8 +96,8 @@ fn rates_sum_the_entry_nodes_and_survive_a_new_shim_and_a_new_node() {
 }
 
 #[test]
-fn a_visitor_gets_no_detail_of_an_alert_and_no_path_or_error_of_a_backup() {
-    let alert = Alert { summary: "web fails".to_owned(), detail: "hidden".to_owned(), ..Alert::default() };
+fn a_visitor_gets_no_detail_of_a_finding_and_no_path_or_error_of_a_backup() {
+    let crash = Finding { detail: "hidden".to_owned(), ..finding(Cause::CrashLoop, "web fails", "") };
     let problem = Problem { kind: ProblemKind::Failed, cause: None, text: "hidden".to_owned(), hint: None };
     let name = "/srv/hidden".to_owned();
     let services = ["db".to_owned()].into();
@@ -112,7 +111,7 @@ fn a_visitor_gets_no_detail_of_an_alert_and_no_path_or_error_of_a_backup() {
         backups["rows"][0],
         json!({ "name": "a directory of db", "age_ms": null, "trial": null, "trial_age_ms": null, "problem": "failed" })
     );
-    let shown = format!("{backups} {}", glance::alerts(&[alert], Anonymous, 0));
+    let shown = format!("{backups} {}", judged(Anonymous, &[], vec![crash]));
     assert!(shown.contains("web fails") && !shown.contains("hidden"), "{shown}");
 }
 
@@ -135,14 +134,14 @@ fn the_headline_is_green_only_without_a_finding_and_a_site_in_doubt() {
         format!("{}: {}", shown["tone"].as_str().unwrap(), shown["headline"].as_str().unwrap())
     };
     assert_eq!(check(&[], &[]), "up: No findings");
-    assert_eq!(check(&[Off, Up], &[]), "up: 1 of 2 sites up");
-    assert_eq!(check(&[Down, Down, Down, Up, Up], &[Cause::RolledBack]), "down: 3 of 5 sites down");
-    assert_eq!(check(&[Down], &[]), "down: 1 of 1 site down");
-    assert_eq!(check(&[Degraded, Up], &[Cause::EntryFault]), "degraded: 1 of 2 sites degraded");
+    assert_eq!(check(&[Off, Up], &[]), "up: Sites: 1 off, 1 up");
+    assert_eq!(check(&[Down, Down, Down, Up, Up], &[Cause::RolledBack]), "down: Sites: 3 down, 2 up");
+    assert_eq!(check(&[Down], &[]), "down: Sites: 1 down");
+    assert_eq!(check(&[Degraded, Up], &[Cause::EntryFault]), "degraded: Sites: 1 degraded, 1 up");
     assert_eq!(check(&[Degraded], &[Cause::NoRoom, Cause::EntryFault]), "down: 2 findings");
     assert_eq!(check(&[Up], &[Cause::RolledBack]), "notice: 1 finding");
-    assert_eq!(check(&[Starting, Up], &[]), "starting: 1 of 2 sites starting");
-    assert_eq!(check(&[Up, Unknown], &[]), "unknown: 1 of 2 sites unknown");
+    assert_eq!(check(&[Starting, Up], &[]), "starting: Sites: 1 starting, 1 up");
+    assert_eq!(check(&[Up, Unknown], &[]), "unknown: Sites: 1 up, 1 unknown");
 }
 
 #[test]
@@ -152,7 +151,7 @@ fn a_service_and_its_stack_take_the_colour_of_their_worst_site() {
 }
 
 #[test]
-fn only_a_user_sees_a_path_a_secret_or_a_receiver_in_a_finding_or_an_alert() {
+fn only_a_user_sees_a_path_a_secret_or_a_receiver_in_a_finding() {
     let mut backup = finding(Cause::Backup, "the backup of volume shop:/srv/a hidden has failed", "hidden");
     backup.key = "backup/path-shop-srv-a-hidden".to_owned();
     backup.subject.volume = Some("shop:/srv/a hidden".to_owned());
@@ -168,12 +167,10 @@ fn only_a_user_sees_a_path_a_secret_or_a_receiver_in_a_finding_or_an_alert() {
         finding(Cause::LoginOpen, "hidden.lan admits visitors without a login", "check the rules of hidden"),
         finding(Cause::ReceiverFails, "receiver hidden gets no alerts", "`skep alert test hidden`"),
     ] {
-        let alert = Alert { key: private.key.clone(), ..Alert::default() }.described_by(private.clone());
         for audience in [Anonymous, User] {
-            let alerts = glance::alerts(std::slice::from_ref(&alert), audience, 0);
-            for shown in [alerts, judged(audience, &[], vec![private.clone()])] {
-                assert_eq!(shown.to_string().contains("hidden"), audience == User, "{shown}");
-            }
+            let shown = judged(audience, &[], vec![private.clone()]).to_string();
+            assert_eq!(shown.contains("hidden"), audience == User, "{shown}");
+            assert!(audience == User || !shown.contains("login-open"), "{shown}");
         }
     }
     let site = finding(Cause::NoAnswer, "a.lan/api is down", "try https://a.lan/api on 443/tcp");
@@ -253,8 +250,9 @@ fn a_variable_shows_where_the_deploy_took_it_from_and_who_keeps_it_now() {
 #[test]
 fn a_wildcard_is_no_link() {
     let check = |host: &str| {
-        let route = RouteStatus { address: host.to_owned(), url: format!("https://{host}"), ..RouteStatus::default() };
-        glance::link(&route)["url"].as_str().map(str::to_owned)
+        let site = Site { address: host.to_owned(), url: format!("https://{host}"), ..Site::default() };
+        let judgement = Judgement { sites: vec![site], ..Judgement::default() };
+        judgement::document(&judgement, User, 0, Duration::ZERO)["sites"][0]["url"].as_str().map(str::to_owned)
     };
     assert_eq!((check("a.lan"), check("*.a.lan")), (Some("https://a.lan".to_owned()), None));
 }

@@ -294,6 +294,13 @@ impl Logs {
         }
     }
 
+    /// Whether lines are still missing from a node that [`LogEvent::NodeUnavailable`] has named.
+    #[doc(hidden)]
+    pub fn misses_node(&self, node_name: &str) -> bool {
+        let is_missing = |source: &Source| !source.is_exhausted && self.unavailable.contains_key(&source.node);
+        self.sources.values().any(|source| source.node_name == node_name && is_missing(source))
+    }
+
     fn begin(&mut self) -> Result<(), ClientError> {
         self.begin_round(self.options.tail)?;
         // Resolve names to ids, because another service may take over a name while logs are followed.

@@ -72,12 +72,29 @@ impl Browser {
         eventually(&format!("{count} of {selector}"), || (self.texts(selector).len() == count).then_some(()));
     }
 
+    /// Waits until an expression is true in the page.
+    #[track_caller]
+    pub fn await_true(&self, expression: &str) {
+        eventually(expression, || (self.script(&format!("return {expression}"), &[]) == true).then_some(()));
+    }
+
+    /// Gives the page the width of a phone, which is less than a window can have.
+    pub fn use_phone(&self) {
+        let screen = json!({ "width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true });
+        self.command("goog/cdp/execute", &json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": screen }));
+    }
+
     /// Focuses an element and presses a key, given as WebDriver's code point.
     #[track_caller]
     pub fn press(&self, selector: &str, key: char) {
+        self.type_text(selector, &key.to_string());
+    }
+
+    #[track_caller]
+    pub fn type_text(&self, selector: &str, text: &str) {
         let found = self.command("element", &json!({ "using": "css selector", "value": selector }));
         let id = found.as_object().unwrap().values().next().unwrap().as_str().unwrap();
-        self.command(&format!("element/{id}/value"), &json!({ "text": key }));
+        self.command(&format!("element/{id}/value"), &json!({ "text": text }));
     }
 
     /// Script errors and violations of the content security policy.

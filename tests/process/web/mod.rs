@@ -11,12 +11,20 @@ use super::tools::{free_addr, get};
 use super::workloads::Cluster;
 
 mod browser;
+mod diagnosis;
+mod log;
+mod outages;
 mod ui;
 
 use browser::Browser;
 
 const ENTER: char = '\u{e007}';
+const BACKSPACE: char = '\u{e003}';
 const HOME: char = '\u{e011}';
+
+fn has_browser() -> bool {
+    needs::tool("chromium") && needs::tool("chromedriver")
+}
 
 /// Restarts a manager with `--http` and more flags, and returns the address.
 fn serve_http(manager: &mut Manager, flags: &[&str]) -> String {
@@ -39,7 +47,7 @@ fn await_metric(http: &str, series: &str, is_wanted: impl Fn(u64) -> bool) {
 
 #[test]
 fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
-    if !needs::tool("chromium") || !needs::tool("chromedriver") {
+    if !has_browser() {
         return;
     }
     use_empty_disk();
@@ -103,7 +111,7 @@ fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
     browser.await_count("#managers .unreachable", 1);
 
     cluster.swarm.managers[3 - here - first].kill();
-    browser.await_text("#banner", "reaches 1 of 3 managers");
+    browser.await_text("#banner", "has no leader");
     cluster.swarm.managers[here].kill();
     browser.await_text("#status", "Manager gone");
     assert_eq!(browser.errors(), [] as [Value; 0]);
@@ -135,11 +143,11 @@ fn the_page_needs_its_flag_and_shows_nothing_private() {
         assert!(!body.contains("hunter2"), "{body}");
         (body.contains("unhealthy") && body.contains("could not start")).then_some(())
     });
-    for name in ["judgement", "alerts", "stacks", "events", "machines"] {
+    for name in ["judgement", "stacks", "events", "machines"] {
         let (status, body) = get(&http, &format!("/ui/{name}.json"));
         assert!(status == 200 && !body.contains("hunter2"), "{name}: {body}");
     }
-    for private in ["stack.json", "tasks.json", "plots.json", "log"] {
+    for private in ["stack.json", "plots.json", "log"] {
         assert_eq!(get(&http, &format!("/ui/{private}?service=sick")).0, 404, "{private}");
     }
     assert_eq!([get(&http, "/").0, get(&http, "/ui/../node.json").0, get(&http, "/healthz").0], [200, 404, 200]);

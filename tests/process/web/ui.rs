@@ -5,15 +5,16 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 
-use super::ENTER;
+use serde_json::Value;
+
 use super::browser::Browser;
-use crate::needs;
+use super::{BACKSPACE, ENTER, has_browser};
 use crate::swarm::{binary, eventually};
 use crate::tools::get;
 use crate::workloads::Cluster;
 
 /// Dropping it ends the command.
-struct Ui {
+pub struct Ui {
     command: Child,
     url: String,
     /// All bytes that the browser has received.
@@ -22,7 +23,7 @@ struct Ui {
 
 impl Ui {
     /// Adds a user who is named after its role. `rights` begins with that role.
-    fn start(cluster: &Cluster, rights: &str) -> Self {
+    pub fn start(cluster: &Cluster, rights: &str) -> Self {
         let name = rights.split(' ').next().unwrap();
         let line = cluster.run(&format!("user add {name} --role {rights}")).ok();
         let command = binary().arg("ui").env("SKEP_CONTEXT", line.trim()).stdout(Stdio::piped()).spawn().unwrap();
@@ -35,8 +36,15 @@ impl Ui {
         self.url.split('/').nth(2).unwrap()
     }
 
+    /// Reads a document as the page does.
+    pub fn document(&self, name: &str) -> Option<Value> {
+        let token = self.url.split('/').nth(3).unwrap();
+        let (status, body) = get(self.address(), &format!("/{token}/ui/{name}"));
+        (status == 200).then(|| serde_json::from_str(&body).unwrap())
+    }
+
     /// Opens the first screen through a relay that fills `received`.
-    fn open(&self) -> Browser {
+    pub fn open(&self) -> Browser {
         let relay = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = self.url.replace(self.address(), &relay.local_addr().unwrap().to_string());
         let address = self.address().to_owned();
@@ -51,7 +59,7 @@ impl Ui {
         Browser::open(&url)
     }
 
-    fn has_received(&self, text: &str) -> bool {
+    pub fn has_received(&self, text: &str) -> bool {
         String::from_utf8_lossy(&self.received.lock().unwrap()).contains(text)
     }
 }
@@ -79,7 +87,7 @@ fn record(mut browser: &TcpStream, mut server: &TcpStream, received: &Mutex<Vec<
 
 /// Starts a swarm with the stack `shop`, and with the stack `zebra`, which has a finding.
 fn start_swarm() -> Option<Cluster> {
-    if !needs::tool("chromium") || !needs::tool("chromedriver") {
+    if !has_browser() {
         return None;
     }
     let cluster = Cluster::start(1, 0);
@@ -111,7 +119,8 @@ fn look_around(browser: &Browser) {
     browser.await_text("main .tasks li", "running for");
     browser.await_text("main #revisions .changes", "worker created");
     browser.await_text("main #variables", "KEY_OF_shop");
-    browser.await_text("main #plots .deploy", "Revision 1");
+    browser.await_text("main #plots .deploy", "revision 1");
+    browser.await_text("main #plots .labels", "1");
     browser.await_text("main #plots figcaption", "MiB");
     browser.await_count("#banner[hidden]", 1);
 }
@@ -160,7 +169,7 @@ fn an_admin_sees_every_name_copies_a_command_and_searches_the_log_of_a_stack() {
 }
 
 #[test]
-fn a_viewer_sees_all_stacks_without_logs_until_its_key_is_revoked() {
+fn a_viewer_sees_all_stacks_without_logs_and_nothing_once_it_is_removed() {
     let Some(cluster) = start_swarm() else { return };
     let viewer = Ui::start(&cluster, "viewer");
     let browser = viewer.open();
@@ -170,7 +179,12 @@ fn a_viewer_sees_all_stacks_without_logs_until_its_key_is_revoked() {
     assert_nothing_was_refused(&cluster, &browser);
 
     cluster.run("user rm viewer").ok();
-    browser.await_text("#status", "Key refused");
+    browser.await_text("#status", "Access ended");
+    browser.await_text("#banner", "Your access has ended");
+    // Hidden cards and the title count too.
+    let whole = browser.script("return document.documentElement.outerHTML", &[]).to_string();
+    assert!(["shop", "zebra", "m1"].iter().all(|name| !whole.contains(name)), "{whole}");
+    assert_eq!(browser.errors(), [] as [Value; 0]);
 }
 
 #[test]
@@ -193,7 +207,6 @@ fn a_deployer_receives_no_byte_of_another_stack_and_is_refused_nothing() {
     assert_nothing_was_refused(&cluster, &browser);
 }
 
-const BACKSPACE: char = '\u{e003}';
 const STACK: &str = r#"
 services:
   web:

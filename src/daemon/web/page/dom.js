@@ -1,6 +1,20 @@
 // Reads documents, and builds and updates elements. Text from the swarm reaches the page only through `setText` and attributes.
 
-export const byId = (id) => document.getElementById(id);
+/** It is replaced when access ends. Answers that are still under way then draw into a body that nobody sees. */
+const { body } = document;
+
+export const byId = (id) => body.querySelector(`#${id}`);
+
+/** Replaces the whole page with a message. */
+export function showOnly(title, text) {
+  const banner = element("p", "banner");
+  setAttributes(banner, { id: "banner", role: "alert" });
+  setProse(banner, text);
+  const status = element("p", "pill down", title);
+  status.id = "status";
+  document.body = element("body", "cleared", element("header", "", byId("logo").cloneNode(true), status), banner);
+  document.title = inLine(title, "skep");
+}
 
 export function element(tag, className = "", ...children) {
   const made = document.createElement(tag);
@@ -29,22 +43,37 @@ export function setText(target, text) {
 
 const keys = new WeakMap();
 
-/** Makes the children of `parent` match `items`. A child keeps its element, and so its focus, while its key stays. */
+/**
+ * Makes the children of `parent` match `items`. A child keeps its element while its key stays, and items with equal keys
+ * are told apart by their order. The keyboard's focus stays in its child, or else goes to `parent`.
+ */
 export function syncChildren(parent, items, { key, create, update }) {
-  const wanted = new Set(items.map(key));
-  const kept = new Map();
-  for (const child of [...parent.children]) {
-    if (wanted.has(keys.get(child))) kept.set(keys.get(child), child);
-    else child.remove();
-  }
+  const counts = new Map();
+  const wanted = items.map((item, position) => {
+    const name = key(item, position);
+    counts.set(name, (counts.get(name) ?? 0) + 1);
+    return `${counts.get(name)} ${name}`;
+  });
+  const children = new Map([...parent.children].map((child) => [keys.get(child), child]));
+  const focused = [...parent.children].find((child) => child.contains(document.activeElement));
+  for (const name of new Set(children.keys()).difference(new Set(wanted))) children.get(name).remove();
+  if (focused && !focused.isConnected) focus(parent);
+
   let next = parent.firstElementChild;
   items.forEach((item, position) => {
-    const child = kept.get(key(item, position)) ?? create(item);
-    keys.set(child, key(item, position));
+    const child = children.get(wanted[position]) ?? create(item);
+    keys.set(child, wanted[position]);
     update(child, item, position);
-    if (child === next) next = next.nextElementSibling;
+    // An element that is moved loses the focus, so the others are moved around it.
+    if (child === next || child === focused) next = child.nextElementSibling;
     else parent.insertBefore(child, next);
   });
+}
+
+/** The next Tab continues from `target`. */
+export function focus(target) {
+  if (!target.hasAttribute("tabindex")) target.tabIndex = -1;
+  target.focus({ preventScroll: true });
 }
 
 const numbers = new Intl.NumberFormat("en");
@@ -53,7 +82,20 @@ export const number = (value) => (value == null ? "–" : numbers.format(value))
 
 export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 
-export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
+const days = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+const times = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+
+export const day = (ms) => days.format(ms);
+
+export const isToday = (ms) => new Date(ms).toDateString() === new Date().toDateString();
+
+export const timeOfDay = (ms) => times.format(ms);
+
+/** Names the day too, unless it is today. */
+export const clock = (ms) => (isToday(ms) ? timeOfDay(ms) : `${day(ms)} ${timeOfDay(ms)}`);
+
+/** Turns the name of a cause or a problem, such as `no-task`, into words. */
+export const nameInWords = (name) => name?.replace(/[-_]/g, " ") ?? "";
 
 export function duration(ms) {
   const seconds = Math.round(ms / 1000);
@@ -99,6 +141,9 @@ function createCopyButton(source) {
 /** Is set once a manager has refused the key. Each further request would be another line in its audit log. */
 export let keyRefusal = null;
 
+/** Whether `skep ui` serves the page, whose addresses begin with a token. Otherwise a node does. */
+export const isServedByCommand = /^\/[0-9a-f]{32}\/$/.test(location.pathname);
+
 /** Resolves to the response if it is a success. Rejects with a sentence for the banner. */
 export async function request(path, signal) {
   if (keyRefusal) throw new Error(keyRefusal);
@@ -106,6 +151,8 @@ export async function request(path, signal) {
   if (response.ok) return response;
   const text = await response.text().catch(noAnswer);
   if (response.headers.get("Content-Type") !== "application/json") {
+    // Another `skep ui` has the port now, and refuses this token.
+    if (isServedByCommand && response.status === 403) throw commandEnded();
     throw new Error(`the node is ${text.trim().slice(0, 200) || "busy"}`);
   }
   const { error, is_key_refused, is_missing, is_silent } = JSON.parse(text);
@@ -118,13 +165,17 @@ export async function read(path, timeoutMs) {
   return response.json().catch(noAnswer);
 }
 
-function noAnswer() {
-  throw Object.assign(new Error("the node does not answer"), { isSilent: true });
+const commandEnded = () => Object.assign(new Error("“skep ui” has ended"), { hasCommandEnded: true });
+
+/** Takes the error of a request that got no whole answer. */
+export function noAnswer(error) {
+  if (!isServedByCommand) throw Object.assign(new Error("the node does not answer"), { isSilent: true });
+  throw error.name === "TimeoutError" ? new Error("“skep ui” is suspended, or waits for a manager") : commandEnded();
 }
 
 /** Repeats `attempt` with pauses until `signal` ends that, and gives `complain` a sentence for each failure. */
 export async function repeat(signal, pauseMs, attempt, complain) {
-  while (!signal.aborted) {
+  while (!signal.aborted && !keyRefusal) {
     try {
       await attempt();
     } catch (error) {

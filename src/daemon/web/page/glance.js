@@ -1,21 +1,9 @@
 // The findings, the stacks, the backups and the last events. Each card is hidden while it has nothing to list.
 
-import { byId, byPosition, duration, element, inLine, number, plural } from "./dom.js";
+import { byId, byPosition, duration, element, inLine, nameInWords, number, plural } from "./dom.js";
 import { setAttributes, setProse, setText, syncChildren } from "./dom.js";
 import { byImpact, byName, impactOn, setBadge } from "./judgement.js";
 import { addressOf, page } from "./pages.js";
-
-const PROBLEMS = {
-  awaits_load: "waits for its dump",
-  blocked: "cannot begin",
-  failed: "last backup failed",
-  overdue: "overdue",
-  check_failed: "check failed",
-  trial_failed: "trial failed",
-  damaged: "damaged",
-  retention_failed: "old backups stay",
-  unsaved: "no backup",
-};
 
 /** Returns the function that shows `rows` of `count` in the card `name`. It shows `few()` until the reader asks for all. */
 export function card(name, row, few = () => 5) {
@@ -45,13 +33,16 @@ export function card(name, row, few = () => 5) {
 
 export const tableOf = (rows, count = rows?.length) => rows && { rows, count };
 
+// A row keeps its hint, so that a focused button never comes to copy another command.
 const findingRow = {
-  key: byPosition,
+  key: ({ hint }) => hint,
   create() {
     const texts = [element("p", "summary"), element("p", "age muted"), element("p", "detail"), element("p", "hint muted")];
     return element("li", "", element("span"), ...texts);
   },
-  update({ children: [badge, summary, age, detail, hint] }, finding) {
+  update(item, finding) {
+    const [badge, summary, age, detail, hint] = item.children;
+    setAttributes(item, { "data-cause": finding.cause });
     setBadge(badge, finding.impact);
     setProse(summary, finding.summary);
     setText(age, finding.age_ms === null ? "no alert yet" : `for ${duration(finding.age_ms)}`);
@@ -119,13 +110,12 @@ function deployInWords({ revision, age_ms, outcome, restores, author }) {
 }
 
 function backupInWords({ age_ms, problem }) {
-  if (age_ms === null) return "Has data that is not backed up";
-  if (problem) return `Last backup ${duration(age_ms)} ago (${PROBLEMS[problem] ?? "has a problem"})`;
-  return `Backed up ${duration(age_ms)} ago`;
+  if (age_ms === null) return "Has data without a backup";
+  return `Last backup ${duration(age_ms)} ago${problem ? ` (${nameInWords(problem)})` : ""}`;
 }
 
 const backupRow = {
-  key: byPosition,
+  key: ({ name }) => name,
   create() {
     const heading = element("div", "heading", element("b", "name"), element("span", "badge degraded"));
     return element("li", "", heading, element("p", "note"), element("p", "detail"), element("p", "hint muted"));
@@ -133,7 +123,7 @@ const backupRow = {
   update({ children: [heading, facts, detail, hint] }, part) {
     const { name, age_ms, size_bytes, contents, trial, trial_age_ms, problem } = part;
     setText(heading.firstChild, name);
-    setText(heading.lastChild, problem === null ? "" : (PROBLEMS[problem] ?? "has a problem"));
+    setText(heading.lastChild, nameInWords(problem));
     const tried = !trial || trial === "not_tried" ? "not tried" : `trial: ${trial} ${duration(trial_age_ms)} ago`;
     const missing = problem === "unsaved" ? "" : "no backup yet";
     const size = size_bytes && sizeInWords(size_bytes);

@@ -7,13 +7,15 @@ const IMPACTS = ["down", "degraded", "notice", ""];
 
 /** It is `null` until it has been read. */
 export let judgement = null;
+let isOutdated = false;
 
 /** A judgement that is not current cannot show that a site is up. */
 export function setJudgement(latest, isCurrent) {
   judgement = latest;
+  isOutdated = !isCurrent;
   if (!latest || isCurrent) return;
   const sites = latest.sites.map((site) => (site.state === "up" ? { ...site, state: "unknown" } : site));
-  judgement = { ...latest, sites, up_count: null };
+  judgement = { ...latest, sites };
 }
 
 /** `kind` is `stacks`, `services` or `nodes`. */
@@ -21,15 +23,19 @@ export function impactOn(kind, name) {
   return judgement && Object.hasOwn(judgement.impacts[kind], name) ? judgement.impacts[kind][name] : "";
 }
 
-export const isLost = (nodeKey) => judgement?.impacts.lost_nodes?.includes(nodeKey) ?? false;
+export const isAbsentManager = (name) => judgement?.impacts.absent_managers?.includes(name) ?? false;
+
+export const isLost = (name, key) => isAbsentManager(name) || (judgement?.impacts.lost_nodes?.includes(key) ?? false);
 
 const collator = new Intl.Collator("en", { numeric: true });
 export const byName = (one, other) => collator.compare(one.name, other.name);
 
-export function byImpact(kind) {
+export function byImpactAlone(kind) {
   const rank = ({ name }) => IMPACTS.indexOf(impactOn(kind, name));
-  return (one, other) => rank(one) - rank(other) || byName(one, other);
+  return (one, other) => rank(one) - rank(other);
 }
+
+export const byImpact = (kind) => (one, other) => byImpactAlone(kind)(one, other) || byName(one, other);
 
 /** Says the state in a word too, for readers who cannot tell the colours apart. */
 export function setBadge(target, state, words = state) {
@@ -43,14 +49,15 @@ const gravest = (impacts) => IMPACTS.find((impact) => impacts.includes(impact)) 
 export function showTotals(swarm) {
   const tiles = [];
   if (judgement) {
-    const { sites, site_count, up_count, findings, finding_count, impacts } = judgement;
+    const { sites, site_counts, findings, finding_count, impacts } = judgement;
     const services = Object.values(impacts.services);
-    if (site_count > 0) tiles.push(["Sites up", null, sites.map(({ state }) => state), up_count, site_count]);
+    const nodes = Object.values(impacts.nodes);
+    if (site_counts) tiles.push(["Sites", null, sites.map(({ state }) => state), site_counts.replace(/(\d) /g, "$1\u00a0")]);
     tiles.push(
-      ["Findings", null, findings.map(({ impact }) => impact), finding_count],
-      ["Services affected", "#/services", services, services.length, swarm?.service_count],
+      ["Findings", null, findings.map(({ impact }) => impact), number(finding_count)],
+      ["Services affected", "#/services", services, number(services.length), swarm?.service_count],
+      ["Nodes affected", "#/nodes", nodes, number(nodes.length), swarm?.node_count],
     );
-    if (swarm) tiles.push(["Nodes ready", "#/nodes", Object.values(impacts.nodes), swarm.ready_node_count, swarm.node_count]);
   }
   syncChildren(byId("totals"), tiles, {
     key: ([label]) => label,
@@ -59,7 +66,7 @@ export function showTotals(swarm) {
       if (href) setAttributes(card, { href });
       card.className = `card ${gravest(impacts)}`;
       setText(card.firstChild, label);
-      setText(card.querySelector("b"), number(count));
+      setText(card.querySelector("b"), isOutdated ? "–" : count);
       setText(card.querySelector("b + span"), all === undefined ? "" : ` of ${number(all)}`);
     },
   });

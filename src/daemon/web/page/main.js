@@ -1,6 +1,6 @@
 // Polls the documents that the current page needs and the reader may have, and shows the judgement or why there is none.
 
-import { byId, clock, duration, inLine, keyRefusal, read, setText } from "./dom.js";
+import { byId, clock, inLine, keyRefusal, read, setText, showOnly } from "./dom.js";
 import { showBackups, showEvents, showFindings, showStacks } from "./glance.js";
 import { judgement, setJudgement, showTotals } from "./judgement.js";
 import { openPage, page } from "./pages.js";
@@ -18,7 +18,7 @@ const OF_SUBJECT = ["stack", "service"];
 
 /**
  * Describes a document. It is read only on `pages`, and only if the reader has `part`, as `ui/access.json` says.
- * `latest` is the last one that was read, and `error` says why the last attempts have failed.
+ * `latest` is the last one that was read, and the `error` says why the last attempts have failed.
  */
 const source = (name, pauseMs, options) => ({ name, pauseMs, latest: null, error: null, failures: 0, dueMs: 0, ...options });
 
@@ -66,8 +66,7 @@ async function poll(source) {
     Object.assign(source, { latest, error: null, failures: 0 });
     source.onRead?.(latest);
   } else if (++source.failures > 1) {
-    source.error = error.message;
-    source.isSilent = error.isSilent;
+    source.error = error;
     if (error.isMissing) source.latest = null;
   } else {
     // A busy node drops a request now and then, so the first failure is only repeated.
@@ -82,30 +81,21 @@ function noteArrival({ at_ms }) {
 
 /** Returns why the judgement cannot be relied on, as the style and the words of the headline and the text of the banner. */
 function doubt() {
-  if (keyRefusal) {
-    const next = "A reload tries again. With a new key, start “skep ui” again.";
-    return ["down", "Key refused", `The page has stopped: ${keyRefusal}. ${next}`];
-  }
   const frame = ring.latest;
-  if (!frame && ring.error) return ["down", "Unavailable", `The page needs a running manager, but ${ring.error}.`];
+  const { message, isSilent, hasCommandEnded } = ring.error ?? {};
+  const asOf = frame ? `This is the state at ${clock(frame.at_ms)}.` : "";
+  if (hasCommandEnded) {
+    return ["unknown", "Command ended", `“skep ui” has ended. ${asOf} Run it again, and open the address that it prints.`];
+  }
+  if (!frame && ring.error) return ["down", "Unavailable", `The page needs a running manager, but ${message}.`];
   if (!frame) return ["unknown", "Connecting", ""];
-  const here = nameOf(frame, frame.here);
-  if (ring.error && !ring.isSilent) {
-    return ["down", "Unavailable", `The swarm cannot be read: ${ring.error}. This is the state at ${clock(frame.at_ms)}.`];
-  }
-  if (ring.error) {
+  if (isSilent) {
     const next = "The page keeps trying; another manager may serve it too.";
-    return ["down", "Manager gone", `Lost ${here}: ${ring.error}. This is the state at ${clock(frame.at_ms)}. ${next}`];
+    return ["down", "Manager gone", `Lost ${nameOf(frame, frame.here)}: ${message}. ${asOf} ${next}`];
   }
-  const voters = frame.managers.filter((manager) => manager.votes);
-  const [reachable, needed] = [voters.filter((manager) => manager.connected).length, Math.floor(voters.length / 2) + 1];
-  if (!frame.leader) {
-    const quorum = `It reaches ${reachable} of ${voters.length} managers, and an election needs ${needed}.`;
-    const effect = "Tasks keep running, but nothing is scheduled and their states here may be out of date.";
-    return ["down", "No leader", `${here} has had no leader for ${duration(frame.leaderless_ms)}. ${quorum} ${effect}`];
-  }
+  if (ring.error) return ["down", "Unavailable", `The swarm cannot be read: ${message}. ${asOf}`];
   if (frame.alarms.length > 0) return ["down", "Alarm", frame.alarms.join("; ")];
-  if (judged.error) return ["unknown", "Out of date", `Sites and findings cannot be read: ${judged.error}.`];
+  if (judged.error) return ["unknown", "Out of date", `Sites and findings cannot be read: ${judged.error.message}.`];
   if (!judged.latest) return ["unknown", "Connecting", ""];
   // A manager that hangs keeps serving its last document. Each difference is taken on one clock.
   const ageMs = Math.max(frame.at_ms - arrival.at_ms, Date.now() - arrival.localMs);
@@ -113,12 +103,17 @@ function doubt() {
   return null;
 }
 
+/** Every page shows this finding, because it puts all else in doubt. */
+const lostMajority = () => judged.latest?.findings.find(({ cause }) => cause === "majority-lost");
+
 /** A list that cannot be read takes the green away, but hides no failure. */
-function verdict() {
+function summary() {
   const { tone, headline } = judged.latest;
+  const majority = lostMajority();
+  if (majority) return [tone, "No leader", `${majority.summary}. The states of tasks and nodes may be out of date.`];
   const failed = SOURCES.find((source) => source.title && source.error && isWanted(source));
   if (!failed) return [tone, headline, ""];
-  const banner = `${failed.title} cannot be read: ${failed.error}.`;
+  const banner = `${failed.title} cannot be read: ${failed.error.message}.`;
   return tone === "up" ? ["unknown", "Out of date", banner] : [tone, headline, banner];
 }
 
@@ -140,7 +135,7 @@ function showLists(isCurrent) {
 function showPage(overview) {
   if (page.name !== undefined) {
     const documents = { overview, stacks: readable(stacks), traffic: readable(routes), details: details.latest };
-    return showSubject(documents, has) ?? (details.error && `This ${page.kind} cannot be read: ${details.error}.`);
+    return showSubject(documents, has) ?? (details.error && `This ${page.kind} cannot be read: ${details.error.message}.`);
   }
   hideSubject();
   switch (page.kind) {
@@ -175,14 +170,15 @@ function showHome(overview) {
 }
 
 function showStatus() {
+  if (keyRefusal) return endAccess();
   const reason = doubt();
-  const [style, words, banner] = reason ?? verdict();
+  const [style, words, banner] = reason ?? summary();
   byId("status").className = `pill ${style}`;
   setText(byId("status"), words);
   setText(byId("banner"), banner);
   byId("banner").hidden = banner === "";
-  document.body.classList.toggle("gone", ring.error !== null || keyRefusal !== null);
-  document.body.classList.toggle("stale", reason !== null || swarm.error !== null);
+  document.body.classList.toggle("gone", ring.error !== null);
+  document.body.classList.toggle("stale", reason !== null || swarm.error !== null || lostMajority() !== undefined);
   document.querySelector("main").hidden = !ring.latest;
   const here = ring.latest && nameOf(ring.latest, ring.latest.here);
   document.title = inLine(words, page.name, here, "skep");
@@ -191,7 +187,14 @@ function showStatus() {
   showLists(reason === null);
 }
 
+function endAccess() {
+  if (document.body.classList.contains("cleared")) return;
+  hideSubject();
+  showOnly("Access ended", `Your access has ended: ${keyRefusal}. With a new key, run “skep ui” again.`);
+}
+
 function navigate() {
+  if (keyRefusal) return;
   openPage();
   Object.assign(details, { latest: null, error: null, failures: 0, dueMs: 0 });
   pollDue();

@@ -1,6 +1,6 @@
 // Chooses the page by the fragment of the address, such as `#/stack/shop`, and arranges its cards.
 
-import { byId, element } from "./dom.js";
+import { byId, element, focus } from "./dom.js";
 
 const OF_SUBJECT = [
   [["title", "notice", "findings", "sites", "figures"]],
@@ -27,6 +27,8 @@ export const addressOf = (kind, name) => `#/${kind}/${encodeURIComponent(name)}`
 export function openPage() {
   page = parse(location.hash);
   const main = document.querySelector("main");
+  // A link that was followed leaves the page with its card.
+  if (main.contains(document.activeElement)) focus(main);
   byId("cards").append(...main.querySelectorAll(".column > *"));
   const column = (ids) => element("div", "column", ...ids.map(byId));
   main.replaceChildren(...LAYOUTS[page.kind].map((columns) => element("div", "row", ...columns.map(column))));

@@ -1,6 +1,6 @@
 // The table of sites, with their requests. It is hidden while there are none.
 
-import { byId, element, number, setText } from "./dom.js";
+import { byId, element, nameInWords, number, setText } from "./dom.js";
 import { card, tableOf } from "./glance.js";
 import { setBadge } from "./judgement.js";
 import { addressOf } from "./pages.js";
@@ -32,7 +32,7 @@ function update(row, { state, cause, rates }) {
   const [, condition, requests, errors, mean, p95] = row.children;
   row.className = state;
   setBadge(condition.firstChild, state);
-  setText(condition.lastChild, cause?.replaceAll("-", " ") ?? "");
+  setText(condition.lastChild, nameInWords(cause));
   setText(requests, rounded(rates?.requests));
   setText(errors, rounded(rates?.errors));
   setText(mean, rounded(rates?.mean_ms));

@@ -26,10 +26,9 @@ export function showSubject({ overview, stacks, traffic, details }, has) {
   const services = has("details") ? detailedServices(overview, details) : publicServices(overview, stacks);
   const names = services.map(({ name }) => name).sort();
   const sites = (judgement?.sites ?? []).filter(({ service }) => names.includes(service));
-  const concerns = (finding) => (page.kind === "stack" ? finding.stacks : finding.services)?.includes(page.name);
 
   showTitle(stacks, details);
-  showFindings(judgement?.findings.filter(concerns));
+  showFindings(details?.findings);
   showSites(sites, sites.length, traffic);
   const omitted = (details?.service_count ?? 0) - services.length;
   const note = omitted > 0 ? `This list leaves out ${plural(omitted, "service")}.` : "";

@@ -3,7 +3,7 @@
 import { byId, byPosition, duration, element, inLine, number, plural } from "./dom.js";
 import { setAttributes, setProse, setText, syncChildren } from "./dom.js";
 import { countInWords } from "./glance.js";
-import { byImpact, byName, impactOn, isLost, setBadge } from "./judgement.js";
+import { byImpact, byName, impactOn, isAbsentManager, isLost, setBadge } from "./judgement.js";
 import { openLog } from "./log.js";
 import { addressOf } from "./pages.js";
 
@@ -161,7 +161,7 @@ const taskRow = {
     setText(title, name);
     setText(place, node);
     if (has_ended) setText(condition, `${state} ${duration(age_ms)} ago`);
-    else if (isLost(node_key)) setText(condition, `was ${state} when its node last answered`);
+    else if (isLost(node, node_key)) setText(condition, `was ${state} when its node last answered`);
     else setText(condition, `${state} for ${duration(age_ms)}`);
     setText(reason, error);
   },
@@ -169,7 +169,7 @@ const taskRow = {
 
 function drawNodes(swarm, nodes) {
   const groups = nodes.map(({ id, name, role, state, availability, tasks }) => {
-    const trouble = [state, availability].filter((word) => word !== "ready" && word !== "active");
+    const trouble = [isAbsentManager(name) ? "unreachable" : state, availability].filter((word) => word !== "ready" && word !== "active");
     const style = `${availability} ${impactOn("nodes", name)}`;
     return { id, name, tasks, style, machine: machines?.[id], facts: [role, ...trouble].join(" · ") };
   });

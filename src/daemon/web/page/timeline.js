@@ -63,15 +63,9 @@ function drawControls() {
 }
 
 function drawEvents() {
-  // Times vary by a millisecond from frame to frame, so equal events are told apart by their order.
-  const seen = new Map();
-  const withKey = (event) => {
-    const words = `${event.manager} ${event.text}`;
-    seen.set(words, (seen.get(words) ?? 0) + 1);
-    return { ...event, key: `${seen.get(words)} ${words}` };
-  };
-  syncChildren(byId("events"), events.map(withKey).reverse(), {
-    key: (event) => event.key,
+  syncChildren(byId("events"), events.toReversed(), {
+    // Times vary by a millisecond from frame to frame, so they are no part of the key.
+    key: ({ manager, text }) => `${manager} ${text}`,
     create: () => element("li", "", element("button", "", element("time"), element("b"), element("span"))),
     update(item, event) {
       const [button, position] = [item.firstChild, frames.findIndex((frame) => frame.at_ms >= event.at_ms)];
