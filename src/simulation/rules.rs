@@ -58,8 +58,7 @@ impl Table {
             ];
             let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, word)| *word).collect();
             let limits = format!("{} bytes, {:?}, {:?}{flags}", route.body_limit, route.deadline, route.served);
-            let least = routes::least_permission(call);
-            self.0.insert(format!("call {call:?} | at least {least:?} | {} | {limits}", routes::name(call)));
+            self.0.insert(format!("call {call:?} | at least {:?} | {} | {limits}", route.permission, route.name));
             if ![Call::Query, Call::Write, Call::Watch, Call::Admin, Call::Leave].contains(&call) {
                 self.add(format!("call {call:?}"), version_1(call, &()));
             }

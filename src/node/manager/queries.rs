@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::event_sink::Completion;
 use super::own_view::OwnView;
+use crate::common::operations::Ruled as _;
 use skep_base::codec::envelope;
 use skep_base::sys::metrics::Metrics;
 use skep_base::sys::queue::{Sender, bounded};
@@ -79,7 +80,7 @@ fn reply(net: &NetHandle<Completion>, stream: StreamId, answer: Result<WorkloadA
 }
 
 fn answer(state: &State, own_view: &OwnView, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
-    if shows_tasks(what) {
+    if what.rule().shows_tasks {
         return read(&own_view.for_reading(state.clone()), by, what);
     }
     if !matches!(what, WorkloadRead::Findings) {
@@ -90,22 +91,6 @@ fn answer(state: &State, own_view: &OwnView, by: Principal, what: &WorkloadRead)
         None => own_view.judgement(state),
     };
     Ok(WorkloadAnswer::Findings(findings::encode(judgement)))
-}
-
-/// Whether the answer says which tasks run.
-const fn shows_tasks(what: &WorkloadRead) -> bool {
-    matches!(
-        what,
-        WorkloadRead::Services { .. }
-            | WorkloadRead::Service(_)
-            | WorkloadRead::Tasks { .. }
-            | WorkloadRead::Task(_)
-            | WorkloadRead::ExplainService(_)
-            | WorkloadRead::ExplainTask(_)
-            | WorkloadRead::Reasons(_)
-            | WorkloadRead::RunningTasks { .. }
-            | WorkloadRead::Overview
-    )
 }
 
 pub(super) fn read(state: &State, by: Principal, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {

@@ -105,6 +105,11 @@ impl Default for Subject {
 }
 
 impl Subject {
+    /// Returns the subject of an action that is recorded only if it fails.
+    pub fn routine(kind: Kind) -> Self {
+        Self { is_routine: true, ..Self::of(kind) }
+    }
+
     pub const fn of(kind: Kind) -> Self {
         Self {
             kind,

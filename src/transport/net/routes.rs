@@ -1,5 +1,5 @@
-//! The route table: for each call, the least that its caller needs, where it is served, how large it may be and how long
-//! it may take.
+//! The route table, with one row for each call: its name, the least that its caller needs, its words in the audit log,
+//! where it is served, how large it may be and how long it may take.
 //!
 //! [`check`] and [`check_forwarded`] refuse a caller who may make no call with that number. The socket loop then has the
 //! decoded call authorized, and calls [`deadline`] for the timeout. The `Requests` state machine calls [`route`] to learn
@@ -7,10 +7,13 @@
 
 use std::time::Duration;
 
+use crate::access::audit::{Action, Logged};
+use crate::access::witness::Subject;
 use crate::access::{Operation, authorize};
 use skep_base::types::access::Permission;
 use skep_base::types::api::Call;
 use skep_base::types::error::{Code, Status};
+use skep_base::types::event::Kind;
 use skep_base::types::limits::{MAX_CHANGE_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
 use skep_base::types::{Caller, Role};
 
@@ -24,9 +27,15 @@ pub enum Served {
 }
 
 /// One row of the route table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Route {
+    /// The call's name in messages.
+    pub name: &'static str,
+    /// What every call with this number needs. Its body may need more.
+    pub permission: Permission,
+    /// What the audit log and the history say of a call whose body has no rule of its own.
+    pub action: Option<fn() -> Action>,
     /// Where the call is served.
     pub served: Served,
     /// The maximum body size, in bytes.
@@ -49,56 +58,89 @@ pub const MAX_DEADLINE: Duration = Duration::from_secs(600);
 
 /// Returns the route table's row for a call.
 pub const fn route(call: Call) -> Route {
-    use Served::{Here, Leader};
-    const KIB: usize = 1 << 10;
-    // Leave room for labels, indices and names on top of the change's payload.
-    const WRITE: usize = MAX_CHANGE_BYTES + 64 * KIB;
-    const CSR: usize = MAX_UNAUTHENTICATED_FRAME_BYTES - 4 * KIB;
-    #[rustfmt::skip]
-    let (served, body_limit, seconds, forwardable, before_joining, repeatable) = match call {
+    use Permission::{Administer, Attach, Deploy, Enroll, Manager, Node, Operate, View};
+    match call {
         // A query may ask the guard about all services of a deploy.
-        Call::Query             => (Here,   512 * KIB, 10, false, true,  true),
-        Call::Write             => (Leader, WRITE,     10, true,  false, true),
-        Call::Watch             => (Here,   64 * KIB,  10, false, false, true),
-        Call::Admin             => (Here,   KIB,       30, true,  false, false),
-        Call::Diagnose          => (Here,   KIB,       10, false, true,  true),
+        Call::Query => Route { body_limit: 512 * KIB, before_joining: true, ..read("a query", View, 10) },
+        // Leave room for labels, indices and names on top of the change's payload.
+        Call::Write => Route { body_limit: MAX_CHANGE_BYTES + 64 * KIB, ..on_leader(change("a write", Deploy, 10)) },
+        Call::Watch => Route { body_limit: 64 * KIB, ..read("a watch", View, 10) },
+        Call::Admin => Route { forwardable: true, repeatable: false, ..change("an order to a manager", Operate, 30) },
+        // A diagnosis reveals directories, peers and load.
+        Call::Diagnose => Route { before_joining: true, ..read("asking for a diagnosis", Operate, 10) },
         // Only a locked manager accepts this call; any other replies that it is not locked.
-        Call::Unlock            => (Here,   KIB,       10, false, false, true),
-        Call::Backup            => (Here,   KIB,       30, false, false, true),
-        Call::Snapshot          => (Here,   KIB,       60, false, false, true),
-        Call::ResolveAddress    => (Here,   KIB,        5, false, false, true),
-        Call::Health            => (Here,   KIB,        5, false, true,  true),
-        Call::Join              => (Leader, 4 * KIB,   30, true,  false, true),
-        Call::Leave             => (Leader, KIB,       30, true,  false, false),
-        Call::SetAddress        => (Leader, 4 * KIB,   10, true,  false, true),
-        Call::GetRoot           => (Leader, KIB,       10, true,  false, true),
-        Call::Issue             => (Leader, CSR,       30, true,  false, true),
-        Call::CertificateStatus => (Leader, KIB,       10, true,  false, true),
-        Call::Report            => (Leader, 32 * KIB,  10, true,  false, true),
+        Call::Unlock => Route {
+            action: Some(|| Action::new("unlocks", "this manager").about(Subject::of(Kind::Access))),
+            ..change("unlocking a manager", Operate, 10)
+        },
+        // A backup includes the root key.
+        Call::Backup => Route {
+            action: Some(|| Action::new("takes", "a backup").about(Subject::of(Kind::Backup))),
+            ..read("taking a backup", Operate, 30)
+        },
+        Call::Snapshot => read("fetching a snapshot", Manager, 60),
+        Call::ResolveAddress => read("resolving an address", Manager, 5),
+        Call::Health => Route { before_joining: true, ..read("a health check", Manager, 5) },
+        Call::Join => Route {
+            action: Some(|| polled("joins", "the managers", Subject::routine(Kind::Node))),
+            body_limit: 4 * KIB,
+            ..on_leader(change("joining as a manager", Manager, 30))
+        },
+        Call::Leave => Route { repeatable: false, ..on_leader(change("leaving the managers", Administer, 30)) },
+        Call::SetAddress => Route {
+            action: Some(|| polled("changes", "its address", Subject::of(Kind::Node))),
+            body_limit: 4 * KIB,
+            ..on_leader(change("changing an address", Manager, 10))
+        },
+        Call::GetRoot => on_leader(read("fetching the root certificate", Enroll, 10)),
+        Call::Issue => Route {
+            action: Some(|| polled("asks for", "a certificate", Subject::routine(Kind::Access))),
+            body_limit: MAX_UNAUTHENTICATED_FRAME_BYTES - 4 * KIB,
+            ..on_leader(change("issuing a certificate", Enroll, 30))
+        },
+        Call::CertificateStatus => on_leader(read("asking for a certificate", Enroll, 10)),
+        Call::Report => Route { body_limit: 32 * KIB, ..on_leader(change("a node's report of itself", Attach, 10)) },
         // The body limit fits a page of logs.
-        Call::Session           => (Here,   512 * KIB, 10, false, false, true),
+        Call::Session => Route { body_limit: 512 * KIB, ..read("a node's session", Node, 10) },
         // The body limit fits a 16-byte node id for each possible session.
-        Call::Vouch             => (Leader, 512 * KIB,  5, true,  false, true),
-        Call::GetUnlockKey      => (Leader, KIB,       10, true,  false, true),
-    };
-    let deadline = Duration::from_secs(seconds);
-    let changes = !matches!(
-        call,
-        Call::Query
-            | Call::Watch
-            | Call::Diagnose
-            | Call::Backup
-            | Call::Snapshot
-            | Call::ResolveAddress
-            | Call::Health
-            | Call::GetRoot
-            | Call::CertificateStatus
-            | Call::Session
-            | Call::Vouch
-            | Call::GetUnlockKey
-    );
-    Route { served, body_limit, deadline, forwardable, before_joining, repeatable, changes }
+        Call::Vouch => Route { body_limit: 512 * KIB, ..on_leader(read("vouching for nodes", Manager, 5)) },
+        Call::GetUnlockKey => Route {
+            action: Some(|| polled("reads", "the unlock key", Subject::routine(Kind::Access))),
+            ..on_leader(read("fetching the unlock key", Manager, 10))
+        },
+    }
 }
+
+/// Returns the row of a small call that changes nothing, and that the manager who receives it serves.
+const fn read(name: &'static str, permission: Permission, deadline_s: u64) -> Route {
+    Route {
+        name,
+        permission,
+        action: None,
+        served: Served::Here,
+        body_limit: KIB,
+        deadline: Duration::from_secs(deadline_s),
+        forwardable: false,
+        before_joining: false,
+        repeatable: true,
+        changes: false,
+    }
+}
+
+const fn change(name: &'static str, permission: Permission, deadline_s: u64) -> Route {
+    Route { changes: true, ..read(name, permission, deadline_s) }
+}
+
+const fn on_leader(route: Route) -> Route {
+    Route { served: Served::Leader, forwardable: true, ..route }
+}
+
+/// Returns the action of a call that its caller repeats while it waits.
+fn polled(verb: &'static str, noun: &'static str, subject: Subject) -> Action {
+    Action::new(verb, noun).logged(Logged::OnChange).about(subject)
+}
+
+const KIB: usize = 1 << 10;
 
 /// Returns a call's timeout: `asked_ms` up to [`MAX_DEADLINE`], or the call's default if it is zero. Callers without a
 /// valid certificate get at most the default, so they cannot occupy a request slot for long.
@@ -123,28 +165,8 @@ pub fn check(call: Call, caller: &Caller) -> Result<(), Status> {
 
 /// What is known of a call before its body is decoded.
 pub(super) fn operation(call: Call) -> Operation {
-    Operation { name: name(call).into(), permission: least_permission(call), action: None }
-}
-
-/// What every call with this number needs. Its body may need more.
-pub const fn least_permission(call: Call) -> Permission {
-    match call {
-        Call::GetRoot | Call::Issue | Call::CertificateStatus => Permission::Enroll,
-        Call::Query | Call::Watch => Permission::View,
-        Call::Write => Permission::Deploy,
-        Call::Leave => Permission::Administer,
-        // A diagnosis reveals directories, peers and load. A backup includes the root key.
-        Call::Admin | Call::Diagnose | Call::Unlock | Call::Backup => Permission::Operate,
-        Call::Report => Permission::Attach,
-        Call::Session => Permission::Node,
-        Call::Snapshot
-        | Call::ResolveAddress
-        | Call::Health
-        | Call::Join
-        | Call::SetAddress
-        | Call::Vouch
-        | Call::GetUnlockKey => Permission::Manager,
-    }
+    let Route { name, permission, .. } = route(call);
+    Operation { name: name.into(), permission, action: None }
 }
 
 /// Checks that `by` may forward `call` for `origin`. `by` must be a manager, the call must be forwardable, and `origin`
@@ -160,36 +182,10 @@ pub fn check_forwarded(call: Call, by: &Caller, origin: &Caller) -> Result<(), S
         return Err(Status::new(Code::PermissionDenied, "only a manager may forward calls"));
     }
     if !route(call).forwardable {
-        let message = format!("{} must be answered locally and cannot be forwarded", name(call));
+        let message = format!("{} must be answered locally and cannot be forwarded", route(call).name);
         return Err(Status::new(Code::InvalidArgument, message));
     }
     check(call, origin)
-}
-
-/// The call's name in messages.
-pub const fn name(call: Call) -> &'static str {
-    match call {
-        Call::Query => "a query",
-        Call::Write => "a write",
-        Call::Watch => "a watch",
-        Call::Admin => "an order to a manager",
-        Call::Diagnose => "asking for a diagnosis",
-        Call::Backup => "taking a backup",
-        Call::Snapshot => "fetching a snapshot",
-        Call::ResolveAddress => "resolving an address",
-        Call::Health => "a health check",
-        Call::Join => "joining as a manager",
-        Call::Leave => "leaving the managers",
-        Call::SetAddress => "changing an address",
-        Call::GetRoot => "fetching the root certificate",
-        Call::Issue => "issuing a certificate",
-        Call::CertificateStatus => "asking for a certificate",
-        Call::Report => "a node's report of itself",
-        Call::Session => "a node's session",
-        Call::Vouch => "vouching for nodes",
-        Call::Unlock => "unlocking a manager",
-        Call::GetUnlockKey => "fetching the unlock key",
-    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,13 @@
 use super::*;
-use skep_base::types::api::Filter;
+use skep_base::types::api::{Filter, QueryKind, Write};
 use skep_base::types::object::Sensitive;
-use skep_base::types::record::{Keys, Record as _};
-use skep_base::types::workload::stream::{AccessQuery, ExecSpec};
-use skep_base::types::workload::wire::{AttachmentRequest, StatusBatch};
-use skep_base::types::{ChangeId, NodeId, ObjectId, Revision};
+use skep_base::types::record::{Edit, Keys, Record as _, RecordRead, RecordWrite};
+use skep_base::types::workload::backup::order::{self, Job};
+use skep_base::types::workload::backup::{BackupRequest, BackupSettings, Standby};
+use skep_base::types::workload::stream::{AccessQuery, EntryAction, ExecSpec, TaskAction, VolumeAction};
+use skep_base::types::workload::volumes::transfer;
+use skep_base::types::workload::wire::{AttachmentAction, AttachmentRequest, StatusBatch, WorkloadRead, WorkloadWrite};
+use skep_base::types::{ChangeId, Kind, NodeId, ObjectId, Revision, Role};
 use skep_manager::records::testing::Note;
 use skep_transport::access::testing::allowed;
 
