@@ -68,7 +68,7 @@ fn volume_action(node: NodeId, action: &VolumeAction) -> Rule {
         VolumeAction::Survey(_) => Rule::needs(Deploy).called("looking for volumes"),
         VolumeAction::Adopt(json) => {
             let name = serde_json::from_slice::<Adoption>(json.as_bytes()).unwrap_or_default().name;
-            on_node(Deploy, "gives an anonymous volume's data to", &name, node).called("naming a volume")
+            on_volume(Deploy, "gives an anonymous volume's data to", &name, node).called("naming a volume")
         }
     }
 }
@@ -77,13 +77,12 @@ fn transfer_action(node: NodeId, action: &transfer::Action) -> Rule {
     use transfer::Action::{DeleteCopy, DeleteReplaced, Inspect, ListReplaced, ReadCopy, Reinstate, Retire, Write};
     let (verb, name) = match action {
         Inspect { .. } | ListReplaced => return Rule::needs(Administer),
-        transfer::Action::Read { subject, .. } => ("exports", &subject.name),
-        ReadCopy { subject, .. } => return on_node(Administer, "exports", &subject.name, node),
+        transfer::Action::Read { subject, .. } | ReadCopy { subject, .. } => ("exports", &subject.name),
         Write { subject, .. } => ("imports", &subject.name),
         Reinstate { subject, .. } => ("puts back a replaced copy of", &subject.name),
         Retire { subject, .. } => ("sets aside", &subject.name),
-        DeleteReplaced { name } => return on_node(Administer, "deletes the replaced copies of", name, node),
-        DeleteCopy { name, .. } => return on_node(Administer, "deletes a replaced copy of", name, node),
+        DeleteReplaced { name } => ("deletes the replaced copies of", name),
+        DeleteCopy { name, .. } => ("deletes a replaced copy of", name),
     };
     on_volume(Administer, verb, name, node)
 }
@@ -108,8 +107,4 @@ fn backup_job(node: NodeId, order: &Sensitive) -> Rule {
 
 fn on_volume(permission: Permission, verb: &'static str, name: &str, node: NodeId) -> Rule {
     named(permission, verb, "the volume", name, Subject { node: Some(node), ..volume(name) })
-}
-
-fn on_node(permission: Permission, verb: &'static str, name: &str, node: NodeId) -> Rule {
-    named(permission, verb, "the volume", name, Subject { node: Some(node), ..Subject::of(Kind::Volume) })
 }
