@@ -32,6 +32,7 @@
 //! | `users` | users: whether a key works, and which fields a deployer may change |
 //! | `scheduler` | gives pending tasks to nodes |
 //! | `orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
+//! | `diagnosis` | what is wrong with a service, for all that report it or act on it |
 //! | `verdict` | whether a change of services is good or has failed, for commands and for the leader |
 //! | `revisions` | the lease and the revisions of each stack, and the plan of a rollback |
 //! | `control` | the service behind the command line: validation, changes, queries, redaction |
@@ -57,6 +58,7 @@ pub mod constraint;
 pub mod control;
 pub mod controller;
 pub mod defaults;
+pub mod diagnosis;
 pub mod dispatcher;
 pub mod encryption;
 pub mod exposure;

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::jobs::{self, Phase};
 use super::record::BootWait;
+use super::restart;
 use super::view::{Entry, Slot, View};
-use super::{progress, restart};
 use crate::scheduler::{Needs, NodeLoad, Obstacle};
 use crate::settings;
 use skep_base::types::duration::short_duration;
@@ -30,7 +30,7 @@ use skep_consensus::store::State;
 
 /// What keeps a task from starting.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Hold<'a> {
+pub(crate) enum Hold<'a> {
     /// Every node that could run it is away.
     Node,
     Dependency(Dependency<'a>),
@@ -38,7 +38,7 @@ pub(super) enum Hold<'a> {
 
 /// A service that the viewed one has to wait for, or had to a moment ago.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Dependency<'a> {
+pub(crate) struct Dependency<'a> {
     service: &'a Service,
     condition: Condition,
     progress: Progress,
@@ -104,7 +104,7 @@ pub fn all_needed(state: &State, service: &Service) -> BTreeMap<String, bool> {
 }
 
 /// What a task that has not been told to start still waits for.
-pub(super) fn hold<'a>(view: &View<'a>, entry: &Entry<'_>) -> Option<Hold<'a>> {
+pub(crate) fn hold<'a>(view: &View<'a>, entry: &Entry<'_>) -> Option<Hold<'a>> {
     let wait = entry.record.boot_wait?;
     let dependencies = view.dependencies();
     if dependencies.is_empty() {
@@ -220,9 +220,7 @@ fn furthest_slot(view: &View<'_>, condition: Condition) -> Option<Progress> {
 
 fn progress_of(view: &View<'_>, slot: &Slot<'_>, condition: Condition) -> Option<Progress> {
     let is_job = view.service.spec.mode.is_job();
-    if !progress::is_counted(view, slot)
-        || is_job && !matches!(jobs::phase(view, slot), Phase::Active(_) | Phase::Unstarted)
-    {
+    if !view.is_counted(slot) || is_job && !matches!(jobs::phase(view, slot), Phase::Active(_) | Phase::Unstarted) {
         return None;
     }
     let reached = slot.wanted().find(|entry| has_reached(view, entry.task, condition));

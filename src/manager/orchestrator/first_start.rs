@@ -14,13 +14,13 @@ use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Selector, Timestamp};
 
 /// Whether the task's program runs, has never passed its health check, and is left running for that.
-pub(super) fn is_never_healthy(task: &Task) -> bool {
+pub(crate) fn is_never_healthy(task: &Task) -> bool {
     task.status.state == TaskState::Starting && KEEPS_UNHEALTHY.of(&task.service_annotations.labels)
 }
 
 /// Whether the task writes to pinned data and has never been ready. Without a health check, only its route can tell.
 /// A task whose route answers as a program that has started is not migrating, even if it fails its health check.
-pub(super) fn may_be_migrating(view: &View<'_>, task: &Task) -> bool {
+pub(crate) fn may_be_migrating(view: &View<'_>, task: &Task) -> bool {
     let Some(container) = task.spec.container() else { return false };
     if !task.is_wanted() || view.is_unreachable(task) || !KEEPS_UNHEALTHY.of(&task.service_annotations.labels) {
         return false;

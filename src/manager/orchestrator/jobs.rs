@@ -17,7 +17,7 @@ use skep_base::types::{Expect, Kind, Operation, Timestamp};
 
 /// How far a slot is in the present iteration.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Phase<'s, 'a> {
+pub(crate) enum Phase<'s, 'a> {
     Unstarted,
     /// This task runs, waits to, or is about to be replaced.
     Active(&'s Entry<'a>),
@@ -81,7 +81,7 @@ fn look_at(plan: &mut Plan<'_, '_>, index: &mut SlotIndex, key: SlotKey) {
     }
 }
 
-pub(super) fn phase<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Phase<'s, 'a> {
+pub(crate) fn phase<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Phase<'s, 'a> {
     let Some(newest) = slot.newest().filter(|entry| is_of_this_run(view, entry)) else {
         return if view.is_open(slot) && !view.service.awaits_first_run() { Phase::Unstarted } else { Phase::Skipped };
     };
@@ -95,6 +95,18 @@ pub(super) fn phase<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Phase<'s, 'a
         Ok(_) if view.is_open(slot) => Phase::Active(newest),
         _ => Phase::Skipped,
     }
+}
+
+/// Returns how many more slots must complete before this run has ended.
+pub(super) fn missing_completions(view: &View<'_>) -> u64 {
+    let slots = view.slots();
+    let counted = slots.values().filter(|slot| view.is_counted(slot));
+    let completed = counted.clone().filter(|slot| matches!(phase(view, slot), Phase::Completed)).count() as u64;
+    let needed = match view.service.spec.mode {
+        ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
+        _ => counted.count() as u64,
+    };
+    needed.saturating_sub(completed)
 }
 
 fn is_completed(view: &View<'_>, slot: &Slot<'_>) -> bool {

@@ -26,12 +26,10 @@
 //! | `one_off` | what the task of `skep service run` is, and when it is removed |
 //! | `enforcer` | what happens to tasks whose node has shrunk or is gone for good |
 //! | `reaper` | which ended tasks are deleted |
-//! | `progress` | how far a service is, for readers |
-//! | `health` | the same for single slots, with times, for alerts |
-//! | `readiness` | what else a deploy must know of the new tasks |
-//! | `unplaceable` | whether no node at all can run or serve them |
 //! | `outlook` | whether a gap of a service is planned, for entry nodes |
 //! | `events` | what the leader logs, and records in the history |
+//!
+//! Not here: what is wrong with a service, for readers (`diagnosis`).
 //!
 //! Invariants: a slot has one wanted task, or two during start-first and beside an early successor; a task is told to start only when
 //! every unwanted task of its slot has ended or is on a lost node; only the orchestrator and the enforcer set the desired states in a slot, and no controller
@@ -57,32 +55,28 @@ pub(crate) mod boot_order;
 pub mod early;
 mod enforcer;
 mod events;
-mod first_start;
+pub(crate) mod first_start;
 mod global;
-pub mod health;
 mod index;
 pub mod isolation;
-mod jobs;
+pub(crate) mod jobs;
 pub mod one_off;
 pub mod outlook;
 mod plan;
-mod probes;
-pub mod progress;
-mod pull;
-pub mod readiness;
+pub(crate) mod probes;
+pub(crate) mod pull;
 mod reaper;
 pub mod record;
 pub mod renewal;
 mod replicated;
-mod restart;
+pub(crate) mod restart;
 mod returns;
 pub mod schedule;
 mod slot;
-mod stopped;
-mod unplaceable;
+pub(crate) mod stopped;
 mod unplaced;
 pub mod update;
-mod view;
+pub(crate) mod view;
 
 pub use events::{EventLog, FlapCounter};
 use index::SlotIndex;

@@ -22,7 +22,7 @@ use skep_consensus::store::State;
 
 /// What the entry nodes that count have found, for the routes of one service.
 #[derive(Default)]
-pub(super) struct RouteProbes<'a> {
+pub(crate) struct RouteProbes<'a> {
     ports: BTreeSet<u16>,
     entry_nodes: Vec<EntryNode<'a>>,
     /// Whether all hosts of the routes are paused. A task may then answer 503 on purpose.
@@ -30,7 +30,7 @@ pub(super) struct RouteProbes<'a> {
 }
 
 /// An entry node gets no answer from a task.
-pub(super) struct Unanswered {
+pub(crate) struct Unanswered {
     pub result: ProbeResult,
     entry_node: String,
     port: u16,
@@ -175,7 +175,7 @@ impl Unanswered {
 }
 
 /// The answer that a replacement still waits for, although its task is healthy.
-pub(super) fn awaited(view: &View<'_>, entry: &Entry<'_>) -> Option<Unanswered> {
+pub(crate) fn awaited(view: &View<'_>, entry: &Entry<'_>) -> Option<Unanswered> {
     // A drain must also empty its node of a service whose route does not work.
     let is_move = matches!(entry.record.replacement, Some((Cause::Move | Cause::Renewal, _)));
     let is_idle_move = is_move && entry.record.reached_by.is_empty();

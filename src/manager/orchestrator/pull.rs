@@ -6,7 +6,7 @@ use skep_base::types::workload::DOCKER_EXECUTOR;
 use skep_base::types::workload::pull::{self, PullState};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Pull {
+pub(crate) enum Pull {
     /// There is nothing to wait for.
     Over,
     ToAsk,
@@ -16,7 +16,7 @@ pub(super) enum Pull {
 }
 
 /// `old` runs, and is due for the update.
-pub(super) fn of(view: &View<'_>, old: &Entry<'_>) -> Pull {
+pub(crate) fn of(view: &View<'_>, old: &Entry<'_>) -> Pull {
     let task = old.task;
     let specs = [&old.task.spec, &view.service.spec.task];
     let [before, after] = specs.map(|spec| spec.container().map(|it| &it.image));

@@ -6,20 +6,21 @@ use super::{awaited_restart, boot_order};
 use crate::settings;
 use skep_base::sys::backoff::Backoff;
 use skep_base::types::labels::UP;
-use skep_base::types::object::{RestartCondition, ServiceMode, TaskState};
+use skep_base::types::object::{RestartCondition, ServiceMode, Task, TaskState};
+use skep_base::types::workload::details::TaskCause;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::restart::{self, QUICK_CRASH_MS};
 
 /// Why a slot gets no other task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Exhausted {
+pub(crate) enum Exhausted {
     Condition,
     Attempts(u64),
     Timeout,
 }
 
 /// The record of the successor of a task that has ended or was given up.
-pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exhausted> {
+pub(crate) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exhausted> {
     if last.record.succession == Succession::Stopped {
         return Ok(if is_one_off(view, last) { Record::default() } else { view.first_record() });
     }
@@ -72,7 +73,7 @@ pub(super) fn is_one_off(view: &View<'_>, last: &Entry<'_>) -> bool {
 
 /// Returns whether a worker of `skep up` has exited with 0 and is restarted, as some do whenever their queue is empty.
 /// A server that exits has left its clients without an answer, so a service with a route or a port is no such worker.
-pub(super) fn is_routine_exit(view: &View<'_>, ended: &Entry<'_>) -> bool {
+pub(crate) fn is_routine_exit(view: &View<'_>, ended: &Entry<'_>) -> bool {
     let spec = &view.service.spec;
     let labels = &spec.annotations.labels;
     let is_worker = !spec.mode.is_job() && !route::is_routed(labels) && settings::ports(spec).is_empty();
@@ -105,7 +106,7 @@ pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
     // A replacement that is under way goes on. Its deadline begins again only if the time was lost with a node.
     let replacement = replacement.filter(|(cause, _)| *cause != Cause::Update || monitored.is_some());
     let began_ms = |stored_ms: u64| if is_lost { view.now_ms } else { stored_ms.saturating_add_signed(step_ms) };
-    let series_began_ms = super::health::is_short_crash(last, life_ms)
+    let series_began_ms = is_short_crash(last, life_ms)
         .then(|| restarts.series_began_ms.unwrap_or_else(|| ended_ms(view, last)).saturating_add_signed(step_ms));
     Record {
         restarts: Restarts {
@@ -125,9 +126,31 @@ pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
 }
 
 /// Whether the task's own program or spec ended it, and not its node or a decision of the swarm.
-pub(super) fn ended_by_itself(entry: &Entry<'_>) -> bool {
+pub(crate) fn ended_by_itself(entry: &Entry<'_>) -> bool {
     matches!(entry.task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
         && !entry.task.was_lost_with_node()
+}
+
+/// Returns whether the task has ended by itself, and its node has seen that. After a power cut, a node may have no record of
+/// its tasks at all, which is no sign of a crash.
+pub(crate) fn has_crashed(entry: &Entry<'_>) -> bool {
+    ended_by_itself(entry) && entry.task.cause() != Some(TaskCause::Unobserved)
+}
+
+/// Returns whether a task that has lived for `life_ms` has crashed soon enough to be part of a crash loop.
+pub(crate) fn is_short_crash(entry: &Entry<'_>, life_ms: u64) -> bool {
+    let never_served = entry.task.status.state == TaskState::Rejected || entry.task.job_iteration.is_some();
+    has_crashed(entry) && (never_served || life_ms < long_life_ms(entry.task))
+}
+
+/// Returns how long a task must live so that its crash is an accident, and no part of a loop.
+pub(crate) fn long_life_ms(task: &Task) -> u64 {
+    LONG_LIFE_MS.saturating_add(start_period_ms(task))
+}
+
+pub(crate) fn start_period_ms(task: &Task) -> u64 {
+    let check = task.spec.container().and_then(|container| container.healthcheck.as_ref());
+    check.map_or(0, |check| check.start_period_ms)
 }
 
 /// When a task ended, on the clock of its creation. Once the task is retired the answer is stored, so that all managers agree
@@ -148,6 +171,7 @@ fn backoff_ms(quick_failures: u64) -> u64 {
 
 /// A task that ends sooner after its start counts towards the backoff.
 const QUICK_MS: u64 = 1000;
+const LONG_LIFE_MS: u64 = 10 * 60_000;
 const FIRST_BACKOFF_MS: u64 = 100;
 /// The default restart delay.
 const LONGEST_BACKOFF_MS: u64 = 5000;

@@ -34,7 +34,7 @@ fn unmarked<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Option<&'s Entry<'a>
 }
 
 /// Whether every slot has its mark, and every task has ended apart from those on nodes that are down.
-pub(super) fn is_complete(view: &View<'_>) -> bool {
+pub(crate) fn is_complete(view: &View<'_>) -> bool {
     let slots = view.slots();
     let mut tasks = slots.values().flat_map(|slot| &slot.entries).map(|entry| entry.task);
     tasks.all(|task| !task.is_wanted() && (task.status.state.is_terminal() || view.is_unreachable(task)))

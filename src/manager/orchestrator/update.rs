@@ -236,7 +236,7 @@ fn mark_if_unplaced(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> Step {
 }
 
 /// Why the slot's task should be replaced although it has not ended, or although the restart policy is exhausted.
-pub(super) fn replacement_due(view: &View<'_>, slot: &Slot<'_>) -> Option<Cause> {
+pub(crate) fn replacement_due(view: &View<'_>, slot: &Slot<'_>) -> Option<Cause> {
     let newest = slot.newest()?;
     if !view.is_open(slot) {
         return None;

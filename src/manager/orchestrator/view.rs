@@ -5,9 +5,10 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 use super::boot_order::{self, Dependency};
-use super::early;
+use super::jobs::{self, Phase};
 use super::probes::RouteProbes;
 use super::record::{Ending, Record};
+use super::{early, global};
 use crate::constraint::{Constraint, has_platform};
 use crate::controller::Clock;
 use crate::https::mounted::Candidates;
@@ -26,7 +27,7 @@ use skep_base::types::workload::https::{mounted, route};
 use skep_base::types::{NodeId, Revision, Selector};
 use skep_consensus::store::State;
 
-pub(super) struct View<'a> {
+pub(crate) struct View<'a> {
     /// The wall clock, for times that are stored or shown. Waits are measured on `clock`.
     pub now_ms: u64,
     pub clock: Cow<'a, Clock>,
@@ -50,7 +51,7 @@ pub(super) struct View<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum SlotKey {
+pub(crate) enum SlotKey {
     Number(u64),
     Node(NodeId),
 }
@@ -78,13 +79,13 @@ impl SlotKey {
 
 /// One place for a task, and the tasks that have filled it, oldest first.
 #[derive(Debug)]
-pub(super) struct Slot<'a> {
+pub(crate) struct Slot<'a> {
     pub key: SlotKey,
     pub entries: Vec<Entry<'a>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Entry<'a> {
+pub(crate) struct Entry<'a> {
     pub task: &'a Task,
     pub record: Record,
 }
@@ -268,6 +269,11 @@ impl<'a> View<'a> {
         self.node_of(task).is_some_and(Node::is_silent)
     }
 
+    /// Returns whether the task runs and is healthy, on a node that answers.
+    pub fn serves(&self, task: &Task) -> bool {
+        task.is_serving() && !self.is_unreachable(task) && !self.is_silent(task)
+    }
+
     /// Whether the swarm no longer waits for the task's node.
     pub fn is_lost(&self, task: &Task) -> bool {
         self.is_unreachable(task)
@@ -337,6 +343,21 @@ impl<'a> View<'a> {
         match slot.key {
             SlotKey::Number(_) => true,
             SlotKey::Node(id) => self.state.node(id).is_some_and(|node| self.is_eligible(node)),
+        }
+    }
+
+    /// Whether the slot is one of those that the service should fill.
+    pub fn is_counted(&self, slot: &Slot<'_>) -> bool {
+        match (self.service.spec.mode, slot.key) {
+            _ if self.settings.is_stopped => false,
+            (ServiceMode::ReplicatedJob { total_completions, .. }, SlotKey::Number(number)) => {
+                number < total_completions
+            }
+            (ServiceMode::GlobalJob, _) => !matches!(jobs::phase(self, slot), Phase::Skipped),
+            (ServiceMode::Global, _) => {
+                self.is_open(slot) || slot.running().is_some_and(|task| !global::is_evicted(self, slot, task))
+            }
+            _ => slot.newest().is_some(),
         }
     }
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::services;
 use crate::allocator::networks;
 use crate::backup::deploys;
+use crate::diagnosis::{Diagnosis, readiness};
 use crate::https;
 use crate::images::names;
-use crate::orchestrator::{progress, readiness};
 use crate::records::{self, Rules as _};
 use crate::settings::changed_fields;
 use crate::verdict::is_new_refusal;
@@ -306,7 +306,7 @@ fn update_outcome(state: &State, lease: &StackLease, newest: &mut StackRevision,
     }
 }
 
-/// Returns whether all services of the stack have converged, are in no crash loop, and serve their routes and new ports.
+/// Returns whether all services of the stack have converged, were not restarted lately, and serve their routes and new ports.
 /// No login that the stack has or checks may be closed, and no site may fail.
 fn is_stack_healthy(state: &State, lease: &StackLease) -> bool {
     let history = records::get::<StackHistory>(state, &lease.stack).unwrap_or_default();
@@ -317,11 +317,11 @@ fn is_stack_healthy(state: &State, lease: &StackLease) -> bool {
         return false;
     }
     let do_services_work = services(state, &lease.stack).all(|service| {
-        let summary = progress::summary(lease.began.0, state, service);
+        let diagnosis = Diagnosis::of(lease.began.0, state, service);
         let readiness = readiness::of(lease.began.0, state, service);
-        summary.tasks == Convergence::Converged
-            && summary.update == Convergence::Converged
-            && progress::crash_loops(lease.began.0, state, service).is_empty()
+        diagnosis.summary.tasks == Convergence::Converged
+            && diagnosis.summary.update == Convergence::Converged
+            && !diagnosis.has_restarts()
             && readiness.unanswered.is_none()
             && readiness.closed_port.is_none()
     });

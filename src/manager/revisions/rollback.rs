@@ -178,7 +178,7 @@ impl RollbackPlanner<'_> {
         spec.task.force_update = old.spec.task.force_update;
         // A failed service is restarted even if its spec is unchanged. The bad revision might have caused the failure,
         // and nothing else would start the service again.
-        if fields.is_empty() && !has_failed_update(old) && !is_one_shot && is_failed_service(summary) {
+        if fields.is_empty() && !has_failed_update(old) && !is_one_shot && is_given_up(summary) {
             spec.task.force_update += 1;
             fields.push("force_update".to_owned());
         }
@@ -253,10 +253,9 @@ pub fn has_failed_update(service: &Service) -> bool {
     matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
 }
 
-/// Returns whether a service has failed and has no running task. For a job it returns false.
-fn is_failed_service(summary: &ServiceSummary) -> bool {
-    let is_down = summary.running == 0 && matches!(summary.tasks, Convergence::Failed { .. });
-    is_down && !summary.service.spec.mode.is_job()
+/// Returns whether a service has no running task, and its restart policy starts none. For a job it returns false.
+fn is_given_up(summary: &ServiceSummary) -> bool {
+    summary.running == 0 && matches!(summary.tasks, Convergence::Failed { .. }) && !summary.service.spec.mode.is_job()
 }
 
 /// Returns whether `old` has a port, a route or data that `new` needs.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::Look;
 use crate::control::workload::task_summary;
+use crate::diagnosis::{self, readiness};
 use crate::https::judge;
-use crate::orchestrator::{progress, readiness};
 use crate::records;
 use crate::revisions::rollback::SwarmSnapshot;
 use crate::revisions::services;
@@ -39,7 +39,7 @@ impl<'a> Look<'a> {
     }
 
     pub fn summary(&self, service: &Service) -> ServiceSummary {
-        progress::summary(self.clock.wall_ms(), self.state, service)
+        diagnosis::summary(self.clock.wall_ms(), self.state, service)
     }
 
     pub fn facts_of(&mut self, service: &Service, goal: &Goal, criterion: Criterion) -> ServiceFacts {

@@ -9,7 +9,7 @@ use super::run::{Attempt, Break, Run, Setback, Stage};
 use super::waits::Memory;
 use super::writes::put;
 use super::{Act, Look};
-use crate::orchestrator::readiness;
+use crate::diagnosis::readiness;
 use crate::revisions::rollback::{RollbackPlan, SwarmSnapshot};
 use crate::revisions::{self, rollback_steps};
 use crate::verdict::procedure::Phase;

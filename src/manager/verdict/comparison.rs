@@ -15,7 +15,6 @@ use super::{Fault, Goal, ServiceFacts, Target, Verdict};
 use crate::settings::dependencies;
 use skep_base::types::Revision;
 use skep_base::types::object::{ServiceSpec, UpdateState};
-use skep_base::types::workload::Convergence;
 use skep_base::types::workload::handover::Baseline;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::SiteVisit;
@@ -225,10 +224,9 @@ const fn is_refusal(status: u16) -> bool {
 
 fn is_failing(facts: &ServiceFacts) -> bool {
     let summary = &facts.summary;
-    let lacks_tasks = summary.running == 0 && summary.desired > 0 && summary.tasks != Convergence::Converged;
-    let is_down = lacks_tasks && facts.readiness.routine_exit.is_none();
+    let is_down = facts.readiness.is_down && facts.readiness.routine_exit.is_none();
     let update_state = summary.service.update_status.as_ref().map(|status| status.state);
     let is_paused = matches!(update_state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
         && summary.up_to_date < summary.desired;
-    is_down || is_paused || facts.readiness.is_crash_looping
+    is_down || is_paused || facts.readiness.has_just_crashed
 }

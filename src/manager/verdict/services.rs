@@ -300,7 +300,8 @@ impl Watch {
     /// Fails an unchanged service that stays unhealthy for the retries of its check, after the changed ones have arrived.
     fn judge_health(&mut self, now_ms: u64, facts: &ServiceFacts, have_all_arrived: bool) -> Verdict {
         let is_unhealthy = |listed: &&TaskSummary| listed.task.is_wanted() && listed.task.is_left_unhealthy();
-        let unhealthy = if is_down(facts) && have_all_arrived { facts.tasks.iter().find(is_unhealthy) } else { None };
+        let unhealthy =
+            if facts.readiness.is_down && have_all_arrived { facts.tasks.iter().find(is_unhealthy) } else { None };
         let Some(unhealthy) = unhealthy else {
             self.unhealthy_since_ms = None;
             return Verdict::Good;
@@ -370,6 +371,12 @@ impl Watch {
         }
         self.unplaceable_since_ms = None;
 
+        // The counts take an exit with 0 for a success, but a server that has exited answers nobody.
+        if rules.criterion == Criterion::Up && facts.readiness.is_down && facts.summary.exited_servers() > 0 {
+            let reason = "its task has exited with code 0, and its restart policy starts no other".to_owned();
+            return Convergence::Failed { reason, task: None };
+        }
+
         // A stopped service counts as converged. But no deploy may go on from a migration that was cut short.
         let is_stopped = |service: &Service| STOPPED.of(&service.spec.annotations.labels);
         let is_dependency = rules.criterion == Criterion::Up && !rules.monitors;
@@ -385,7 +392,7 @@ impl Watch {
 
     /// Returns the failure of a single task that fails the whole change.
     fn fatal_task(&self, facts: &ServiceFacts, rules: Rules) -> Option<Fault> {
-        let has_lost_last_try = matches!(self.phase, Phase::LastTry { .. }) && is_down(facts);
+        let has_lost_last_try = matches!(self.phase, Phase::LastTry { .. }) && facts.summary.running == 0;
         if (rules.fails_fast || has_lost_last_try)
             && let Some(newest) = self.standing.failures.iter().max_by_key(|listed| listed.task.meta.version)
         {
@@ -461,10 +468,6 @@ pub fn task_fault(listed: &TaskSummary) -> Fault {
 
 const fn has_failed(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-}
-
-const fn is_down(facts: &ServiceFacts) -> bool {
-    facts.summary.running == 0 && facts.summary.desired > 0
 }
 
 /// Returns whether a task that fails its health check is only slow to start. Its start period limits that, unless the

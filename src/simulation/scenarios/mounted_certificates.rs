@@ -13,7 +13,7 @@ use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{Certificate, Source};
 use skep_base::types::workload::volumes::{LABEL, PIN};
 use skep_manager::control::findings;
-use skep_manager::orchestrator::readiness;
+use skep_manager::diagnosis::readiness;
 use skep_manager::records;
 
 const HOST: &str = "db.internal";

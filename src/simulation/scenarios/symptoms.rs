@@ -19,7 +19,7 @@ use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
 use skep_manager::control::scope::Scope;
 use skep_manager::control::workload::task_summary;
-use skep_manager::orchestrator::readiness;
+use skep_manager::diagnosis::readiness;
 use skep_manager::records;
 use skep_manager::verdict::{Comparison, Goal, Rules, ServiceFacts, Services, Target, Verdict};
 
@@ -141,29 +141,48 @@ fn of_project() -> Spec {
     one_replica().label(STACK_LABEL, "shop").label("skep.unhealthy", "keep")
 }
 
-/// Lets the alerts open, and compares what each reader says with the snapshot `name`.
+/// Lets the alerts open, and compares what each reader says with the snapshot `name`. No viewer may get a task's error.
 #[track_caller]
-fn check(name: &str, mut world: World) {
+fn read(name: &str, mut world: World) -> Readings {
     world.run(17 * MINUTE);
     let readings = Readings::of(&mut world);
     insta::with_settings!({ omit_expression => true, prepend_module_to_snapshot => false }, {
         insta::assert_snapshot!(name, readings.text());
     });
+    for reading in [&readings.viewers_why, &readings.viewers_status, &readings.page] {
+        assert!(!reading.contains("it is broken") && !reading.contains("killed"), "{reading}");
+    }
+    readings
+}
+
+/// Every reader must name the cause, in one of its `wordings`.
+#[track_caller]
+fn check(name: &str, world: World, wordings: &[&str]) {
+    let Readings { why, status, alerts, verdict, viewers_why, viewers_status, page } = read(name, world);
+    // The page draws the findings above the services.
+    let page = format!("{viewers_status}{page}");
+    for reading in [why, status, alerts, verdict, viewers_why, viewers_status, page] {
+        assert!(wordings.iter().any(|words| reading.contains(words)), "none of {wordings:?} is in:\n{reading}");
+    }
 }
 
 #[test]
 fn a_crash_loop() {
-    check("crash_loop", swarm(&one_replica().runs(CRASH)));
+    check("crash_loop", swarm(&one_replica().runs(CRASH)), &["failed"]);
 }
 
 #[test]
 fn a_program_that_cannot_start() {
-    check("cannot_start", swarm(&one_replica().runs(Program::Missing)));
+    check("cannot_start", swarm(&one_replica().runs(Program::Missing)), &["could not start"]);
 }
 
 #[test]
 fn a_crash_that_is_not_restarted() {
-    check("not_restarted", swarm(&one_replica().runs(CRASH).restart(RestartCondition::None, 0, 0)));
+    check(
+        "not_restarted",
+        swarm(&one_replica().runs(CRASH).restart(RestartCondition::None, 0, 0)),
+        &["allows no other", "is not restarted"],
+    );
 }
 
 #[test]
@@ -171,47 +190,55 @@ fn a_task_that_runs_out_of_memory() {
     let mut world = swarm(&one_replica().restart(RestartCondition::None, 0, 0));
     let now_ms = world.now_ms;
     world.node(1).run_out_of_memory(now_ms);
-    check("out_of_memory", world);
+    check("out_of_memory", world, &["out of memory"]);
 }
 
 #[test]
 fn a_server_that_has_exited() {
     let spec = one_replica().runs(Program::Exit { after_ms: 100, code: 0 }).publish(PublishMode::Ingress, 8080);
-    check("exited_server", swarm(&spec.restart(RestartCondition::OnFailure, 0, 0)));
+    check("exited_server", swarm(&spec.restart(RestartCondition::OnFailure, 0, 0)), &["exited with code 0"]);
 }
 
 #[test]
-fn a_task_that_has_become_unhealthy() {
-    check("unhealthy", swarm(&of_project().runs(Program::Degrades { after_ms: 1000 })));
+fn tasks_that_are_stopped_for_their_health_again_and_again() {
+    check("unhealthy", swarm(&of_project().runs(Program::Degrades { after_ms: 1000 })), &["failed"]);
 }
 
 #[test]
 fn a_task_that_was_never_healthy() {
-    check("never_healthy", swarm(&of_project().runs(Program::NeverHealthy { after_ms: 1000 })));
+    check(
+        "never_healthy",
+        swarm(&of_project().runs(Program::NeverHealthy { after_ms: 1000 })),
+        &["is unhealthy", "health check", "gets no traffic"],
+    );
 }
 
 #[test]
 fn a_constraint_that_no_node_meets() {
-    check("constraint", swarm(&one_replica().constraint("node.labels.disk==ssd")));
+    check(
+        "constraint",
+        swarm(&one_replica().constraint("node.labels.disk==ssd")),
+        &["lack node.labels.disk==ssd", "constraints not satisfied"],
+    );
 }
 
 #[test]
 fn replicas_that_lack_memory() {
-    check("memory", swarm(&Spec::replicated("a", 3).memory(3 * GIB)));
+    check("memory", swarm(&Spec::replicated("a", 3).memory(3 * GIB)), &["insufficient memory", "of the 3072 needed"]);
 }
 
 #[test]
 fn data_on_a_node_that_is_down() {
     let mut world = swarm(&one_replica().in_container().volume("data"));
     world.cut(1);
-    check("node_down", world);
+    check("node_down", world, &["is down", "node not available"]);
 }
 
 #[test]
 fn data_on_a_node_that_was_shut_down() {
     let mut world = swarm(&one_replica().in_container().volume("data"));
     world.shut_down(1);
-    check("node_shut_down", world);
+    check("node_shut_down", world, &["was shut down", "its shutdown"]);
 }
 
 #[test]
@@ -223,22 +250,28 @@ fn a_port_that_no_node_can_open() {
             node.description.update_facts(|facts| facts.port_errors = errors);
         });
     }
-    check("port_closed", world);
+    check("port_closed", world, &["port 8080/tcp", "a published port"]);
 }
 
 #[test]
 fn an_update_that_has_failed() {
-    for (name, action) in [("update_paused", FailureAction::Pause), ("update_rolled_back", FailureAction::Rollback)] {
+    let paused = ("update_paused", FailureAction::Pause, "paused");
+    let rolled_back = ("update_rolled_back", FailureAction::Rollback, "rolled back");
+    for (name, action, words) in [paused, rolled_back] {
         let spec = one_replica().updates(UpdateOrder::StartFirst, 1, action);
         let mut world = swarm(&spec);
         world.update(&spec.runs(CRASH));
-        check(name, world);
+        check(name, world, &[words]);
     }
 }
 
 #[test]
 fn a_job_that_has_failed() {
-    check("job_failed", swarm(&Spec::job("a", 1, 1).runs(CRASH).restart(RestartCondition::None, 0, 0)));
+    check(
+        "job_failed",
+        swarm(&Spec::job("a", 1, 1).runs(CRASH).restart(RestartCondition::None, 0, 0)),
+        &["allows no other", "is not restarted"],
+    );
 }
 
 #[test]
@@ -250,7 +283,11 @@ fn a_new_task_that_refuses_its_route() {
     let old = world.serving("a");
     world.update(&spec.env("V=2").label("skep.update.deadline", "1h"));
     probe(&mut world, 20_000, |_, task| if old.contains(&task) { ProbeResult::Answered } else { ProbeResult::Refused });
-    check("route_refused", world);
+    // An update that is under way is no finding.
+    let Readings { why, verdict, viewers_why, page, .. } = read("route_refused", world);
+    for reading in [why, verdict, viewers_why, page] {
+        assert!(reading.contains("its route"), "{reading}");
+    }
 }
 
 const MINUTE: u64 = 60_000;

@@ -10,7 +10,7 @@ use skep_base::types::workload::https::entry::{EntryReport, Probes};
 use skep_base::types::workload::readiness::Readiness;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{NodeId, ObjectId};
-use skep_manager::orchestrator::readiness;
+use skep_manager::diagnosis::readiness;
 use skep_manager::records::requests;
 
 fn site(order: UpdateOrder) -> Spec {

@@ -11,8 +11,8 @@ use skep_base::types::workload::https::visit::{LASTING_MS, RoundVisit, VisitOutc
 use skep_base::types::workload::revision::{DeployOutcome, DeployStep, LeaseAction, Purpose};
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{NodeId, ObjectId};
+use skep_manager::diagnosis::readiness;
 use skep_manager::https::judge;
-use skep_manager::orchestrator::readiness;
 use skep_manager::records::{self, requests};
 
 /// Makes each connected entry node report what a real one would, if each task answered its visits with `status`.

@@ -25,9 +25,10 @@ use skep_manager::alerts::Alerts;
 use skep_manager::control::workload;
 use skep_manager::controller::absences::{AbsenceInbox, AbsenceWatch};
 use skep_manager::controller::{Controller, Machine, Now};
+use skep_manager::diagnosis;
 use skep_manager::dispatcher::assignments::Assignments;
 use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
-use skep_manager::orchestrator::{EventLog, FlapCounter, audit, controllers, progress};
+use skep_manager::orchestrator::{EventLog, FlapCounter, audit, controllers};
 use skep_manager::revisions;
 use skep_manager::rollout::Rollouts;
 use skep_manager::scheduler::spares::SparePlanner;
@@ -327,7 +328,7 @@ impl World {
     pub fn summary(&self, service: &str) -> ServiceSummary {
         let state = self.state();
         let id = state.by_name(Kind::Service, service).unwrap().object.id();
-        progress::summary(self.wall_ms(), &state, state.service(id).unwrap())
+        diagnosis::summary(self.wall_ms(), &state, state.service(id).unwrap())
     }
 
     pub fn why(&self, service: &str) -> Vec<String> {

@@ -23,9 +23,12 @@ pub struct Readiness {
     /// Why no node serves a published port that the service had before its last change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_former_port: Option<String>,
-    /// Whether a task has crashed, and its successor has not yet outlived it by the monitor period.
+    /// Whether a task has crashed soon after its start, and its successor has not yet shown that it does better.
+    #[serde(rename = "is_crash_looping", skip_serializing_if = "std::ops::Not::not")]
+    pub has_just_crashed: bool,
+    /// Whether the service is meant to serve, and none of its tasks does.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_crash_looping: bool,
+    pub is_down: bool,
     /// Names a task that has exited with 0 and is restarted, if all other slots have a running task or are such a case.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routine_exit: Option<String>,

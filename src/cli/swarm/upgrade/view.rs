@@ -13,7 +13,7 @@ use skep_base::types::{ClusterId, Code, Index, Kind, MemberRole, NodeId, Object,
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{Failure, refusal};
 use skep_deploy::command::nodes::member_reports;
-use skep_manager::orchestrator::progress::CRASH_LOOP_MS;
+use skep_manager::diagnosis::RECENT_RESTART_MS;
 use skep_manager::orchestrator::record::Record;
 
 #[derive(Clone, Debug)]
@@ -139,7 +139,7 @@ pub struct Tasks {
     /// The names of those that run and are meant to.
     pub running: BTreeMap<ObjectId, String>,
     /// The running ones whose slot has crashed of late.
-    crash_looping: BTreeSet<ObjectId>,
+    restarted: BTreeSet<ObjectId>,
     /// Those that have ended well.
     complete: BTreeSet<ObjectId>,
 }
@@ -151,9 +151,9 @@ impl Tasks {
             if task.status.state == TaskState::Complete {
                 tasks.complete.insert(task.id);
             } else if task.desired_state == TaskState::Running && task.job_iteration.is_none() {
-                let is_young = now_ms.saturating_sub(task.meta.created_at.0) < CRASH_LOOP_MS;
+                let is_young = now_ms.saturating_sub(task.meta.created_at.0) < RECENT_RESTART_MS;
                 if is_young && Record::of(&task).restarts.count > 0 {
-                    tasks.crash_looping.insert(task.id);
+                    tasks.restarted.insert(task.id);
                 }
                 tasks.running.insert(task.id, name);
             }
@@ -164,7 +164,7 @@ impl Tasks {
     /// Returns the tasks that have failed or were stopped by `now`, apart from those that were crashing anyway.
     pub fn lost_by(&self, now: &Self) -> Vec<(&ObjectId, &String)> {
         let is_lost = |id: &ObjectId| !now.running.contains_key(id) && !now.complete.contains(id);
-        self.running.iter().filter(|(id, _)| is_lost(id) && !self.crash_looping.contains(*id)).collect()
+        self.running.iter().filter(|(id, _)| is_lost(id) && !self.restarted.contains(*id)).collect()
     }
 }
 
@@ -230,6 +230,6 @@ mod tests {
 
     #[test]
     fn a_task_that_ends_stops_the_upgrade_unless_its_slot_was_crashing_before() {
-        assert_eq!([check(0, 1000), check(2, 1000), check(2, CRASH_LOOP_MS)], [true, false, true]);
+        assert_eq!([check(0, 1000), check(2, 1000), check(2, RECENT_RESTART_MS)], [true, false, true]);
     }
 }

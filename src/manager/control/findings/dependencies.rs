@@ -6,7 +6,9 @@
 //! A deployer sees the findings of its own stacks, so no text here names a service of another stack, unless the site's
 //! own spec names it.
 
-use super::services::{ServiceTroubles, is_switched_off, service_named, serving_tasks, stack_of};
+use super::services::{ServiceTroubles, is_switched_off, service_named, stack_of};
+use crate::controller::Clock;
+use crate::diagnosis::is_down;
 use crate::volumes;
 use skep_base::types::finding::{Cause, Finding};
 use skep_base::types::labels::DEPENDS_ON;
@@ -16,25 +18,26 @@ use skep_consensus::store::State;
 
 /// The failures of services that may explain why a site is down.
 pub(super) struct Suspects<'a> {
+    clock: &'a Clock,
     state: &'a State,
     troubles: &'a ServiceTroubles<'a>,
     stranded: Vec<Stranded<'a>>,
 }
 
 impl<'a> Suspects<'a> {
-    pub fn find(state: &'a State, troubles: &'a ServiceTroubles<'a>) -> Self {
+    pub fn find(clock: &'a Clock, state: &'a State, troubles: &'a ServiceTroubles<'a>) -> Self {
         let mut stranded = Vec::new();
         for (node, held_up) in &troubles.held_up {
             let Some(node) = state.node(*node) else { continue };
             for task in held_up.values().filter_map(|id| state.task(*id)) {
                 let Some(service) = task.service_id.and_then(|id| state.service(id)) else { continue };
-                if is_down(state, service) {
+                if is_down(clock, state, service) {
                     let has_data = !volumes::claims(state, task).is_empty();
                     stranded.push(Stranded { service, node, has_data });
                 }
             }
         }
-        Self { state, troubles, stranded }
+        Self { clock, state, troubles, stranded }
     }
 
     /// Adds the probable cause, if one is known, to the finding about the sites of `service`.
@@ -79,8 +82,8 @@ impl<'a> Suspects<'a> {
                     hint: format!("a deploy of the stack starts {name}"),
                 });
             }
-            // A service that has done its work and ended has no task either, but is not troubled.
-            if self.troubles.troubled.contains(name.as_str()) && is_down(self.state, dependency) {
+            // Only a troubled service can be down, and that is quicker to find out.
+            if self.troubles.troubled.contains(name.as_str()) && is_down(self.clock, self.state, dependency) {
                 return Some(Explanation {
                     text: format!("it depends on {name}, which is down"),
                     hint: format!("see `skep service why {name}`"),
@@ -147,8 +150,4 @@ fn relation(site: &Service, cause: Cause, stranded: &Stranded<'_>) -> Option<Rel
 fn shares_network(one: &Service, other: &Service) -> bool {
     let networks = &other.spec.task.networks;
     one.spec.task.networks.iter().any(|own| networks.iter().any(|network| network.target == own.target))
-}
-
-fn is_down(state: &State, service: &Service) -> bool {
-    !service.spec.mode.is_job() && serving_tasks(state, service).next().is_none()
 }

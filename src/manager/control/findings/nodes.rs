@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 
 use super::round::{LastingFailure, Round, Timer, Verdict, Wait, list};
-use super::services::{HeldUpServices, ServiceTroubles, service_named, serving_tasks, subject_of};
+use super::services::{HeldUpServices, ServiceTroubles, service_named, subject_of};
 use crate::control::CLEAR_NODE;
 use crate::control::workload::lost;
+use crate::controller::Clock;
+use crate::diagnosis::{is_down, serving_tasks};
 use crate::previews;
 use crate::{records, volumes};
 use skep_base::types::alert::Subject;
@@ -55,7 +57,7 @@ fn judge_node<'a>(round: &mut Round<'a>, node: &'a Node, held_up: Option<&HeldUp
     let verdict = match round.wait_from(since_ms) {
         Wait::Over => {
             let held_up = held_up.cloned().unwrap_or_default();
-            Verdict::Failing(Box::new(lost_node(round.state, node, held_up, since_ms)))
+            Verdict::Failing(Box::new(lost_node(round.clock, round.state, node, held_up, since_ms)))
         }
         Wait::Pending => Verdict::Unclear,
     };
@@ -97,7 +99,13 @@ fn lost_role(state: &State, node: &Node) -> Finding {
 }
 
 /// Describes a node that is down. The impact is `Down` if a service waits for the node and has no serving task.
-fn lost_node<'a>(state: &'a State, node: &Node, held_up: HeldUpServices<'a>, since_ms: u64) -> LastingFailure<'a> {
+fn lost_node<'a>(
+    clock: &Clock,
+    state: &'a State,
+    node: &Node,
+    held_up: HeldUpServices<'a>,
+    since_ms: u64,
+) -> LastingFailure<'a> {
     let subject = Subject { node: Some(node.description.hostname.clone()), ..Subject::default() };
     let is_unattended = node.is_unattended();
     let mut draft = if is_unattended {
@@ -111,7 +119,7 @@ fn lost_node<'a>(state: &'a State, node: &Node, held_up: HeldUpServices<'a>, sin
         let Some(service) = task.service_id.and_then(|id| state.service(id)) else { continue };
         let subject = subject_of(service);
         let is_of_preview = subject.stack.as_ref().is_some_and(|stack| previews::is_preview(state, stack));
-        if !is_of_preview && !service.spec.mode.is_job() && serving_tasks(state, service).next().is_none() {
+        if !is_of_preview && is_down(clock, state, service) {
             draft.impact = Impact::Down;
         }
         draft.held_up.push(subject);

@@ -5,19 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::deploys;
 use super::round::{LastingFailure, Round, Timer, Verdict};
 use super::tracker::{ServiceHealth, ServiceTracker};
-use crate::control::workload::{self, causes, lost};
-use crate::orchestrator::progress;
-use crate::orchestrator::record::Record;
-use crate::{records, traffic};
+use crate::control::workload::{explain, lost};
+use crate::diagnosis::{self, Diagnosis, serving_tasks};
+use crate::records;
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
 use skep_base::types::labels::STOPPED;
-use skep_base::types::object::{Node, Service, ServiceMode, Task, UpdateState};
+use skep_base::types::object::{Node, Service, ServiceMode, UpdateState};
 use skep_base::types::workload::Reason;
 use skep_base::types::workload::revision::StackLease;
 use skep_base::types::workload::volumes::STACK_LABEL;
-use skep_base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
-use skep_base::types::{Kind, NodeId, ObjectId, Selector, Timestamp};
+use skep_base::types::{Kind, NodeId, ObjectId, Timestamp};
 use skep_consensus::store::State;
 
 /// What the verdicts on nodes, stacks and backups need to know about the services.
@@ -96,7 +94,7 @@ fn verdict_on_tasks<'a>(
 
     // A paused update has its own finding, which also explains the broken replicas. So report the replicas only if the
     // whole service is down.
-    let is_down = !service.spec.mode.is_job() && !has_steady_task(round, service, health);
+    let is_down = diagnosis::is_down(round.clock, round.state, service);
     let is_paused = health.has_failed_update && update_state(service) != Some(UpdateState::RollbackCompleted);
     if is_paused && !is_down {
         return Verdict::Unclear;
@@ -149,16 +147,6 @@ fn track_causes(
     lasting
 }
 
-/// Returns whether a task of the service serves. In a crash loop, a task that was restarted moments ago does not count.
-fn has_steady_task(round: &Round<'_>, service: &Service, health: &ServiceHealth) -> bool {
-    let is_steady = |task: &Task| {
-        health.crash_loop.is_none()
-            || Record::of(task).restarts.count == 0
-            || round.clock.entered_ms(task) + STEADY_MS <= round.clock.now_ms()
-    };
-    serving_tasks(round.state, service).any(is_steady)
-}
-
 /// Returns the verdict `Failing` for a service.
 ///
 /// If the finding is later stored or shown, it also gets the tasks' causes and advice on recovering lost data.
@@ -180,8 +168,9 @@ pub(super) fn failing_verdict<'a>(
             finding.hint = format!("{}; {}", remedy.dated(), finding.hint);
         }
         if may_scan_tasks {
-            extend_summary(finding, state, wall_ms, service);
-            add_detail(finding, state, wall_ms, service);
+            let diagnosis = Diagnosis::of(wall_ms, state, service);
+            extend_summary(finding, &diagnosis);
+            add_detail(finding, explain::service(state, wall_ms, &diagnosis));
         }
     };
     Verdict::Failing(Box::new(LastingFailure { since_ms, draft, complete: Some(Box::new(complete)) }))
@@ -206,29 +195,26 @@ fn draft_finding(cause: Cause, service: &Service, is_down: bool) -> Finding {
 }
 
 /// Adds two facts to the summary: how many tasks run, and why tasks fail. Users with the role viewer may see both.
-fn extend_summary(finding: &mut Finding, state: &State, wall_ms: u64, service: &Service) {
+fn extend_summary(finding: &mut Finding, diagnosis: &Diagnosis<'_>) {
+    let counts = &diagnosis.summary;
     let lacks_only_some_tasks = finding.cause == Cause::ReplicasMissing && finding.impact != Impact::Down;
-    if lacks_only_some_tasks && !service.spec.mode.is_job() {
-        let counts = progress::summary(wall_ms, state, service);
+    if lacks_only_some_tasks && !counts.service.spec.mode.is_job() {
         finding.summary += &format!(" ({} of {} run)", counts.running, counts.desired);
     }
     if !is_about_tasks(finding.cause) {
         return;
     }
-    let mut task_causes = causes::of(state, wall_ms, service).into_iter();
-    if let Some((count, cause)) = task_causes.find(|(_, cause)| is_about_tasks(cause.reported_as())) {
+    if let Some((count, outline)) = diagnosis.outlines().into_iter().find(|(count, _)| *count > 0) {
         let tasks = if count == 1 { "1 task".to_owned() } else { format!("each of {count} tasks") };
-        finding.summary += &format!("; {tasks}: {cause}");
+        finding.summary += &format!("; {tasks}: {outline}");
     }
 }
 
 /// Sets the finding's detail to the first reasons from `skep service why`.
 ///
 /// The reasons may quote a task's output, so they go into the detail, which is hidden from the role viewer.
-fn add_detail(finding: &mut Finding, state: &State, wall_ms: u64, service: &Service) {
-    let read = WorkloadRead::Reasons(service.id.to_string());
-    let Ok(WorkloadAnswer::Reasons(all)) = workload::read(state, wall_ms, &read) else { return };
-    let mut reasons: Vec<Reason> = all.into_iter().map(|(_, reason)| reason).collect();
+fn add_detail(finding: &mut Finding, explained: explain::Explained) {
+    let mut reasons: Vec<Reason> = explained.reasons.into_iter().map(|(_, reason)| reason).collect();
     // If some reasons are about tasks (`count > 0`), keep only those.
     // The other reasons are about the whole service, such as an update that failed weeks ago.
     if is_about_tasks(finding.cause) && reasons.iter().any(|reason| reason.count > 0) {
@@ -260,14 +246,6 @@ pub(super) fn update_state(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }
 
-/// Returns the tasks of the service that serve requests.
-pub(super) fn serving_tasks<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
-    state.tasks(Selector::Service(service.id)).filter(move |task| {
-        let node = task.node_id.and_then(|id| state.node(id));
-        node.is_some_and(|node| traffic::is_ready(task, node) || traffic::is_stand_in(state, task, node))
-    })
-}
-
 /// Returns the hint that points to `service why` and `service logs`.
 pub(super) fn why_and_logs(service: &str) -> String {
     format!("`skep service why {service}` says why, and `skep service logs {service}` shows its output")
@@ -292,6 +270,4 @@ pub(super) fn stack_of(service: &Service) -> Option<&str> {
     service.spec.annotations.labels.get(STACK_LABEL).map(String::as_str)
 }
 
-/// In a crash loop, a restarted task counts as serving once it has run for this long.
-const STEADY_MS: u64 = 60_000;
 const MAX_REASONS: usize = 3;

@@ -52,7 +52,7 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) -> Ve
     certificates::judge_default(round, &status);
 
     // Judge each service, and give each of its sites the state of that site's worst problem.
-    let suspects = Suspects::find(state, troubles);
+    let suspects = Suspects::find(round.clock, state, troubles);
     for (service, routes) in &served {
         let unpaused: Vec<RouteStatus> = routes.iter().filter(|route| !route.is_paused()).cloned().collect();
         let fault = site_fault(&suspects, service, &unpaused);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::round::{Round, Timer, tick_ms};
 use super::services::is_switched_off;
 use crate::controller::Changed;
-use crate::orchestrator::health::{self, Lack, SlotHealth, SlotId};
+use crate::diagnosis::health::{self, Lack, SlotHealth, SlotId};
 use skep_base::types::alert::AlertSettings;
 use skep_base::types::finding::FindingKey;
 use skep_base::types::object::{Node, Service, Task};
@@ -238,12 +238,12 @@ impl ServiceHealth {
             }
         }
 
-        if let Some(crash) = slot.crash
-            && let Some(began_ms) = crash.loop_began_ms
+        if let Some(crashes) = slot.crashes
+            && let Some(began_ms) = crashes.loop_began_ms
         {
-            let crash_loop = self.crash_loop.get_or_insert(CrashLoop { began_ms, last_crash_ms: crash.at_ms });
+            let crash_loop = self.crash_loop.get_or_insert(CrashLoop { began_ms, last_crash_ms: crashes.last_ms });
             crash_loop.began_ms = crash_loop.began_ms.min(began_ms);
-            crash_loop.last_crash_ms = crash_loop.last_crash_ms.max(crash.at_ms);
+            crash_loop.last_crash_ms = crash_loop.last_crash_ms.max(crashes.last_ms);
         }
     }
 }
@@ -302,20 +302,17 @@ impl TrackedService {
     fn add_slot(&mut self, round: &Round<'_>, mut slot: SlotHealth) {
         self.health.changed_ms = self.health.changed_ms.max(slot.changed_ms);
 
-        // Forget a crash once the replacement task has served for long enough.
-        if let Some(crash) = slot.crash
-            && let Some(serves_since_ms) = crash.serves_since_ms
-        {
-            let recovered_ms = serves_since_ms.saturating_add(crash.proof_ms.max(round.after_ms));
+        // Forget the crashes once they are over, and the successor has also served for the delay of alerts.
+        if let Some(recovered_ms) = slot.crashes.and_then(|crashes| crashes.over_at_ms(round.after_ms)) {
             if recovered_ms <= round.clock.now_ms() {
-                slot.crash = None;
+                slot.crashes = None;
                 self.health.changed_ms = self.health.changed_ms.max(recovered_ms);
             } else {
                 keep_least(&mut self.stale_ms, recovered_ms);
             }
         }
 
-        if slot.lack.is_some() || slot.crash.is_some() {
+        if slot.lack.is_some() || slot.crashes.is_some() {
             self.add_suspect(slot.id);
             self.health.add(slot, round.wait_ms());
         }

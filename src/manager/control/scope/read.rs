@@ -2,8 +2,9 @@
 
 use super::Scope;
 use crate::control::redact::values;
-use crate::control::workload::{self, causes};
+use crate::control::workload::{self, explain};
 use crate::control::{self, Context, findings};
+use crate::diagnosis::Outline;
 use crate::images::names;
 use crate::records::requests::{self, RecordPage};
 use crate::volumes;
@@ -418,10 +419,10 @@ fn remove_values(state: &State, now_ms: u64, what: &WorkloadRead, answer: &mut W
 /// Returns the reasons for the task or service that a read asks about, in words that quote no task.
 fn plain_reasons(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Vec<Reason>, Status> {
     if let WorkloadRead::ExplainTask(task) = what {
-        return Ok(causes::reasons_of_task(state, now_ms, workload::find_task(state, task)?));
+        return Ok(explain::task_for_viewer(state, now_ms, workload::find_task(state, task)?));
     }
     if let WorkloadRead::ExplainService(name) | WorkloadRead::Reasons(name) = what {
-        return Ok(causes::reasons(state, now_ms, workload::find_service(state, name)?));
+        return Ok(explain::for_viewer(state, now_ms, workload::find_service(state, name)?));
     }
     Ok(Vec::new())
 }
@@ -443,7 +444,7 @@ fn remove_service_values(summary: &mut ServiceSummary) {
 /// Its error is replaced and not cleared, because a running task without one counts as healthy.
 fn remove_task_values(summary: &mut TaskSummary) {
     let task = &mut summary.task;
-    let error = if task.status.error.is_empty() { String::new() } else { causes::of_error(task) };
+    let error = if task.status.error.is_empty() { String::new() } else { Outline::of_error(task).to_string() };
     *task = values::task(task);
     task.status.error = error;
 }

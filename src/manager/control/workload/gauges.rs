@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use super::census::Census;
 use super::overview::health;
-use crate::orchestrator::progress;
-use crate::records;
+use crate::{diagnosis, records};
 use skep_base::sys::metrics_text::{label_set, write_gauges};
 use skep_base::types::alert::{Alert, Subject};
 use skep_base::types::finding::{Impact, Judgement, SiteState};
@@ -29,7 +28,7 @@ pub fn gauges(state: &State, now_ms: u64) -> String {
     let census = Census::take(state);
     let mut services = Vec::new();
     for service in state.services() {
-        let it = progress::summary(now_ms, state, service);
+        let it = diagnosis::summary(now_ms, state, service);
         let restarts = census.of_service(service.id).restarts;
         let has_failed = health(&it) == Health::Failed;
         let labels = format!("{{service={:?}}}", service.spec.annotations.name);

@@ -4,11 +4,10 @@
 //! all tasks, so the node answers it from a snapshot on another thread.
 
 pub mod attachments;
-pub(crate) mod causes;
 mod census;
 mod devices;
 mod docker_socket;
-mod explain;
+pub(crate) mod explain;
 mod gauges;
 mod guarded;
 pub mod login;

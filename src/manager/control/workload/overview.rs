@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::causes;
 use super::census::Census;
 use crate::allocator::port_name;
 use crate::control::findings;
-use crate::orchestrator::progress;
+use crate::diagnosis::{self, Diagnosis};
 use skep_base::sys::order::Order as _;
 use skep_base::types::NodeId;
 use skep_base::types::finding::Finding;
@@ -123,15 +122,15 @@ fn services(
     });
     rows.truncate(MAX_SERVICES);
     for (row, service) in rows.iter_mut().filter(|(row, _)| row.health != Health::Converged).take(MAX_EXPLAINED) {
-        let reasons = causes::of(state, now_ms, service).into_iter().take(MAX_REASONS);
-        row.reasons = reasons.map(|(count, cause)| (count, cause.to_string())).collect();
+        let reasons = Diagnosis::of(now_ms, state, service).outlines().into_iter().take(MAX_REASONS);
+        row.reasons = reasons.map(|(count, outline)| (count, outline.to_string())).collect();
     }
     rows.order_by(|(left, _), (right, _)| left.name.cmp(&right.name));
     rows.into_iter().map(|(row, _)| row).collect()
 }
 
 fn service_row(state: &State, now_ms: u64, census: &Census<'_>, service: &Service) -> ServiceRow {
-    let summary = progress::summary(now_ms, state, service);
+    let summary = diagnosis::summary(now_ms, state, service);
     let counts = census.of_service(service.id);
     let task = &service.spec.task;
     let image = task.container().map_or(task.executor(), |container| &container.image);

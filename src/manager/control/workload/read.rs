@@ -6,10 +6,10 @@ use super::super::redact::{self, redact_task_spec};
 use super::super::{filter, findings, refusal};
 use super::{explain, networks, transfers};
 use crate::backup;
+use crate::diagnosis::{self, Diagnosis, readiness};
 use crate::https::judge;
 use crate::images::names;
 use crate::orchestrator::record::Record;
-use crate::orchestrator::{progress, readiness};
 use crate::scheduler::rebalance;
 use crate::{records, volumes};
 use skep_base::codec::envelope;
@@ -37,10 +37,12 @@ pub fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadA
         }
         WorkloadRead::ExplainService(reference) => {
             let service = find_service(state, reference)?;
-            WorkloadAnswer::Explanation(explain::service(state, now_ms, service).with_routes(state, now_ms, service))
+            let explained = explain::service(state, now_ms, &Diagnosis::of(now_ms, state, service));
+            WorkloadAnswer::Explanation(explained.with_routes(state, now_ms, service))
         }
         WorkloadRead::Reasons(reference) => {
-            WorkloadAnswer::Reasons(explain::service(state, now_ms, find_service(state, reference)?).reasons)
+            let diagnosis = Diagnosis::of(now_ms, state, find_service(state, reference)?);
+            WorkloadAnswer::Reasons(explain::service(state, now_ms, &diagnosis).reasons)
         }
         WorkloadRead::Readiness(reference) => {
             let readiness = readiness::of(now_ms, state, find_service(state, reference)?);
@@ -288,7 +290,7 @@ fn moves(state: &State, now_ms: u64, service: &Service) -> Result<Vec<TaskMove>,
 }
 
 fn service_summary(state: &State, now_ms: u64, service: &Service) -> ServiceSummary {
-    let mut summary = progress::summary(now_ms, state, service);
+    let mut summary = diagnosis::summary(now_ms, state, service);
     let Service { spec, previous_spec, .. } = &mut summary.service;
     super::login::name_registry(spec);
     for spec in std::iter::once(spec).chain(previous_spec.as_deref_mut()) {

@@ -6,7 +6,6 @@ use super::report::{Report, describe, of_service, of_task};
 use super::tasks::Failure;
 use crate::controller::Clock;
 use crate::orchestrator::jobs::{self, Phase};
-use crate::orchestrator::progress;
 use crate::orchestrator::restart::Exhausted;
 use crate::orchestrator::view::{Slot, View};
 use skep_base::types::ObjectId;
@@ -119,9 +118,8 @@ impl Runs {
         if STOPPED.of(&job.spec.annotations.labels) {
             return;
         }
-        let summary = progress::summary(clock.wall_ms(), state, job);
         // Half, because a global job needs fewer when it loses nodes.
-        *missing = Some(summary.desired.saturating_sub(summary.completed).div_ceil(2)).filter(|left| *left > 0);
+        *missing = Some(jobs::missing_completions(&View::at(clock, state, job)).div_ceil(2)).filter(|left| *left > 0);
         if missing.is_none() {
             let span = short_duration(clock.now_ms().saturating_sub(clock.last_run_ms(job)));
             let text = format!("job {} has ended after {span}", job.spec.annotations.name);

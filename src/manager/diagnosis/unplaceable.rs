@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::view::View;
 use crate::allocator::port_name;
+use crate::orchestrator::view::View;
 use crate::scheduler::{Needs, NodeLoad, Obstacle, host_ports};
 use crate::volumes;
 use skep_base::types::Selector;

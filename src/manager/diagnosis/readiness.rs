@@ -1,16 +1,18 @@
-//! Tells a deploy what the counts of `progress` do not: whether the new tasks answer their routes, and whether to wait for them.
+//! Tells a deploy what the `counts` do not: whether the new tasks answer their routes, and whether to wait for them.
 //!
 //! An update is judged by the orchestrator. This also covers what is no update: a new service, and a changed route to the same tasks.
 
 use std::collections::BTreeSet;
 
-use super::view::{Slot, View};
-use super::{first_start, progress, restart, unplaceable};
+use super::crashes::Crashes;
+use super::{down, unplaceable};
 use crate::https::{judge, mounted};
+use crate::orchestrator::view::{Slot, View};
+use crate::orchestrator::{first_start, restart};
 use crate::{records, settings};
 use skep_base::types::Selector;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{NodeState, PortConfig, Service, Task, TaskState};
+use skep_base::types::object::{NodeState, PortConfig, Service, Task};
 use skep_base::types::workload::https::entry::ProbeResult;
 use skep_base::types::workload::https::mounted::is_mounted;
 use skep_base::types::workload::https::visit::VisitOutcome;
@@ -26,13 +28,14 @@ pub fn of(now_ms: u64, state: &State, service: &Service) -> Readiness {
     let tasks: Vec<&Task> = state.tasks(Selector::Service(service.id)).filter(is_new).collect();
     let starting = tasks.iter().filter(|task| first_start::is_never_healthy(task) && !view.is_unreachable(task));
     let migrating = tasks.iter().filter(|task| first_start::may_be_migrating(&view, task));
-    let is_crash_looping = view.slots().values().any(|slot| is_crash_looping(&view, slot));
+    let has_just_crashed = view.slots().values().any(|slot| has_just_crashed(&view, slot));
     let lacks_task = tasks.is_empty() || tasks.iter().any(|task| !task.is_serving());
-    let may_be_failing = view.probes().has_routes() || lacks_task || is_crash_looping;
+    let may_be_failing = view.probes().has_routes() || lacks_task || has_just_crashed;
     let new_ports: Vec<&PortConfig> = settings::new_ports(service).collect();
     let former_ports = settings::ports(&service.spec).iter().filter(|port| !new_ports.contains(port));
     Readiness {
-        is_crash_looping,
+        has_just_crashed,
+        is_down: down::of(&view),
         routine_exit: routine_exit(&view),
         erring: starting.clone().filter(|task| is_erring(&view, task)).map(|task| task.id).take(MAX_LISTED).collect(),
         outages: outages_if_needed(&view, may_be_failing),
@@ -123,20 +126,14 @@ fn unanswered(view: &View<'_>, tasks: &[&Task]) -> Option<Delay> {
     Some(delay(view, task, &text, is_overdue))
 }
 
-/// Whether the slot's task follows one that has crashed, and has not yet outlived it by the monitor period.
-fn is_crash_looping(view: &View<'_>, slot: &Slot<'_>) -> bool {
-    let [.., ended, newest] = &slot.entries[..] else { return false };
-    // A worker may exit with 0 on purpose, to be started afresh.
-    let has_crashed = restart::ended_by_itself(ended) && ended.task.status.state != TaskState::Complete;
-    let is_restart = has_crashed && ended.task.spec == newest.task.spec;
-    if !is_restart || view.service.spec.mode.is_job() || !progress::is_counted(view, slot) {
+/// Returns whether the slot's last task has crashed so soon after its start that an undo would have nothing to return to.
+fn has_just_crashed(view: &View<'_>, slot: &Slot<'_>) -> bool {
+    if view.service.spec.mode.is_job() || !view.is_counted(slot) {
         return false;
     }
-    let started_ms = ended.task.meta.created_at.0.saturating_add(ended.record.delay_ms);
-    let lifetime_ms = restart::ended_ms(view, ended).saturating_sub(started_ms);
-    // The end of a task that has run for long is an accident, and no loop.
-    let monitor_ms = view.update_config().monitor_ms.unwrap_or(0);
-    lifetime_ms < LONGEST_LOOP_MS && !view.has_run_for(newest.task, lifetime_ms + monitor_ms)
+    let Some(crashes) = Crashes::of(view, slot) else { return false };
+    let is_quick = crashes.failed_after_ms.is_some_and(|life_ms| life_ms < USEFUL_LIFE_MS);
+    is_quick && !crashes.are_over(view.clock.now_ms())
 }
 
 /// Describes the exit of a worker that exits with 0 by design, if every slot has such a task or a serving one.
@@ -144,7 +141,7 @@ fn is_crash_looping(view: &View<'_>, slot: &Slot<'_>) -> bool {
 /// A worker that exits when it is idle may never be seen running, and has converged all the same.
 fn routine_exit(view: &View<'_>) -> Option<String> {
     let mut exited = None;
-    for slot in view.slots().values().filter(|slot| progress::is_counted(view, slot)) {
+    for slot in view.slots().values().filter(|slot| view.is_counted(slot)) {
         let last_ended = slot.entries.iter().rfind(|entry| entry.task.status.state.is_terminal());
         match last_ended {
             Some(entry) if view.is_current(entry.task) && restart::is_routine_exit(view, entry) => {
@@ -206,6 +203,7 @@ fn delay(view: &View<'_>, task: &Task, predicate: &str, is_overdue: bool) -> Del
     Delay { task: task.id, text, is_overdue }
 }
 
-const LONGEST_LOOP_MS: u64 = 120_000;
+/// A task that runs for this long does useful work, even if it crashes then.
+const USEFUL_LIFE_MS: u64 = 120_000;
 const STRAGGLER_MS: u64 = 3000;
 const MAX_LISTED: usize = 100;
